@@ -479,4 +479,24 @@ pub enum SeededBug {
     MessageWithoutLease,
     /// A primary takes values although a majority needs followers whose disks are full.
     DisksOfFollowersIgnored,
+    /// Replicas are asked again, and acceptances given up, after fixed times.
+    AnswerTimesIgnored,
+    /// A proposer stores a plain write although it has built on a copy of that write.
+    BuiltOnWriteStoredAgain,
+    /// A proposer takes a round for each plain write.
+    EachWriteHasItsRound,
+    /// A flush ends the writes of all databases.
+    FlushEndsAllWrites,
+    /// A link on which an answer is late counts as silent, without a heartbeat that would tell.
+    SilenceNotProbed,
+    /// A reader writes a fresh cell back to a replica whose promise awaits an acceptance.
+    ReaderPassesPromise,
+    /// A forwarding node's replica promises a new ballot while its last promise awaits an acceptance.
+    OfferPassesPromise,
+    /// A node of a ring stops without answering the proposals of other nodes.
+    StopsWithoutHandOver,
+    /// The proposals that are on their way to a node that says goodbye end as unknown.
+    GoodbyeIgnored,
+    /// A read of a collection fails when its proposer vanishes.
+    ShippedReadNotRepeated,
 }

@@ -174,6 +174,8 @@ pub enum Source {
     Client,
     /// Another replica that holds it.
     Repair,
+    /// The same, through a reader. That knows nothing of a round of consensus that may be under way.
+    WriteBack,
 }
 
 /// There is not enough memory for a cell.

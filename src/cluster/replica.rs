@@ -11,8 +11,8 @@ pub use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::config::CLOCK_AHEAD_MAX;
 use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::{
-    Cell, Content, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
-    Room, Supersession,
+    Cell, Content, OperationId, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult,
+    ReplicaTask, Room, Supersession,
 };
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, Version, WallTime};
@@ -149,12 +149,14 @@ impl Replica {
                 Ok(Merged::Newer(by) | Merged::Bound(by)) => by.result(cell.version),
                 Err(full) => full.result(),
             },
-            ReplicaTask::Repair(cell) => match cells.merge(request.key, cell, Source::Repair, now) {
-                Ok(Merged::Stored { existed }) => ReplicaResult::Applied { existed },
-                Ok(Merged::Newer(by)) => by.result(cell.version),
-                Ok(Merged::Bound(_)) => ReplicaResult::Refused(ReplicaRefusal::Promised),
-                Err(full) => full.result(),
-            },
+            ReplicaTask::Repair(cell) => {
+                match cells.merge(request.key, cell, source_of_repair(request.operation), now) {
+                    Ok(Merged::Stored { existed }) => ReplicaResult::Applied { existed },
+                    Ok(Merged::Newer(by)) => by.result(cell.version),
+                    Ok(Merged::Bound(_)) => ReplicaResult::Refused(ReplicaRefusal::Promised),
+                    Err(full) => full.result(),
+                }
+            }
             ReplicaTask::Prepare { ballot, whole } => {
                 return cells.prepare(request.key, ballot, |found| {
                     let result = found.map_or_else(
@@ -247,6 +249,10 @@ impl Replica {
         }
         (wall_of_it > self.clock_bound).then_some(ReplicaRefusal::ClockBound)
     }
+}
+
+const fn source_of_repair(operation: OperationId) -> Source {
+    if matches!(operation, OperationId::Proposal { .. }) { Source::Repair } else { Source::WriteBack }
 }
 
 #[cfg(test)]

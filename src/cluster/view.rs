@@ -3,13 +3,16 @@
 //! Invariant: ownership is fixed in an epoch, so two views of one epoch have the same ring. Reachability changes at any
 //! time. Which nodes are silent, or do not reach each other, matters only for the choice of proposers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::cluster::anti_entropy::answer::ComparedCells;
 use crate::cluster::replica::Cells;
 use crate::cluster::ring::{Ring, lacks, pairs};
 use crate::message::peer::ReplicaRequest;
+use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
+use crate::space::Space;
 use crate::types::{Epoch, NodeNumber, Token, Version, WallTime};
 
 /// The cluster as one node sees it.
@@ -19,6 +22,10 @@ pub struct RoutingView {
     pub epoch: Epoch,
     /// The epoch of the last flush.
     pub flushed: Epoch,
+    /// The same for each space that has had one; empty if every flush was of all keys.
+    pub flushed_spaces: BTreeMap<Space, Epoch>,
+    /// The version of the protocol that all nodes speak.
+    pub protocol: u8,
     /// The owners of keys in this epoch.
     pub ring: Arc<Ring>,
     /// The future owners, during a rebalance.
@@ -53,6 +60,14 @@ pub struct Obstacles {
 }
 
 impl RoutingView {
+    /// The epoch of the last flush that has removed this key.
+    #[must_use]
+    pub fn flush_of(&self, key: &[u8]) -> Epoch {
+        seeded_bug!(FlushEndsAllWrites => return self.flushed);
+        let of_space = self.flushed_spaces.get(&Space::of(key).0).copied().unwrap_or_default();
+        if self.flushed_spaces.is_empty() { self.flushed } else { of_space }
+    }
+
     /// Returns a view in which `reachable` and the local node are reachable.
     #[must_use]
     pub fn new(
@@ -65,6 +80,8 @@ impl RoutingView {
             epoch,
             ring,
             flushed: Epoch(0),
+            flushed_spaces: BTreeMap::new(),
+            protocol: ProtocolVersions::OWN.newest,
             next_ring: None,
             receiving: None,
             own,

@@ -88,8 +88,11 @@ pub const PROMISES_MAX: usize = 256 << 10;
 /// replicas.
 pub const PROMISE_HOLDS_OFF_MS: u64 = 1000;
 
-/// For how long after a promise a key counts as busy. The replica of a forwarding node then makes no promise of its
-/// own, which would disturb the rounds of the key's proposer.
+/// For so long a proposer relies on that. The rest of the time is for its round, and for clocks that differ.
+pub const PROMISE_IS_FRESH_FOR: Duration = Duration::from_millis(PROMISE_HOLDS_OFF_MS / 2);
+
+/// For how long after a promise a key counts as busy, also if that was used. The replica of a forwarding node then
+/// makes no promise of its own, which would disturb the rounds of the key's proposer.
 pub const BUSY_KEY_TIME: Duration = Duration::from_millis(10);
 
 /// Maximum age of a promised ballot that is still used. A value accepted under it has the ballot's age: a plain write
@@ -120,8 +123,23 @@ pub const ROUNDS_AT_ONCE: u32 = 2;
 /// expects to keep the next cell too.
 pub const KEEPS_MAX: u8 = 3;
 
-/// How often an accept request is repeated before the round starts again with a prepare.
-pub const HEDGES_MAX: u32 = 2;
+/// An accept request is not repeated sooner. Links lose messages only when they are overloaded or break.
+pub const ACCEPT_REPEATED_AFTER: Duration = Duration::from_millis(150);
+
+/// However slowly replicas answer, an operation has time to ask them so often.
+pub const HEDGES_IN_TIMEOUT: u32 = 4;
+
+/// For so many of those waits, the plain requests about a contended key go to its proposer at once.
+pub const CONTENDED_FOR_HEDGES: u32 = 4;
+
+/// How long a measured time of answers counts.
+pub const ANSWER_TIME_KEPT_FOR: Duration = Duration::from_secs(5);
+
+/// How many requests at the front of a key's queue are sorted by their kinds, so that each kind shares a round.
+pub const GATHERED_MAX: usize = 256;
+
+/// How many plain writes a key's proposer remembers to have built on, in case they are handed to it.
+pub const BUILT_ON_MAX: usize = 256;
 
 /// Maximum bytes of the patches that one worker keeps for replicas that have missed them.
 pub const HISTORY_BYTES_MAX: usize = 32 << 20;

@@ -19,6 +19,8 @@ pub const UNANSWERED_TENTHS: u32 = 3;
 /// Idle time after which a heartbeat is sent. A node that hangs is detected after at most this time and `SILENCE_MAX`.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 const _: () = assert!(HEARTBEAT_INTERVAL.as_nanos() < SILENCE_MAX.as_nanos());
+/// A heartbeat is also sent when nothing has arrived for so long although an answer is expected.
+pub const HEARTBEAT_AFTER_SILENCE: Duration = Duration::from_millis(50);
 /// How long the other node may take for its handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// TCP keep-alive: idle time before the first probe, interval of probes and number of probes. It detects a node that

@@ -207,8 +207,8 @@ pub enum Proposed<'a> {
         /// The new content of the key.
         content: Content<'a>,
         /// The highest version of the write that a replica may have applied, or zero. The ballot must be above it, or
-        /// that copy could win over later changes.
-        above: Stamp,
+        /// that copy could win over later changes. Before protocol 19 its writer is zero.
+        above: Version,
     },
 }
 
@@ -229,7 +229,7 @@ impl<'a> Proposed<'a> {
     pub const fn above(&self) -> Stamp {
         match self {
             Self::Confirm | Self::Change(_) => Stamp(0),
-            Self::Write { above, .. } => *above,
+            Self::Write { above, .. } => above.stamp,
         }
     }
 

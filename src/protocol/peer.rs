@@ -450,7 +450,10 @@ mod tests {
     }
 
     fn proposed() -> [Proposed<'static>; 6] {
-        let write = |content| Proposed::Write { content, above: Stamp(0x0605) };
+        let write = |content| Proposed::Write {
+            content,
+            above: Version { stamp: Stamp(0x0605), writer: WriterId(7) },
+        };
         let value = |value, expires_at| write(Content::string(value, expires_at));
         [
             Proposed::Confirm,

@@ -12,7 +12,7 @@ use super::frame::{begin_frame, finish_frame};
 use super::peer_head::{kind, put_head};
 use super::{Fault, Field, FrameLimits};
 use crate::message::peer::{Content, Kind, LastAcceptance, OperationId, Proposal, Proposed, Report};
-use crate::types::{Epoch, NodeNumber, Stamp, Version};
+use crate::types::{Epoch, NodeNumber, Stamp, Version, WriterId};
 
 /// Numbers of proposals; that of the cell's content follows for a write.
 mod proposed {
@@ -21,6 +21,8 @@ mod proposed {
     pub(super) const CHANGE_REPORTED: u8 = 3;
     pub(super) const CHANGE_PROMISED: u8 = 4;
     pub(super) const WRITE: u8 = 16;
+    /// A write that names the writer of its version too.
+    pub(super) const NAMED_WRITE: u8 = 128;
 }
 
 /// Appends a frame with `proposal` to `out`.
@@ -33,14 +35,21 @@ pub fn encode_proposal(proposal: &Proposal<'_>, out: &mut Vec<u8>) {
             Some(_) => (proposed::CHANGE_REPORTED, change),
             None => (proposed::CHANGE, change),
         },
-        Proposed::Write { content, .. } => (proposed::WRITE + content_of(&content.kind()), content.value()),
+        Proposed::Write { content, above } => {
+            let first =
+                if above.writer == WriterId::default() { proposed::WRITE } else { proposed::NAMED_WRITE };
+            (first + content_of(&content.kind()), content.value())
+        }
     };
     let kind = if proposal.durable { kind::PROPOSE | kind::DURABLE } else { kind::PROPOSE };
     put_head(kind, detail, proposal.remaining_ms, proposal.operation, out);
     out.extend_from_slice(&proposal.epoch.0.to_le_bytes());
     out.extend_from_slice(&wire_length(proposal.key.len()).to_le_bytes());
     if let Proposed::Write { content, above } = proposal.proposed {
-        out.extend_from_slice(&above.0.to_le_bytes());
+        match detail {
+            proposed::NAMED_WRITE.. => out.extend_from_slice(&version_bytes(above)),
+            _ => out.extend_from_slice(&above.stamp.0.to_le_bytes()),
+        }
         if let Content::Value { expires_at: Some(at), .. } = content {
             out.extend_from_slice(&at.0.to_le_bytes());
         }
@@ -81,8 +90,17 @@ pub(super) fn decode<'a>(
     mut reader: Reader<'a>,
     limits: &FrameLimits,
 ) -> Result<(&'a [u8], Proposed<'a>), Malformed> {
-    if let Some(content) = detail.checked_sub(proposed::WRITE) {
-        let above = Stamp(reader.u64(Field::Version)?);
+    if detail >= proposed::WRITE {
+        let (content, above) = match detail.checked_sub(proposed::NAMED_WRITE) {
+            Some(content) => (content, reader.version(Field::Version)?),
+            None => {
+                let stamp = Stamp(reader.u64(Field::Version)?);
+                (detail - proposed::WRITE, Version { stamp, writer: WriterId::default() })
+            }
+        };
+        if detail >= proposed::NAMED_WRITE && (above.writer == WriterId::default() || above.is_ballot()) {
+            return Err(Malformed::new(Field::Version, Fault::Undefined));
+        }
         let kind = kind_of(content, &mut reader)?;
         let key = reader.bytes(key_bytes, Field::Key)?;
         let value = reader.rest();

@@ -87,7 +87,11 @@ impl Cells for Store {
         let hash = self.hash(key);
         let entry = self.table.entry(hash, key);
         let (cell, bounds) = (entry.cell(), self.promises.bounds(hash));
-        let is_recent = |promised: Version| promised.stamp.wall().after(BUSY_KEY_TIME) > ballot.stamp.wall();
+        let is_recent = |promised: Version| {
+            let is_unused = holds_off(promised, cell.map(rank).unwrap_or_default(), ballot);
+            seeded_bug!(OfferPassesPromise => let is_unused = false);
+            is_unused || promised.stamp.wall().after(BUSY_KEY_TIME) > ballot.stamp.wall()
+        };
         let is_free =
             !bounds.promised.is_some_and(is_recent) && self.refuses_ballot(cell, &bounds, ballot).is_none();
         let room = is_free.then(|| {
@@ -331,6 +335,8 @@ impl Store {
         from: Source,
         now: WallTime,
     ) -> Result<Merged, OutOfMemory> {
+        let (is_reader, from) =
+            if from == Source::WriteBack { (true, Source::Repair) } else { (false, from) };
         let entry = self.table.entry(hash, key);
         let bounds = self.promises.bounds(hash);
         let present = entry.cell().map(rank).unwrap_or_default();
@@ -359,7 +365,11 @@ impl Store {
                 && entry.cell().is_none();
             return Ok(if is_included { Merged::Stored { existed: false } } else { Merged::Bound(by) });
         }
-        if from == Source::Client
+        // A reader must not complete a write that a promise holds off.
+        let is_fresh =
+            || !cell.version.is_ballot() && now.0 < cell.version.stamp.wall().0 + PROMISE_HOLDS_OFF_MS;
+        seeded_bug!(ReaderPassesPromise => let is_reader = false);
+        if (from == Source::Client || is_reader && is_fresh())
             && let Some(by) = bounds.promised.filter(|promised| holds_off(*promised, present, cell.version))
         {
             return Ok(Merged::Bound(Superseded { by, what: Supersession::Promise }));

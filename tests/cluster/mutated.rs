@@ -80,7 +80,10 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
             let proposed = match kind {
                 8 => Proposed::Confirm,
                 12 => Proposed::Change(&value),
-                _ => Proposed::Write { content, above: next.stamp },
+                _ => Proposed::Write {
+                    content,
+                    above: Version { writer: WriterId(next.writer.0 % 4), ..next },
+                },
             };
             let promise = random.bool().then_some((next, Room::Bytes(random.u32(..))));
             let rank = random.bool().then(|| cell.rank());

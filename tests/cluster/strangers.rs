@@ -259,7 +259,10 @@ fn a_write_proposed_above_every_clock_leaves_the_clocks_where_they_are() {
                     remaining_ms: 60_000,
                     key: key.as_bytes(),
                     report: None,
-                    proposed: Proposed::Write { content, above },
+                    proposed: Proposed::Write {
+                        content,
+                        above: annulus::types::Version { stamp: above, ..Default::default() },
+                    },
                     durable: false,
                 };
                 let mut bytes = Vec::new();

@@ -277,13 +277,22 @@ fn proposals() {
         proposal(Proposed::Change(b"c")),
         "1C 00 00 00 08 01 09 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 6B 65 79 63"
     );
+    let unnamed = Version { stamp: Stamp(7), writer: WriterId(0) };
     assert_eq!(
-        proposal(Proposed::Write { content: Content::string(b"v", Some(EXPIRES_AT)), above: Stamp(7) }),
+        proposal(Proposed::Write {
+            content: Content::Tombstone,
+            above: Version { writer: WriterId(6), ..unnamed }
+        }),
+        "27 00 00 00 08 84 09 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 07 00 00 00 \
+        00 00 00 00 06 00 00 00 6B 65 79"
+    );
+    assert_eq!(
+        proposal(Proposed::Write { content: Content::string(b"v", Some(EXPIRES_AT)), above: unnamed }),
         "2C 00 00 00 08 12 09 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 07 00 00 00 \
         00 00 00 00 00 F0 68 C8 98 01 00 00 6B 65 79 76"
     );
     assert_eq!(
-        proposal(Proposed::Write { content: Content::Tombstone, above: Stamp(0) }),
+        proposal(Proposed::Write { content: Content::Tombstone, above: Version::default() }),
         "23 00 00 00 08 14 09 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 00 00 00 00 \
         00 00 00 00 6B 65 79"
     );

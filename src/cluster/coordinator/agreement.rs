@@ -16,7 +16,7 @@ use crate::cluster::coordinator::replicas::Replicas;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposal, Proposed, Report};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp};
+use crate::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Version};
 
 impl Wanted<'_> {
     /// Whether it is a plain write for which the majority of consensus is not enough.
@@ -29,14 +29,18 @@ impl Wanted<'_> {
 impl Coordinator {
     /// Returns what is to be proposed for an operation; `None` if the operation needs no consensus.
     pub(super) fn to_propose<'a>(&self, ask: &Ask<'a>) -> Option<Proposed<'a>> {
+        let (now, level) = (self.common.now, ask.context.level);
+        let is_contended =
+            || self.contended.has(ask.hash, now) && matches!(level, Level::Quorum | Level::Linearizable);
         match ask.action {
             Action::Change { change, .. } => Some(Proposed::Change(change)),
             Action::Confirm => Some(Proposed::Confirm),
+            Action::Get if is_contended() => Some(Proposed::Confirm),
             Action::Put { value, expires_at }
-                if self.common.now < self.common.cramped_until && ask.context.level != Level::One =>
+                if now < self.common.cramped_until && level != Level::One || is_contended() =>
             {
                 let content = Kind::string(expires_at).with(value);
-                Some(Proposed::Write { content, above: Stamp::default() })
+                Some(Proposed::Write { content, above: Version::default() })
             }
             Action::Get | Action::Repair | Action::Put { .. } | Action::Remove => None,
         }

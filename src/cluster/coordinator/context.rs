@@ -18,7 +18,7 @@ use crate::cluster::coordinator::write_back::WriteBack;
 use crate::invariant::first_violation;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
-use crate::types::{KeyHash, Level, RequestContext, Version};
+use crate::types::{KeyHash, Level, RequestContext, Timestamp, Version};
 
 /// The next step of an operation.
 pub(super) enum Step {
@@ -71,6 +71,9 @@ pub(super) struct OperationContext {
     pub(super) spare: Set,
     /// Replicas took longer than usual and were asked again.
     pub(super) hedged: bool,
+    /// When the present round began, and the replicas that had not answered it when they were first asked again.
+    pub(super) asked_at: Timestamp,
+    pub(super) late: Option<Set>,
     /// How often the read was repeated because the value had been replaced meanwhile.
     pub(super) reads_again: u8,
     pub(super) key_bytes: usize,
@@ -127,6 +130,8 @@ impl OperationContext {
             parked: none,
             spare: none,
             hedged: false,
+            asked_at: Timestamp::default(),
+            late: None,
             reads_again: 0,
             key_bytes: 0,
             buffer: Vec::new(),
@@ -188,7 +193,7 @@ impl OperationContext {
 
     /// Begins a round: answers to earlier ones no longer count.
     pub(super) fn new_round<O>(&mut self, env: &mut Env<'_, O>) {
-        self.round = env.next_round();
+        (self.round, self.asked_at, self.late) = (env.next_round(), env.now, None);
         self.pending = Set::default();
         self.parked = Set::default();
         self.spare = Set::default();

@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 pub use crate::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
 use crate::cluster::coordinator::ask::ClientTag;
-use crate::message::failure::Failure;
+use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{
-    Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Rank, ReplicaRequest,
-    ReplicaResponse, ReplicaResult, Summary,
+    Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Rank, ReplicaRefusal,
+    ReplicaRequest, ReplicaResponse, ReplicaResult, Summary,
 };
 use crate::types::{KeyHash, NodeNumber, Version, WallTime};
 
@@ -126,6 +126,7 @@ impl<'a> Effect<'a> {
             Ok(KeyReply::Removed { existed }) => ReplicaResult::Applied { existed },
             Ok(KeyReply::Collection(summary)) => ReplicaResult::Summary(Some(summary)),
             Ok(KeyReply::Absent) => ReplicaResult::Cell(None),
+            Err(Failure::Refused(Cause::NoProposer)) => ReplicaResult::Refused(ReplicaRefusal::NotServing),
             Ok(KeyReply::Same) => unreachable!("a paired read is not forwarded"),
             Err(Failure::Refused(cause)) => {
                 ReplicaResult::Proposal(ProposalOutcome::Refused(cause.refusal()))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::cluster::coordinator::counts::Counts;
+use crate::cluster::coordinator::patience::Patience;
 use crate::cluster::view::RoutingView;
 use crate::config::coordinator::KEEPS_MAX;
 use crate::config::{CRAMPED_FOR, CoordinatorConfig};
@@ -14,7 +15,9 @@ use crate::types::{Timestamp, WallTime};
 pub(super) struct Common {
     pub(super) view: Arc<RoutingView>,
     pub(super) clock: HybridClock,
+    /// Its `hedge_after` follows `patience`.
     pub(super) config: CoordinatorConfig,
+    pub(super) patience: Patience,
     pub(super) random: fastrand::Rng,
     pub(super) rounds: u32,
     pub(super) counts: Counts,
@@ -44,6 +47,7 @@ pub(super) struct Env<'a, O> {
     pub(super) view: &'a RoutingView,
     pub(super) clock: &'a mut HybridClock,
     pub(super) config: &'a CoordinatorConfig,
+    pub(super) patience: &'a mut Patience,
     pub(super) rounds: &'a mut u32,
     pub(super) counts: &'a mut Counts,
     pub(super) clock_bound: WallTime,
@@ -73,6 +77,7 @@ impl Common {
         Self {
             view,
             clock,
+            patience: Patience::new(config.hedge_after),
             config,
             random: fastrand::Rng::with_seed(seed),
             rounds: 0,
@@ -101,6 +106,7 @@ impl Common {
             view,
             clock,
             config,
+            patience,
             random,
             rounds,
             counts,
@@ -116,6 +122,7 @@ impl Common {
             view,
             clock,
             config,
+            patience,
             rounds,
             counts,
             clock_bound,

@@ -1,8 +1,9 @@
 //! Forwards an operation to the node that proposes for its key, and waits for the outcome.
 //!
-//! Invariant: a change is sent to one node, once; if the link to it breaks, or if it stands still, the outcome is
-//! unknown. A request that changes nothing may be sent to another node. The answer of the local replica that travels
-//! with a change is of the present epoch, and its ballot is sent only once.
+//! Invariant: a change is sent again only if its proposer has said that it has done nothing. If the link to that node
+//! breaks, or if it stands still, the outcome is unknown. A request that changes nothing may be sent to another node.
+//! The answer of the local replica that travels with a change is of the present epoch, and its ballot is sent only
+//! once.
 
 use crate::cluster::coordinator::context::{NoAnswer, OperationContext, Owed, State, Step};
 use crate::cluster::coordinator::effects::{Effect, Effects};
@@ -17,8 +18,9 @@ use crate::message::peer::{
     Cell, Kind, LastAcceptance, OperationId, Promise, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
     ReplicaResponse, ReplicaResult, ReplicaTask, Report, Summary,
 };
+use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, Level, NodeNumber, Stamp, Version};
+use crate::types::{Epoch, Level, NodeNumber, Stamp, Version, WriterId};
 
 #[derive(Default)]
 pub(super) struct Forward {
@@ -48,7 +50,7 @@ enum ProposedKind {
     Change,
     Write {
         kind: Kind,
-        above: Stamp,
+        above: Version,
     },
 }
 
@@ -82,7 +84,7 @@ impl Forward {
     pub(super) fn first_violation(&self, context: &OperationContext) -> Option<&'static str> {
         let Traces { touched, existed } = self.traces;
         let outranked =
-            matches!(self.proposed_kind, ProposedKind::Write { above, .. } if above > Stamp::default());
+            matches!(self.proposed_kind, ProposedKind::Write { above, .. } if above > Version::default());
         let asks = !context.pending.union(context.parked).is_empty();
         first_violation!([
             (!asks, "a forwarded operation asks no replica itself"),
@@ -128,7 +130,12 @@ impl Forward {
         }
         self.asked = Some(to);
         context.announce_shareable(env);
-        let (proposed, _) = self.proposed(context.value());
+        let (mut proposed, _) = self.proposed(context.value());
+        if let Proposed::Write { above, .. } = &mut proposed
+            && env.view.protocol < ProtocolVersions::V19
+        {
+            above.writer = WriterId::default();
+        }
         let proposal =
             Proposal { operation, epoch, remaining_ms, key: context.key(), report, proposed, durable };
         env.out.emit(Effect::Propose { to, proposal });
@@ -269,7 +276,7 @@ impl Forward {
                 self.unknown(context, env)
             }
             ReplicaResult::Proposal(ProposalOutcome::Refused(reason)) => context.refuse(env, reason.into()),
-            // The node is in another epoch and has done nothing: it, or another one, is asked again.
+            // The node is in another epoch, or stops, and has done nothing: it, or another one, is asked again.
             ReplicaResult::Refused(_) if self.left.is_none() => {
                 self.asked = None;
                 Step::Wait
@@ -308,6 +315,11 @@ impl Forward {
             return Step::Become(State::Read(Read::after(confirmed)));
         }
         context.refuse(env, Cause::ReadUnconfirmed)
+    }
+
+    /// Forgets that this node was asked, because it has done nothing.
+    pub(super) fn take_back(&mut self, node: NodeNumber) {
+        self.asked.take_if(|asked| *asked == node && self.left.is_none() && !self.done);
     }
 
     pub(super) fn lost<O: Effects>(

@@ -20,6 +20,7 @@
 mod agreement;
 mod ask;
 mod claims;
+mod contended;
 mod context;
 mod counts;
 mod effects;
@@ -29,6 +30,7 @@ mod invariants;
 mod newest;
 mod operation;
 mod paired_reads;
+mod patience;
 mod proposer;
 mod read;
 mod read_repair;
@@ -48,10 +50,13 @@ use slab::Slab;
 
 use crate::cluster::view::RoutingView;
 use crate::config::CoordinatorConfig;
+use crate::config::coordinator::CONTENDED_FOR_HEDGES;
 use crate::config::link::UNANSWERED_TENTHS;
 use crate::hybrid_clock::HybridClock;
 use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{LastAcceptance, OperationId, ReplicaRefusal, ReplicaResponse, ReplicaResult};
+use crate::message::peer::{
+    LastAcceptance, OperationId, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
+};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Level, NodeNumber, Timestamp, WallTime, WriterId};
 
@@ -81,6 +86,7 @@ pub struct Coordinator {
     proposers: Proposers,
     timers: Timers,
     unsent_reads: UnsentReads,
+    contended: contended::ContendedKeys,
     /// Reusable buffers.
     spare: Vec<Vec<u8>>,
     /// The keys that this worker proposes for.
@@ -102,6 +108,7 @@ impl Coordinator {
             proposers: Proposers::default(),
             timers: Timers::default(),
             unsent_reads: UnsentReads::default(),
+            contended: Default::default(),
             spare: Vec::new(),
             share: Share::default(),
             repair_sampler: ReadRepairSampler::default(),
@@ -171,6 +178,7 @@ impl Coordinator {
     #[inline]
     pub fn observe(&mut self, now: Timestamp, wall: WallTime) {
         self.common.now = now;
+        self.common.config.hedge_after = self.common.patience.at(now, self.common.config.timeout);
         self.common.favourite = self.common.random.u32(..);
         self.common.clock.observe(wall);
     }
@@ -290,7 +298,8 @@ impl Coordinator {
         let deadline = begun.after(self.common.config.timeout_for(bytes));
         let slot = self.operations.insert(Operation::new(ask, replicas, buffer, deadline, read, out));
         self.with(slot, out, Operation::start);
-        let operation = self.operations.get(slot)?;
+        let operation = self.operations.get_mut(slot)?;
+        operation.count_from(begun);
         let (hedge_after, generation) =
             (self.common.config.hedge_after_for(operation.value_bytes()), operation.generation);
         self.timers.push((begun.after(hedge_after), slot as u32, generation));
@@ -382,6 +391,18 @@ impl Coordinator {
         }
     }
 
+    /// Takes back the proposals that a stopping node has not answered, and will not act on. Call
+    /// [`link_lost`](Self::link_lost) next: the following proposer then gets them.
+    pub fn node_stops(&mut self, node: NodeNumber) {
+        seeded_bug!(GoodbyeIgnored => return);
+        self.operations.iter_mut().for_each(|(_, operation)| operation.take_back(node));
+    }
+
+    /// Has the requests that wait here for locks ask another proposer, because this node stops.
+    pub fn turn_away_parked(&mut self, out: &mut impl Effects) {
+        self.with_proposers(out, Proposers::turn_away_parked);
+    }
+
     /// How long a node may leave messages unanswered before others propose in its place.
     #[must_use]
     pub fn unanswered_max(&self) -> Duration {
@@ -398,9 +419,9 @@ impl Coordinator {
         seeded_bug!(WritesOutliveFlush => let was_flushed = false);
         if was_flushed {
             for slot in self.slots() {
-                self.with(slot, out, Operation::end_before_flush);
+                self.with(slot, out, |operation, env| operation.end_before_flush(&view, env));
             }
-            self.with_proposers(out, Proposers::end_before_flush);
+            self.with_proposers(out, |proposers, env| proposers.end_before_flush(&view, env));
         }
         self.common.view = view;
         if !same_epoch {
@@ -427,6 +448,12 @@ impl Coordinator {
             let in_transfer = operation.is_in_transfer(slot, out);
             let deadline = operation.deadline_if(in_transfer);
             let overdue = now >= deadline;
+            // Its present round may have begun after the timer was set.
+            let late_at = operation.late_at(&self.common.config).min(deadline);
+            if now < late_at {
+                self.timers.push((late_at, slot, generation));
+                continue;
+            }
             self.with(slot as usize, out, |operation, env| {
                 if overdue { operation.expire(env) } else { operation.hedge(in_transfer, env) }
             });
@@ -482,6 +509,10 @@ impl Coordinator {
                 let ((client, hash, key), (proposed, traces)) = (operation.of(), operation.proposed());
                 let (deadline, context) = (operation.deadline, operation.request());
                 self.common.counts.reads_confirmed += u64::from(ended == Ended::NeedsConsensus);
+                if !matches!(proposed, Proposed::Change(_)) {
+                    let period = self.common.config.hedge_after * CONTENDED_FOR_HEDGES;
+                    self.contended.note(hash, self.common.now, period);
+                }
                 operation.announce_shareable(out);
                 let requester = None;
                 let wanted = Wanted {

@@ -15,6 +15,8 @@ use crate::cluster::coordinator::read::Read;
 use crate::cluster::coordinator::replicas::{Replicas, Set};
 use crate::cluster::coordinator::value::long;
 use crate::cluster::coordinator::write::Write;
+use crate::cluster::view::RoutingView;
+use crate::config::CoordinatorConfig;
 use crate::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
 use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
@@ -81,6 +83,8 @@ impl Operation {
             parked: Set::default(),
             spare: Set::default(),
             hedged: false,
+            asked_at: Timestamp::default(),
+            late: None,
             reads_again: 0,
             key_bytes: ask.key.len(),
             buffer,
@@ -161,6 +165,18 @@ impl Operation {
         }
     }
 
+    /// Has the time of its first round count from `begun`. A paired read has waited for its answer since then.
+    pub(super) const fn count_from(&mut self, begun: Timestamp) {
+        self.context.asked_at = begun;
+    }
+
+    /// When the answers to its present round are late. That is at once if it waits for something else too.
+    pub(super) fn late_at(&self, config: &CoordinatorConfig) -> Timestamp {
+        let OperationContext { pending, parked, asked_at, .. } = self.context;
+        let awaits_answers = !pending.is_empty() && parked.is_empty();
+        if awaits_answers { asked_at.after(config.hedge_after) } else { Timestamp::default() }
+    }
+
     /// The deadline; it is extended, within a bound, while a long message is in transfer.
     pub(super) fn deadline_if(&self, in_transfer: bool) -> Timestamp {
         if in_transfer { self.deadline.after(EXTENSION_MAX) } else { self.deadline }
@@ -194,10 +210,16 @@ impl Operation {
         self.enter(env)
     }
 
-    /// Ends a write that a replica may have applied: it could be read, be removed by the flush, and be read again.
-    pub(super) fn end_before_flush<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Progress {
+    /// Ends a write that a replica may have applied, if the `next` view has a flush of its key: it could be read, be
+    /// removed by the flush, and be read again.
+    pub(super) fn end_before_flush<O: Effects>(
+        &mut self,
+        next: &RoutingView,
+        env: &mut Env<'_, O>,
+    ) -> Progress {
+        let is_flushed = next.flush_of(self.context.key()) != env.view.flush_of(self.context.key());
         match &self.state {
-            State::Write(write) if write.may_be_applied(&self.context) => self.expire(env),
+            State::Write(write) if is_flushed && write.may_be_applied(&self.context) => self.expire(env),
             _ => Ok(()),
         }
     }
@@ -237,6 +259,9 @@ impl Operation {
         if !self.context.pending.remove(place) {
             return Ok(());
         }
+        if self.context.late.is_some_and(|late| late.contains(place)) && self.client().is_some() {
+            env.patience.note_answer(self.context.asked_at, env.now);
+        }
         let step = match &mut self.state {
             State::Write(write) => write.answer(place, result, &mut self.context, env),
             State::Read(read) => read.answer(place, result, &mut self.context, env),
@@ -272,6 +297,12 @@ impl Operation {
         if self.context.pending.remove(place) { self.no_answer(NoAnswer::Lost, env) } else { Ok(()) }
     }
 
+    pub(super) fn take_back(&mut self, node: NodeNumber) {
+        if let State::Forward(forward) = &mut self.state {
+            forward.take_back(node);
+        }
+    }
+
     /// Stops waiting for a node that does not answer to propose the operation. A long value may take its time.
     pub(super) fn node_silent<O: Effects>(&mut self, node: NodeNumber, env: &mut Env<'_, O>) -> Progress {
         let is_long = self.context.value().len() >= LONG_VALUE_BYTES_MIN;
@@ -291,6 +322,10 @@ impl Operation {
         }
         if !matches!(self.state, State::BackgroundRepair(_) | State::Forward(_)) {
             env.counts.operations_hedged += u64::from(!std::mem::replace(&mut self.context.hedged, true));
+        }
+        // A long value takes its own time.
+        if self.value_bytes() < LONG_VALUE_BYTES_MIN {
+            self.context.late.get_or_insert(self.context.pending);
         }
         // A write has asked all replicas, so it waits for the one that answers.
         if let (State::Read(_), Some(late)) = (&self.state, self.context.pending.iter().next()) {
@@ -355,7 +390,7 @@ impl Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Stamp, Timestamp};
+    use crate::types::{Stamp, Timestamp, Version};
 
     /// An operation that has asked the first of three replicas.
     fn under_way(state: State) -> Operation {
@@ -399,7 +434,8 @@ mod tests {
     #[test]
     fn each_invariant_of_a_forwarded_operation_is_checked() {
         let told = |traces, asks: bool, above| {
-            let proposed = Proposed::Write { content: Kind::Tombstone.with(b""), above: Stamp(above) };
+            let above = Version { stamp: Stamp(above), ..Version::default() };
+            let proposed = Proposed::Write { content: Kind::Tombstone.with(b""), above };
             let (client, hash, deadline) = (ClientTag(0), KeyHash(0), Timestamp(1));
             let (requester, key, context) = (None, &[][..], RequestContext::default());
             let wanted =

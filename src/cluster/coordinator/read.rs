@@ -12,6 +12,7 @@ use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::newest::Newest;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::coordinator::write_back::WriteBack;
+use crate::config::coordinator::PROMISE_IS_FRESH_FOR;
 use crate::config::link::BULKY_VALUE_BYTES_MIN;
 use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::Cause;
@@ -206,6 +207,18 @@ impl Read {
         }
         let Some(newest) = self.newest.cell else { return self.finish(None, context, env) };
         let wall = env.clock.wall();
+        // A round may be under way. A write-back would use up its promises, and its proposer shares it with reads.
+        let (version, is_ballot) = (newest.rank.version, newest.rank.version.is_ballot());
+        seeded_bug!(ReaderPassesPromise => let is_ballot = false);
+        if is_ballot
+            && !quorum.is_met(self.newest.holders)
+            && wall < version.stamp.wall().after(PROMISE_IS_FRESH_FOR)
+            && matches!(context.level(), Level::Quorum | Level::Linearizable)
+            && !self.passes_locks
+        {
+            env.counts.reads_divergent += 1;
+            return Step::Agree;
+        }
         // At level `one` the value may have to be written back even if it has expired by this node's clock.
         let is_needed = newest.kind.is_live(wall)
             || context.level() == Level::One && matches!(newest.kind, Kind::Value { .. });

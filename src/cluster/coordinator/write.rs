@@ -87,8 +87,7 @@ impl Write {
 
     /// Returns the value, to be proposed as a change, and the effects that the write may already have had.
     pub(super) fn handed_over<'v>(&self, value: &'v [u8]) -> (Proposed<'v>, Traces) {
-        let copies = self.version.filter(|_| self.touched);
-        let above = copies.map_or(Stamp::default(), |version| version.stamp);
+        let above = self.version.filter(|_| self.touched).unwrap_or_default();
         let traces = Traces { touched: self.touched, existed: self.existed };
         (Proposed::Write { content: self.kind.with(value), above }, traces)
     }

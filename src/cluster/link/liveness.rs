@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use crate::config::link::{HEARTBEAT_INTERVAL, SILENCE_MAX};
+use crate::config::link::{HEARTBEAT_AFTER_SILENCE, HEARTBEAT_INTERVAL, SILENCE_MAX};
+use crate::seeded_bug::seeded_bug;
 use crate::types::Timestamp;
 
 /// State of an established link.
@@ -15,19 +16,29 @@ pub struct LinkLiveness {
     sent_at: Timestamp,
     /// Since when an answer is expected and nothing has arrived.
     silent_since: Option<Timestamp>,
+    /// Whether a heartbeat was sent since then.
+    has_called: bool,
 }
 
 impl LinkLiveness {
     /// The state of a link established at `now`.
     #[must_use]
     pub const fn new(now: Timestamp) -> Self {
-        Self { sent_at: now, silent_since: None }
+        Self { sent_at: now, silent_since: None, has_called: false }
     }
 
     /// Whether a heartbeat is due, unless something else is sent.
     #[must_use]
     pub fn wants_heartbeat(&self, now: Timestamp) -> bool {
-        now >= self.sent_at.after(HEARTBEAT_INTERVAL)
+        // Some messages get their answer late, or none. That must not make a healthy node look silent.
+        let is_in_doubt = !self.has_called && self.is_silent_for(now, HEARTBEAT_AFTER_SILENCE);
+        seeded_bug!(SilenceNotProbed => let is_in_doubt = false);
+        is_in_doubt || now >= self.sent_at.after(HEARTBEAT_INTERVAL)
+    }
+
+    /// Notes that a heartbeat was sent.
+    pub const fn note_called(&mut self) {
+        self.has_called = true;
     }
 
     /// Notes that messages were sent.
@@ -47,7 +58,7 @@ impl LinkLiveness {
 
     /// Notes that something arrived.
     pub fn note_received(&mut self) {
-        self.silent_since = None;
+        (self.silent_since, self.has_called) = (None, false);
     }
 
     /// Whether the other end has been silent for too long.

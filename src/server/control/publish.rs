@@ -91,6 +91,8 @@ impl Publisher {
         let cluster_view = PublishedView {
             epoch: topology.epoch,
             flushed: topology.flush.epoch,
+            flushed_spaces: topology.flush.spaces.epochs.clone(),
+            protocol: topology.protocol,
             ring,
             next_ring,
             receiving: topology.receiving(own),

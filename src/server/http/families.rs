@@ -195,10 +195,7 @@ pub(super) static FAMILIES: [Family; 132] = [
         "Writes sent again above a higher version; many mean contended keys or clocks that differ.",
     ),
     counter("writes_handed_over", "Plain writes that needed consensus because of changes of the same key."),
-    counter(
-        "operations_hedged",
-        "Operations that took longer than 10 ms, so that replicas were asked again.",
-    ),
+    counter("operations_hedged", "Operations whose answers were late, so that replicas were asked again."),
     gauge("operations_under_way", "Operations of clients that wait for replicas."),
     counter("rounds_prepared", "Rounds of consensus that took two round trips."),
     counter("rounds_fast_path", "Rounds of consensus that took one round trip."),

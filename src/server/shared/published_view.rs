@@ -9,6 +9,7 @@ use crate::cluster::membership::connectivity::Apart;
 use crate::cluster::replica::ReplicaRole;
 use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
+use crate::space::Space;
 use crate::types::{Epoch, Incarnation, NodeNumber, WallTime};
 
 /// The state of the cluster that a worker uses until it gets a newer one.
@@ -17,6 +18,10 @@ pub(crate) struct PublishedView {
     pub(crate) epoch: Epoch,
     /// The epoch of the last flush.
     pub(crate) flushed: Epoch,
+    /// The same for each space that has had one; empty if every flush was of all keys.
+    pub(crate) flushed_spaces: BTreeMap<Space, Epoch>,
+    /// The version of the protocol that all nodes speak.
+    pub(crate) protocol: u8,
     /// The owners of keys; empty before the cluster is open and the log has this process's incarnation.
     pub(crate) ring: Arc<Ring>,
     /// The future owners, during a rebalance.
@@ -63,7 +68,8 @@ impl PublishedView {
         view.set_recovering(self.recovering.iter().copied());
         view.set_revoked(self.revoked.iter().copied());
         view.set_streamed(self.streamed.iter().copied());
-        view.flushed = self.flushed;
+        (view.flushed, view.protocol) = (self.flushed, self.protocol);
+        view.flushed_spaces.clone_from(&self.flushed_spaces);
         (view.next_ring, view.receiving) = (self.next_ring.clone(), self.receiving);
         view
     }

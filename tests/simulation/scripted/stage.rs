@@ -45,6 +45,9 @@ pub(crate) const KEY: &[u8] = b"key";
 /// A node that is not a replica.
 pub(crate) const FAR: NodeNumber = NodeNumber(100);
 
+/// The clock of a reader that writes back the cells of rounds, because those must have ended by then.
+pub(crate) const LATER_MS: u32 = 600;
+
 /// Clients with numbers from here are other nodes, which forward operations.
 const INBOUND: u64 = 1 << 32;
 

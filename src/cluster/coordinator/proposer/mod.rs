@@ -19,6 +19,7 @@ use crate::cluster::coordinator::effects::{Effect, Effects, EvaluatedAside};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Replicas;
 use crate::cluster::coordinator::timers::Timers;
+use crate::cluster::view::RoutingView;
 use crate::config::coordinator::HISTORY_BYTES_MAX;
 use crate::config::link::EXTENSION_MAX;
 use crate::message::failure::{Cause, Failure};
@@ -202,9 +203,19 @@ impl Proposers {
         self.with_each(env, |proposer, env| proposer.link_lost(node, env));
     }
 
-    /// Ends what must not continue after a flush.
-    pub(super) fn end_before_flush<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        self.with_each(env, Proposer::end_before_flush);
+    /// Ends what must not continue after the flushes of the `next` view.
+    pub(super) fn end_before_flush<O: Effects>(&mut self, next: &RoutingView, env: &mut Env<'_, O>) {
+        self.with_each(env, |proposer, env| {
+            if next.flush_of(&proposer.key) != env.view.flush_of(&proposer.key) {
+                proposer.end_before_flush(env);
+            }
+        });
+    }
+
+    pub(super) fn turn_away_parked<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        self.with_each(env, |proposer, env| {
+            proposer.refuse_parked(Timestamp(u64::MAX), Cause::NoProposer, env)
+        });
     }
 
     /// Starts over in a new epoch.

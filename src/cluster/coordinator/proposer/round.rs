@@ -30,6 +30,7 @@ mod parked;
 mod promises;
 mod timeout;
 mod values;
+mod writes;
 
 use std::collections::VecDeque;
 
@@ -42,7 +43,8 @@ use crate::cluster::coordinator::effects::{Effect, Effects, Evaluated};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::cluster::coordinator::value::Value;
-use crate::config::coordinator::{HEDGES_MAX, ROUNDS_AT_ONCE};
+use crate::config::coordinator::{PROMISE_IS_FRESH_FOR, ROUNDS_AT_ONCE};
+use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, ReplicaTask, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
@@ -68,14 +70,11 @@ enum Phase {
 struct RoundReplies {
     first: Vec<u8>,
     others: Vec<Vec<u8>>,
+    /// The plain write on which they are based, if any.
+    built_on: Option<Version>,
 }
 
 impl RoundReplies {
-    /// The reply to a plain write, which says whether the key `existed`.
-    fn of_write(existed: bool) -> Self {
-        Self { first: vec![u8::from(existed)], others: Vec::new() }
-    }
-
     /// Number of changes, counted from the front of the queue.
     fn count(&self) -> usize {
         1 + self.others.len()
@@ -95,6 +94,7 @@ struct Round {
     number: u32,
     before: u32,
     ballot: Version,
+    asked_at: Timestamp,
     /// Replicas that have not answered, and those that will be asked again because of another epoch.
     pending: Set,
     parked: Set,
@@ -128,6 +128,8 @@ pub(super) struct Proposer {
     parked: Vec<Change>,
     /// Number of requests at the front of the queue that arrived before the replicas were last asked to promise.
     prepared_for: usize,
+    /// The same for the last request to accept.
+    accepted_for: usize,
     /// Bytes of the queue and of the parked requests.
     queue_bytes: usize,
     /// Number of durable ones. While there is one, all requests are durable: a round may decide many.
@@ -161,6 +163,8 @@ pub(super) struct Proposer {
     failures: u32,
     /// Until when another proposer of the key is expected, because a round has failed.
     competes_until: Timestamp,
+    /// The latest plain writes on which rounds were based.
+    built_on: VecDeque<Version>,
     /// Whether the last round has stored a plain write.
     follows_write: bool,
     evaluated: Evaluated,
@@ -178,6 +182,7 @@ impl Proposer {
             queue: VecDeque::new(),
             parked: Vec::new(),
             prepared_for: 0,
+            accepted_for: 0,
             queue_bytes: 0,
             durable: 0,
             busy: 0,
@@ -198,6 +203,7 @@ impl Proposer {
             attempts: Vec::new(),
             failures: 0,
             competes_until: Timestamp::default(),
+            built_on: VecDeque::new(),
             follows_write: false,
             evaluated: Evaluated::default(),
         }
@@ -217,6 +223,7 @@ impl Proposer {
         self.forget_patches();
         self.value.clear(bytes_max);
         self.attempts.clear();
+        self.built_on.clear();
     }
 
     /// The client of the present change, if any.
@@ -252,6 +259,7 @@ impl Proposer {
     fn take(&mut self, place: usize) -> Option<Change> {
         let change = self.queue.remove(place)?;
         self.prepared_for -= usize::from(place < self.prepared_for);
+        self.accepted_for -= usize::from(place < self.accepted_for);
         self.queue_bytes -= change.bytes.len();
         self.durable -= usize::from(change.durable);
         Some(change)
@@ -288,6 +296,7 @@ impl Proposer {
     fn resume<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         while self.is_idle() {
             self.clean_up(env);
+            self.gather(env);
             if self.queue.is_empty() {
                 return;
             }
@@ -314,7 +323,8 @@ impl Proposer {
 
     fn new_round<O>(&mut self, env: &mut Env<'_, O>) {
         let (before, ballot) = (self.round.number, self.round.ballot);
-        self.round = Round { number: env.next_round(), before, ballot, ..Round::default() };
+        self.round =
+            Round { number: env.next_round(), before, ballot, asked_at: env.now, ..Round::default() };
     }
 
     fn send<O: Effects>(&mut self, place: usize, task: ReplicaTask<'_>, env: &mut Env<'_, O>) {
@@ -346,6 +356,9 @@ impl Proposer {
                 return;
             }
             self.promises.whole.remove(place);
+            if !self.is_idle() && from != env.view.own && self.value_bytes() < LONG_VALUE_BYTES_MIN {
+                env.patience.note_answer(self.round.asked_at, env.now);
+            }
             match self.phase {
                 Phase::Preparing => self.handle_promise(place, result, env),
                 Phase::Accepting => self.handle_acceptance(place, result, env),
@@ -363,7 +376,8 @@ impl Proposer {
 
     /// Remembers the ballot that replicas have promised for the next change.
     fn ride<O>(&mut self, next: Option<Version>, promised_by: Set, env: &Env<'_, O>) {
-        let (until, over) = (env.now.after(env.config.timeout), self.base.map(|base| base.rank));
+        let (until, over) =
+            (env.now.after(env.config.timeout.min(PROMISE_IS_FRESH_FOR)), self.base.map(|base| base.rank));
         let Acceptances { asked, given: accepted, refused, .. } = self.acceptances;
         let expected = next.map_or(Set::default(), |_| asked.without(accepted).without(refused));
         self.next = NextBallot { ballot: next, given: promised_by, expected, until, over };

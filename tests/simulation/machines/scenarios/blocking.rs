@@ -139,7 +139,8 @@ fn wait_idly(cluster: &Rc<Cluster>) -> Verdict {
             waiters.push(block(cluster, node, &command.split(' ').collect::<Vec<_>>())?);
         }
     }
-    cluster.sleep_ms(2_000);
+    // The first tries have changed the stream, which the other waiters learn with their renewals.
+    cluster.sleep_ms(6_000);
     let requests = Rc::new(Cell::new(0));
     let counted = Rc::clone(&requests);
     let trap = Trap::set(cluster, move |sent: &Sent<'_>| {

@@ -88,15 +88,16 @@ fn a_change_whose_key_is_collected(bug: SeededBug) -> Vec<String> {
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     change(&mut proposer, &mut told, stage.store(n0), KEY, b"+");
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);
-    stage.wall = WallTime(WALL.0 + 5000);
-    let begun = 5_000_000_000;
+    stage.wall = WallTime(WALL.0 + 400);
+    let begun = 400_000_000;
     proposer.observe(Timestamp(begun), stage.wall);
     change(&mut proposer, &mut told, stage.store(n0), KEY, b"+");
     stage.deliver(&mut proposer, &mut told, &[n0]);
     for (node, bytes) in std::mem::take(&mut told.sent) {
         stage.serve(node, &bytes);
     }
-    stage.stores = Stage::new(3).stores;
+    (stage.stores, stage.wall) = (Stage::new(3).stores, WallTime(WALL.0 + 5000));
+    proposer.observe(Timestamp(begun), stage.wall);
     with_bug(bug, || {
         for step in 1..=110 {
             proposer.handle_timeout(Timestamp(begun + step * 10_000_000), &mut told);

@@ -5,6 +5,7 @@
 
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
+use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, Content};
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
@@ -30,7 +31,7 @@ fn acceptances_that_are_asked_for_again() -> [Vec<String>; 2] {
     increment(&mut second, &mut second_told, stage.store(n0), KEY);
     stage.deliver(&mut second, &mut second_told, &[n0, n1, n0, n1]);
     println!("the first is asked for again");
-    first.handle_timeout(Timestamp(20_000_000), &mut told);
+    first.handle_timeout(Timestamp(10_000_000).after(ACCEPT_REPEATED_AFTER), &mut told);
     stage.deliver(&mut first, &mut told, &[n0, n1].repeat(6));
     [told.told, second_told.told]
 }
@@ -117,21 +118,24 @@ fn a_change_that_is_told_to_be_none_does_not_come_later() {
 /// A read by consensus finds no key, and all replicas have promised a ballot for it. Two seconds later the key is set
 /// at n1 and n2, and another client reads it.
 fn a_look_behind_a_write_that_one_replica_missed() -> Vec<String> {
-    let mut stage = Stage::new(3);
-    let [n0, n1, n2] = replicas();
-    let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
+    let mut stage = Stage::new(5);
+    // Where two replicas are a majority, so old a promise is not used.
+    let ring = ring(5, 5);
+    let all = ring.preference_list(store().hash(KEY).token()).to_vec();
+    let (n0, view) = (all[0], RoutingView::new(Epoch(1), ring, all[0], all.iter().copied()));
+    let (mut proposer, mut told) = coordinator(view, 2, 0);
     change(&mut proposer, &mut told, stage.store(n0), KEY, b"?");
-    stage.deliver(&mut proposer, &mut told, &[n0, n1, n2]);
+    stage.deliver(&mut proposer, &mut told, &all);
     let set =
         Version { stamp: Stamp::at(WallTime(WALL.0 + 1500)), writer: WriterId::new(9, 0).expect("few") };
     let content = Content::string(b"5", None);
-    stage.put(&[n1, n2], KEY, Cell { version: set, content });
+    stage.put(&all[1..], KEY, Cell { version: set, content });
     println!("another look");
     stage.wall = WallTime(WALL.0 + 2000);
     proposer.observe(Timestamp(2_000_000_000), stage.wall);
     change(&mut proposer, &mut told, stage.store(n0), KEY, b"?");
     for _ in 0..4 {
-        stage.deliver(&mut proposer, &mut told, &[n0, n1, n2]);
+        stage.deliver(&mut proposer, &mut told, &all);
     }
     told.told
 }

@@ -3,6 +3,7 @@
 
 use annulus::cluster::coordinator::{Action, Coordinator};
 use annulus::cluster::replica::Cells;
+use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, ReplicaTask};
 use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::SeededBug;
@@ -154,7 +155,7 @@ fn races_of_two_keys() -> Vec<String> {
     finish(&stage, &mut proposer, &mut sink);
     increment(&mut proposer, &mut sink, stage.store(n0), b"other");
     stage.deliver(&mut proposer, &mut sink, &[n0]);
-    proposer.handle_timeout(Timestamp(20_000_000), &mut sink);
+    proposer.handle_timeout(Timestamp(10_000_000).after(ACCEPT_REPEATED_AFTER), &mut sink);
     let version = Version { stamp: Stamp::last_of(WALL), ..version(0) };
     stage.put(&[n1, n2], b"other", Cell { version, ..cell(0, b"70") });
     finish(&stage, &mut proposer, &mut sink);

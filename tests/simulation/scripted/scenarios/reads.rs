@@ -16,8 +16,8 @@ use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTi
 
 use crate::scripted::founding::founded;
 use crate::scripted::stage::{
-    FAR, KEY, Sink, Stage, WALL, begin, cell, change, coordinator, increment, put, replicas, ring, store,
-    version, view,
+    FAR, KEY, LATER_MS, Sink, Stage, WALL, begin, cell, change, changed_cell, coordinator, increment, put,
+    replicas, ring, store, version, view,
 };
 
 /// Two of three replicas hold the newest value; the first sends its version and then does not respond. Returns the
@@ -131,7 +131,7 @@ fn a_repair_of_what_was_streamed() -> Vec<String> {
     for _ in 0..4 {
         stage.deliver(&mut reader, &mut read, &[n0, n2, joining]);
     }
-    [read.told, stage.read(view(n3, &[n1, n2]), key, 70)].concat()
+    [read.told, stage.read(view(n3, &[n1, n2]), key, LATER_MS)].concat()
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_repair_that_comes_too_late() -> Vec<String> {
     let (mut second, mut told) = coordinator(view(n1, &[n1, n2]), 3, 50);
     change(&mut second, &mut told, stage.store(n0), KEY, b"*");
     stage.deliver(&mut second, &mut told, &[n1, n2]);
-    let (mut reader, mut read) = coordinator(view(n0, &[n1]), 4, 60);
+    let (mut reader, mut read) = coordinator(view(n0, &[n1]), 4, LATER_MS.into());
     begin((&mut reader, &mut read), KEY, Level::Quorum, Action::Get);
     stage.deliver(&mut reader, &mut read, &[n0, n1]);
     println!("the addition is accepted before the repair arrives");
@@ -327,4 +327,36 @@ fn all_replicas_have_what_a_read_at_level_all_returns() {
     let (told, held) = a_confirmed_value_that_one_replica_missed();
     assert_eq!(told, ["reads 5"]);
     assert!(held.iter().all(|stamp| *stamp == held[0] && *stamp > version(400).stamp), "{held:?}");
+}
+
+/// An increment is accepted at the proposer only. A plain write reaches the third replica, which has promised nothing.
+/// A reader of the second one finds the write if it `meets_write`, and otherwise the increment.
+fn a_read_during_a_round(meets_write: bool) -> Vec<String> {
+    let stage = Stage::new(3);
+    let [n0, n1, n2] = replicas();
+    stage.put(&[n0, n1, n2], KEY, changed_cell(400, b"0"));
+    let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
+    for nodes in [&[n0, n1, n0, n1][..], &[n0]] {
+        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        stage.deliver(&mut proposer, &mut told, nodes);
+    }
+    let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 3, 50);
+    begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"100"));
+    stage.deliver(&mut writer, &mut written, &[n2]);
+    let pair = [n1, if meets_write { n2 } else { n0 }];
+    let (mut reader, mut read) = coordinator(view(FAR, &pair), 4, 60);
+    begin((&mut reader, &mut read), KEY, Level::Quorum, Action::Get);
+    stage.deliver(&mut reader, &mut read, &pair.repeat(4));
+    stage.deliver(&mut writer, &mut written, &[n1]);
+    stage.deliver(&mut proposer, &mut told, &[n1, n0].repeat(4));
+    told.told
+}
+
+#[test]
+fn a_reader_lets_no_plain_write_pass_a_round() {
+    for meets_write in [false, true] {
+        let read = || a_read_during_a_round(meets_write);
+        assert_eq!(read(), ["told 1", "told 2"]);
+        assert_eq!(with_bug(SeededBug::ReaderPassesPromise, read), ["told 1", "unknown"], "{meets_write}");
+    }
 }

@@ -4,6 +4,7 @@
 use annulus::cluster::coordinator::{Action, Coordinator};
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
+use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
@@ -99,7 +100,7 @@ fn a_proposer_knows_each_of_its_attempts() {
         );
         until_accepting(&stage, &mut proposer, &mut told, now_ms, &[n0, n1]);
         promise(&stage, &[n0, n1], 100);
-        *now_ms += 11;
+        *now_ms += 1 + ACCEPT_REPEATED_AFTER.as_millis() as u64;
         proposer.handle_timeout(Timestamp(*now_ms * MS), &mut told);
         stage.deliver(&mut proposer, &mut told, &[n0, n1]);
         println!("the third round hears n2");

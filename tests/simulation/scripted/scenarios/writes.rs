@@ -10,7 +10,8 @@ use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, Stamp, Timestamp, Version, WallTime, WriterId};
 
 use crate::scripted::stage::{
-    FAR, KEY, Stage, WALL, begin, cell, changed_cell, coordinator, increment, put, replicas, ring, view,
+    FAR, KEY, LATER_MS, Stage, WALL, begin, cell, changed_cell, coordinator, increment, put, replicas, ring,
+    view,
 };
 
 /// A proposer's clock is behind that of a writer, whose write meets its promise and is forwarded to it. A late copy of
@@ -41,7 +42,7 @@ fn a_late_copy_of_a_write_that_was_handed_over() -> Vec<String> {
     stage.hand_on((&mut other, &mut done), n0, (&mut proposer, &mut told));
     assert_eq!(done.told, ["written"]);
     stage.serve(n2, &late);
-    stage.read(view(n2, &[n1]), KEY, 60)
+    stage.read(view(n2, &[n1]), KEY, LATER_MS)
 }
 
 #[test]

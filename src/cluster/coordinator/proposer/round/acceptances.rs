@@ -299,7 +299,7 @@ impl Proposer {
         let asked = self.promises.given.union(self.acceptances.asked).without(self.acceptances.lagging);
         let told = self.acceptances.tells.is_some_and(|tells| self.acceptances.given.contains(tells));
         if told {
-            self.drop_replied(env);
+            self.drop_replied(&replies, env);
         } else {
             self.reply(&mut replies, env);
         }
@@ -311,6 +311,6 @@ impl Proposer {
         if !self.acceptances.is_patched {
             self.catch_up(asked, env);
         }
-        self.wake_if_unlocked(env);
+        self.share_with_reads(env);
     }
 }

@@ -13,14 +13,13 @@ use super::values::Sent;
 use super::{AcceptAttempt, NextBallot, Opening, Phase, Proposer, RoundReplies};
 use crate::cell_size::cell_bytes;
 use crate::cells::change::Known;
-use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::config::AMPLE_BYTES;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::failure::{Cause, Doubt, Failure};
-use crate::message::peer::{Content, Kind, OperationId, Proposed, Rank, Room, Summary};
+use crate::message::peer::{Kind, OperationId, Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::Version;
 
@@ -52,18 +51,19 @@ impl Proposer {
         let is_locked = self.is_locked();
         seeded_bug!(ReadsPassLocks => let is_locked = false);
         let reported = self.round.opening.only_asked().map_or(0, |_| self.count_reported(env));
-        let (decided, replies) = match &front.proposed {
+        let (decided, mut replies) = match &front.proposed {
             Proposed::Confirm | Proposed::Write { .. } if is_locked => {
                 (CellAction::Wait { locks: false }, RoundReplies::default())
             }
             Proposed::Confirm => (CellAction::Keep, RoundReplies::default()),
-            Proposed::Write { content, above } => {
+            Proposed::Write { .. } if self.made_version(front).is_some() => {
+                (CellAction::Keep, RoundReplies::default())
+            }
+            Proposed::Write { above, .. } => {
                 // A copy of the write itself may have reached a replica before the value that it replaces.
-                let is_own_copy = top.is_some_and(|top| top.stamp == *above && !top.is_ballot());
+                let is_own_copy = top.is_some_and(|top| top.stamp == above.stamp && !top.is_ballot());
                 let existed = live.is_some() || is_own_copy && self.promises.has_live;
-                self.evaluated.clear();
-                self.evaluated.value.extend_from_slice(&front.bytes);
-                (CellAction::Store(content.kind()), RoundReplies::of_write(existed))
+                self.decide_writes(most_in_round(most, env), existed, env)
             }
             Proposed::Change(_) => {
                 let in_time = match self.round.opening {
@@ -74,6 +74,7 @@ impl Proposer {
                 self.evaluate(most, live, self.known(reported, env), in_time, env)
             }
         };
+        replies.built_on = top.filter(|top| !top.is_ballot());
         if !matches!(self.round.opening, Opening::Promised) && reported == 0 {
             env.note_decision(decided == CellAction::Keep);
         }
@@ -106,7 +107,7 @@ impl Proposer {
             // this node silent for as long again.
             _ if is_change && self.evaluated.is_stopped && replies.count() == 1 && !attempted => {
                 self.forget_promises();
-                self.reply(&mut replies, env);
+                self.reply(&mut RoundReplies { built_on: None, ..replies }, env);
             }
             _ if reported > 0 && !told => {
                 self.note_chosen();
@@ -200,9 +201,7 @@ impl Proposer {
         env: &mut Env<'_, O>,
     ) -> (CellAction, RoundReplies) {
         let (wall, version) = (env.clock.wall(), self.round.ballot);
-        // Changes in one round share its outcome, so a change with little time left gets a round of its own.
-        let has_time = u128::from(env.remaining_ms) >= env.config.timeout.as_millis() / 4;
-        let most = if has_time { most } else { 1 };
+        let most = most_in_round(most, env);
         let (mut made, mut replies, mut reply_bytes) = (Made::default(), RoundReplies::default(), 0);
         let (mut must_store_version, mut uses_reserve) = (false, true);
         for (place, change) in self.queue.iter().take(most).enumerate() {
@@ -349,7 +348,7 @@ impl Proposer {
         let stale = self.round.opening.only_asked();
         seeded_bug!(AcceptedAlone => let stale = stale.filter(|_| !self.is_alone()));
         self.new_round(env);
-        self.phase = Phase::Accepting;
+        (self.phase, self.accepted_for) = (Phase::Accepting, self.queue.len());
         self.acceptances = Acceptances { decided_on, ..Acceptances::default() };
         let bytes = match sent {
             Sent::Patch(patch, value_bytes) => {
@@ -377,8 +376,7 @@ impl Proposer {
     /// Whether the next ballot is worth promising with the round that replaces the cell of rank `over`. A promise sends
     /// plain writes to the proposer, so it would keep a key that is mostly written plainly there for good.
     fn expects_change(&mut self, over: Option<Rank>) -> bool {
-        let is_write =
-            self.queue.front().is_some_and(|front| matches!(front.proposed, Proposed::Write { .. }));
+        let is_write = self.queue.front().is_some_and(Change::is_write);
         let was_written = std::mem::replace(&mut self.follows_write, is_write)
             || over.is_some_and(|over| !over.version.is_ballot());
         let opens_slowly = !is_write && !self.has_pairs();
@@ -386,7 +384,8 @@ impl Proposer {
     }
 
     /// Becomes idle: the forwarding node has replied to its client.
-    pub(super) fn drop_replied<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+    pub(super) fn drop_replied<O: Effects>(&mut self, replies: &RoundReplies, env: &mut Env<'_, O>) {
+        replies.built_on.into_iter().for_each(|version| self.note_built_on(version, env));
         self.phase = Phase::Idle;
         let Some(front) = self.take(0) else { return };
         env.out.emit(Effect::Forget { client: front.client });
@@ -400,25 +399,26 @@ impl Proposer {
         for left in self.queue.iter_mut().take(attempted).skip(replies.count()) {
             left.traces.touched = true;
         }
+        if self.queue.front().is_some_and(Change::is_write) {
+            self.reply_to_writes(replies, env);
+        } else {
+            self.reply_to_others(replies, env);
+        }
+        replies.built_on.into_iter().for_each(|version| self.note_built_on(version, env));
+    }
+
+    /// Replies to a read, or to the changes of a round.
+    fn reply_to_others<O: Effects>(&mut self, replies: &mut RoundReplies, env: &mut Env<'_, O>) {
         let Some(front) = self.take(0) else { return };
         let long = (replies.first.len() >= LONG_VALUE_BYTES_MIN)
             .then(|| Bytes::from(std::mem::take(&mut replies.first)));
         long.iter().for_each(|long| env.out.announce_shareable(long));
         let (client, reply) = (front.client, long.as_deref().unwrap_or(&replies.first));
-        let effect = match (&front.proposed, self.base) {
-            (Proposed::Change(_), _) => Effect::ChangeDone { client, reply },
-            (Proposed::Write { content: Content::Tombstone, .. }, _) => {
-                let existed = *reply == [1] || front.traces.existed;
-                Effect::Reply { client, outcome: Ok(KeyReply::Removed { existed }) }
-            }
-            (Proposed::Write { .. }, base) => {
-                let version = base.expect("what was written is there").rank.version;
-                Effect::Reply { client, outcome: Ok(KeyReply::Written { version }) }
-            }
-            (Proposed::Confirm, _) => Effect::Reply { client, outcome: Ok(self.confirmed(env)) },
-        };
-        env.out.emit(effect);
-        if !front.changes() {
+        if front.changes() {
+            env.out.emit(Effect::ChangeDone { client, reply });
+        } else {
+            let outcome = Ok(self.confirmed(env));
+            env.out.emit(Effect::Reply { client, outcome });
             self.reply_to_reads(self.prepared_for, env);
         }
         for reply in &replies.others {
@@ -442,6 +442,11 @@ impl Proposer {
             env.out.emit(Effect::Reply { client: front.client, outcome: Err(failure) });
         }
     }
+}
+
+/// Changes in one round share its outcome, so a change with little time left gets a round of its own.
+fn most_in_round<O>(most: usize, env: &Env<'_, O>) -> usize {
+    if u128::from(env.remaining_ms) >= env.config.timeout.as_millis() / 4 { most } else { 1 }
 }
 
 /// Whether it can no longer be told if the attempt with version `first` took effect. The key has version `top`.

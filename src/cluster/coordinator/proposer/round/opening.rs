@@ -8,6 +8,8 @@
 //! The cell of the local replica may be outdated. A change that keeps it is therefore answered only if another replica
 //! has reported the same cell after the change had begun.
 
+use std::time::Duration;
+
 use super::super::Change;
 use super::Proposer;
 use super::promises::ample_bytes;
@@ -15,7 +17,7 @@ use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
-use crate::config::coordinator::PROMISED_BALLOT_AGE_MAX;
+use crate::config::coordinator::{PROMISE_IS_FRESH_FOR, PROMISED_BALLOT_AGE_MAX};
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
@@ -85,12 +87,17 @@ impl Proposer {
                 self.promises.given = self.next.given.union(self.next.expected.common(reachable));
                 Opening::Promised
             }
-            Some(ballot) if env.clock.wall() <= ballot.stamp.wall().after(PROMISED_BALLOT_AGE_MAX) => {
+            Some(ballot) if env.clock.wall() <= ballot.stamp.wall().after(self.recalls_for()) => {
                 self.round.ballot = ballot;
                 self.recalled_opening(env.view)
             }
             _ => self.new_opening(env),
         }
+    }
+
+    /// How old a promised ballot may be. An old one holds off no plain write, so a new one is better where it is free.
+    const fn recalls_for(&self) -> Duration {
+        if self.has_pairs() { PROMISE_IS_FRESH_FOR } else { PROMISED_BALLOT_AGE_MAX }
     }
 
     /// Begins a round.

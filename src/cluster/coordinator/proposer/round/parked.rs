@@ -8,9 +8,10 @@ use super::{Change, Opening, Phase, Proposer};
 use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
+use crate::config::coordinator::GATHERED_MAX;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposed, Summary};
-use crate::types::WallTime;
+use crate::types::{Timestamp, WallTime};
 
 impl Proposer {
     /// Whether the cell on which the next decision is based has a lock.
@@ -44,40 +45,51 @@ impl Proposer {
         }
     }
 
-    /// Continues with the parked requests if the cell that a majority has just accepted has no lock. Reads get that
-    /// cell: another round for each would give the key a new version every time.
+    /// Continues with the parked requests if the cell that a majority has just accepted has no lock. The reads that
+    /// have waited since before that round get its cell: another round for them would give the key a new version every
+    /// time.
     #[inline]
-    pub(super) fn wake_if_unlocked<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        if self.parked.is_empty() || self.is_locked() {
+    pub(super) fn share_with_reads<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        let has_reads = self.queue.iter().take(self.accepted_for.min(GATHERED_MAX)).any(|it| !it.changes());
+        if self.parked.is_empty() && !has_reads || self.is_locked() {
             return;
         }
-        let parked = self.parked.len();
+        let in_time = self.parked.len() + self.accepted_for;
         self.unpark();
         let is_unmarked = self.base.is_some_and(|base| base.kind.is_unmarked(env.clock.wall()));
         if !is_unmarked && self.base.is_none_or(|base| base.kind.is_collection() || self.hold(base, env)) {
-            self.reply_to_reads(parked, env);
+            self.reply_to_reads(in_time, env);
         }
     }
 
     /// Refuses the parked requests whose time is over. If nothing else is going on, the others ask the replicas again.
     pub(super) fn look_at_parked<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        let now = env.now;
-        for late in self.parked.extract_if(.., |parked| parked.deadline <= now) {
-            self.queue_bytes -= late.bytes.len();
-            self.durable -= usize::from(late.durable);
-            let outcome = Err(Failure::of(Cause::Locked, late.traces.touched));
-            env.out.emit(Effect::Reply { client: late.client, outcome });
-        }
+        self.refuse_parked(env.now, Cause::Locked, env);
         if self.phase == Phase::Idle && !self.parked.is_empty() {
             self.forget_promises();
             self.unpark();
         }
     }
 
+    /// Refuses the parked requests whose deadline is not after `until`.
+    pub(in crate::cluster::coordinator::proposer) fn refuse_parked<O: Effects>(
+        &mut self,
+        until: Timestamp,
+        cause: Cause,
+        env: &mut Env<'_, O>,
+    ) {
+        for late in self.parked.extract_if(.., |parked| parked.deadline <= until) {
+            self.queue_bytes -= late.bytes.len();
+            self.durable -= usize::from(late.durable);
+            let outcome = Err(Failure::of(cause, late.traces.touched));
+            env.out.emit(Effect::Reply { client: late.client, outcome });
+        }
+    }
+
     /// Puts the parked requests at the front of the queue. No round may be in progress.
     fn unpark(&mut self) {
         self.parked.sort_by_key(|parked| parked.locks);
-        self.prepared_for = 0;
+        (self.prepared_for, self.accepted_for) = (0, 0);
         while let Some(last) = self.parked.pop() {
             self.queue.push_front(last);
         }

@@ -6,13 +6,16 @@
 use std::time::Duration;
 
 use super::acceptances::Acceptances;
-use super::{Change, HEDGES_MAX, Phase, Proposer};
+use super::{Change, Phase, Proposer};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
-use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::config::CoordinatorConfig;
+use crate::config::coordinator::{ACCEPT_REPEATED_AFTER, HEDGES_IN_TIMEOUT};
+use crate::config::link::{LONG_VALUE_BYTES_MIN, UNANSWERED_TENTHS};
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::OperationId;
+use crate::seeded_bug::seeded_bug;
 
 impl Proposer {
     /// Asks silent replicas again or begins another round, and replies to clients whose deadline has passed.
@@ -34,15 +37,19 @@ impl Proposer {
             return;
         }
         self.look_at_parked(env);
-        self.round.hedges += 1;
         let asked = matches!(self.phase, Phase::Preparing | Phase::Accepting);
+        // The timer is that of the key, so the present round may have only just begun.
+        if asked && self.round.parked.is_empty() && now < self.round.asked_at.after(self.patience(env)) {
+            return;
+        }
+        self.round.hedges += 1;
         env.counts.operations_hedged += u64::from(asked && self.round.hedges == 1);
         match self.phase {
             Phase::Idle | Phase::Evaluating => {}
             // Random backoff: the more rounds have failed, the longer it waits, so that competing proposers succeed.
             Phase::Resting if env.random.u32(..self.failures.clamp(1, 8)) > 0 => {}
             Phase::Resting => self.prepare(env),
-            Phase::Accepting if self.round.hedges > HEDGES_MAX => self.lose(env),
+            Phase::Accepting if self.abandons_round(env) => self.lose(env),
             Phase::Preparing if self.round.opening.only_asked().is_some() => self.prepare(env),
             Phase::Preparing => {
                 // Silent holders of the value are asked again only when every other one has been asked.
@@ -71,6 +78,27 @@ impl Proposer {
             }
         }
         self.resume(env);
+    }
+
+    /// How long the present round waits before it asks again. An acceptance waits longer: every replica has been asked,
+    /// and after a second request a refusal no longer proves that the first had no effect.
+    fn patience<O>(&self, env: &Env<'_, O>) -> Duration {
+        let CoordinatorConfig { hedge_after, timeout, .. } = *env.config;
+        seeded_bug!(AnswerTimesIgnored => return hedge_after);
+        let only_repeats = self.phase == Phase::Accepting && self.acceptances.unsupplied().is_empty();
+        if only_repeats {
+            hedge_after.max(ACCEPT_REPEATED_AFTER.min(timeout / HEDGES_IN_TIMEOUT))
+        } else {
+            hedge_after
+        }
+    }
+
+    /// Whether the replicas that have not answered an acceptance are so late that they count as silent, and another
+    /// round could be won without them.
+    fn abandons_round<O>(&self, env: &Env<'_, O>) -> bool {
+        seeded_bug!(AnswerTimesIgnored => return self.round.hedges > 2);
+        env.now >= self.round.asked_at.after(env.config.timeout * UNANSWERED_TENTHS / 10)
+            && self.quorum.is_met(self.replicas.reachable(env.view).without(self.round.pending))
     }
 
     /// Bytes of the present value or patch.

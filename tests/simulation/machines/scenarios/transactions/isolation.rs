@@ -36,15 +36,14 @@ fn a_read_waits_for_a_lock() {
 /// second key written, and locked.
 fn replace_a_lock(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
-    // A recent promise would hold the write off.
-    cluster.sleep_ms(1_500);
     let stopped = pair.stop(INCREMENT_BOTH, || {
         let first = pair.first.clone();
         move |sent: &Sent<'_>| {
             held_if(sent.to == 2 && (sent.asks == Asks::Lock || sent.key == first.as_bytes()))
         }
     })?;
-    cluster.sleep_ms(20);
+    // A recent promise would hold off the write, and its write-back.
+    cluster.sleep_ms(1_100);
     cluster.served(2, &["AT", "ONE", "SET", &pair.first, "10"])?;
     ensure(
         cluster.served(2, &["AT", "ALL", "GET", &pair.first])? == Reply::bulk("10"),
@@ -56,7 +55,9 @@ fn replace_a_lock(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_transaction_whose_lock_was_replaced_begins_again() {
-    Scenario(Layout::default(), replace_a_lock).holds().finds(SeededBug::LocksNotValidated, TORN);
+    Scenario(Layout { has_anti_entropy: false, ..Layout::default() }, replace_a_lock)
+        .holds()
+        .finds(SeededBug::LocksNotValidated, TORN);
 }
 
 /// Both keys are written after a script has read the first one, and before it reads the second one.

@@ -1,0 +1,136 @@
+//! Plain writes that were handed to the proposer, and how they share rounds with each other and with reads.
+//!
+//! Invariant: a write is not stored again if a round that a majority has accepted or confirmed was based on its
+//! version, because a client may have seen it and replaced it. The requests in the queue are concurrent, so any order
+//! of them is right: a connection sends no request before its earlier ones about that key have ended.
+
+use super::super::Change;
+use super::{Proposer, RoundReplies};
+use crate::cluster::coordinator::effects::{CellAction, Effect, Effects, KeyReply};
+use crate::cluster::coordinator::env::Env;
+use crate::config::coordinator::{BUILT_ON_MAX, GATHERED_MAX};
+use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::config::work::CHANGES_PER_ROUND_MAX;
+use crate::message::peer::{Content, Proposed};
+use crate::seeded_bug::seeded_bug;
+use crate::types::{Version, WORKERS_MAX, WriterId};
+
+const _: () = assert!(CHANGES_PER_ROUND_MAX < WORKERS_MAX as usize);
+
+impl Change {
+    pub(super) const fn is_write(&self) -> bool {
+        matches!(self.proposed, Proposed::Write { .. })
+    }
+
+    /// The reply to a write that has got this version, when the key `existed`.
+    pub(super) fn written(&self, version: Version, existed: bool) -> Effect<'static> {
+        let reply = match self.proposed {
+            Proposed::Write { content: Content::Tombstone, .. } => {
+                KeyReply::Removed { existed: existed || self.traces.existed }
+            }
+            _ => KeyReply::Written { version },
+        };
+        Effect::Reply { client: self.client, outcome: Ok(reply) }
+    }
+}
+
+impl Proposer {
+    /// Remembers the plain write on which a successful round was based, as long as that may be handed over.
+    pub(super) fn note_built_on<O>(&mut self, version: Version, env: &Env<'_, O>) {
+        let kept_for = env.config.timeout + env.config.drift_max;
+        let is_over = |version: &Version| version.stamp.wall().after(kept_for) < env.clock.wall();
+        while self.built_on.len() >= BUILT_ON_MAX || self.built_on.front().is_some_and(is_over) {
+            self.built_on.pop_front();
+        }
+        if !is_over(&version) && self.built_on.back() != Some(&version) {
+            self.built_on.push_back(version);
+        }
+    }
+
+    /// The version of a write that has taken effect already.
+    pub(super) fn made_version(&self, change: &Change) -> Option<Version> {
+        seeded_bug!(BuiltOnWriteStoredAgain => return None);
+        let Proposed::Write { above, .. } = change.proposed else { return None };
+        self.built_on.contains(&above).then_some(above)
+    }
+
+    /// Prepares the queue for the next round: answers the writes that have taken effect, and moves the requests forward
+    /// that can share a round with the first one.
+    #[inline]
+    pub(super) fn gather<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        if self.queue.iter().take(GATHERED_MAX).any(|it| !matches!(it.proposed, Proposed::Change(_))) {
+            self.gather_kinds(env);
+        }
+    }
+
+    fn gather_kinds<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        let mut place = 0;
+        while let Some(change) = self.queue.get(place).filter(|_| place < GATHERED_MAX) {
+            // A durable one needs a round, which waits for the disks.
+            match self.made_version(change).filter(|_| !change.durable) {
+                Some(version) => {
+                    self.take(place).into_iter().for_each(|it| env.out.emit(it.written(version, false)))
+                }
+                None => place += 1,
+            }
+        }
+        seeded_bug!(EachWriteHasItsRound => return);
+        let begins_with_change =
+            self.queue.front().is_some_and(|it| matches!(it.proposed, Proposed::Change(_)));
+        // Reads need no place in a round: they get the cell that it stores.
+        self.queue.make_contiguous()[..place].sort_by_key(|it| match it.proposed {
+            Proposed::Change(_) => !begins_with_change,
+            Proposed::Write { .. } => begins_with_change,
+            Proposed::Confirm => true,
+        });
+        self.prepared_for = 0;
+        let writes = self.queue.iter().take(place).take_while(|it| it.is_write());
+        self.highest = writes.map(|it| it.proposed.above()).fold(self.highest, Ord::max);
+    }
+
+    /// Decides at most `most` of the writes at the front of the queue, of which the last one is stored. The key has a
+    /// value before them if it `exists`.
+    pub(super) fn decide_writes<O: Effects>(
+        &mut self,
+        most: usize,
+        mut exists: bool,
+        env: &mut Env<'_, O>,
+    ) -> (CellAction, RoundReplies) {
+        let mut replies = RoundReplies { first: vec![exists.into()], ..RoundReplies::default() };
+        let is_short = |write: &Change| write.bytes.len() < LONG_VALUE_BYTES_MIN;
+        // The ballot must be above the copies of each.
+        let fits = |write: &&Change| {
+            write.is_write()
+                && is_short(write)
+                && write.proposed.above() < self.round.ballot.stamp
+                && self.made_version(write).is_none()
+        };
+        seeded_bug!(EachWriteHasItsRound => let most = 1);
+        // The versions of those that are replaced have the stamp of the ballot, and must be above the present one.
+        let has_versions = self.base.is_none_or(|base| base.rank.version.stamp < self.round.ballot.stamp);
+        let others =
+            self.queue.iter().take(if has_versions && is_short(&self.queue[0]) { most } else { 1 }).skip(1);
+        let mut action = CellAction::Keep;
+        let count = 1 + others.take_while(fits).count();
+        for (place, write) in self.queue.iter().take(count).enumerate() {
+            let Proposed::Write { content, .. } = write.proposed else { break };
+            replies.others.extend((place > 0).then(|| vec![exists.into()]));
+            (exists, action) = (content.kind().is_live(env.clock.wall()), CellAction::Store(content.kind()));
+        }
+        env.counts.changes_combined += count as u64 - 1;
+        self.evaluated.clear();
+        self.evaluated.value.extend_from_slice(&self.queue[count - 1].bytes);
+        (action, replies)
+    }
+
+    /// Replies to the writes of a round that a majority has accepted.
+    pub(super) fn reply_to_writes<O: Effects>(&mut self, replies: &RoundReplies, env: &mut Env<'_, O>) {
+        for (place, existed) in [&replies.first].into_iter().chain(&replies.others).enumerate() {
+            let Some(write) = self.take(0) else { return };
+            // A write that was replaced within the round gets a version just below, of a writer that no node has.
+            let replaced = Version { writer: WriterId(place as u32 + 1), ..self.round.ballot };
+            let stored = if place == replies.others.len() { self.round.ballot } else { replaced };
+            env.out.emit(write.written(self.made_version(&write).unwrap_or(stored), *existed == [1]));
+        }
+    }
+}
