@@ -47,6 +47,10 @@ pub const SHARD_EXCESS: usize = 16;
 pub const SHARD_CELLS_MIN: usize = 1024;
 /// How long a stopping worker waits for clients to read their replies.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// In a ring, how long it then works on the proposals of other nodes, …
+pub const PROPOSALS_WAIT_MAX: Duration = Duration::from_secs(1);
+/// … and waits for those nodes to close their links.
+pub const GOODBYE_WAIT_MAX: Duration = Duration::from_millis(250);
 /// A connection with a final error is closed after the client has sent nothing for this long …
 pub const HALF_CLOSED_SILENCE: Duration = Duration::from_millis(500);
 /// … and at the latest after this time.

@@ -68,6 +68,8 @@ pub enum Heartbeat {
     Call,
     /// From the node that sends responses.
     Response,
+    /// The last message of that node, because it stops. It has not acted on any proposal that it has not answered.
+    Goodbye,
 }
 
 /// Maximum length of a message without its length field, key and value.
@@ -128,6 +130,7 @@ pub fn encode_heartbeat(heartbeat: Heartbeat, out: &mut Vec<u8>) {
     let kind = match heartbeat {
         Heartbeat::Call => kind::HEARTBEAT_CALL,
         Heartbeat::Response => kind::HEARTBEAT_RESPONSE,
+        Heartbeat::Goodbye => kind::GOODBYE,
     };
     put_head(kind, 0, 0, NO_OPERATION, out);
     finish_frame(start, 0, out);
@@ -205,13 +208,16 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
         kind::RELAYED if operation == NO_OPERATION => {
             relay::decode(detail, reader, limits).map(PeerMessage::Relayed)
         }
-        kind::HEARTBEAT_CALL | kind::HEARTBEAT_RESPONSE => {
+        kind::HEARTBEAT_CALL | kind::HEARTBEAT_RESPONSE | kind::GOODBYE => {
             if (detail, operation) != (0, NO_OPERATION) {
                 return Err(Malformed::new(Field::Reserved, Fault::Undefined));
             }
             reader.end()?;
-            let call = kind == kind::HEARTBEAT_CALL;
-            Ok(PeerMessage::Heartbeat(if call { Heartbeat::Call } else { Heartbeat::Response }))
+            Ok(PeerMessage::Heartbeat(match kind {
+                kind::HEARTBEAT_CALL => Heartbeat::Call,
+                kind::HEARTBEAT_RESPONSE => Heartbeat::Response,
+                _ => Heartbeat::Goodbye,
+            }))
         }
         _ => Err(Malformed::new(Field::Opcode, Fault::Undefined)),
     }

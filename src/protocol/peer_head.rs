@@ -29,6 +29,7 @@ pub(super) mod kind {
     pub(crate) const SUPERSEDED: u8 = 19;
     pub(crate) const REFUSED: u8 = 20;
     pub(crate) const HEARTBEAT_RESPONSE: u8 = 21;
+    pub(crate) const GOODBYE: u8 = 52;
     pub(crate) const ACCEPTED: u8 = 22;
     pub(crate) const TOLD: u8 = 23;
     pub(crate) const PROMISED: u8 = 26;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::command::CommandError;
 use crate::command::demand::Purpose;
 use crate::command::program_error::ProgramError;
-use crate::command::spec::{Subject, entry, find};
+use crate::command::spec::{Flags, Subject, entry, find};
 use crate::config::program::{ALLOWANCE_MAX, FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY, TIMEOUTS_MAX};
 use crate::message::failure::{Cause, Failure};
 use crate::program::Program;
@@ -102,6 +102,13 @@ impl Job {
     /// Whether it only reads the keys that a client begins to watch.
     pub(super) fn is_watch(&self) -> bool {
         !self.program.setting.is_block && self.program.commands.is_empty()
+    }
+
+    /// Whether none of its commands can change a key.
+    pub(super) fn only_reads(&self) -> bool {
+        let mut specs =
+            self.program.commands.iter().map(|arguments| arguments.get(0).and_then(find).map(entry));
+        specs.all(|spec| spec.is_some_and(|spec| spec.flags.has(Flags::READONLY)))
     }
 
     /// Whether it may be entitled to the reserve of full nodes.

@@ -96,6 +96,11 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
+    /// Whether no attempt is under way, and none has locks or a record left to remove.
+    pub(crate) fn are_done(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
     /// Begins a program. One without commands is a WATCH: its outcome has what was found of its keys.
     pub(crate) fn begin(&mut self, tag: ProgramTag, program: Program, surroundings: &Surroundings<'_>) {
         let (job, only_key) = Job::new(tag, program, surroundings);

@@ -1,6 +1,7 @@
 //! A program that names one key: it is sent to the key's proposer as a change.
 //!
-//! Invariant: it is sent again, or becomes a transaction, only after the proposer has answered that nothing was done.
+//! Invariant: it is sent again, or becomes a transaction, only if it changes nothing, or after the proposer has
+//! answered that nothing was done.
 
 use crate::command::CommandError;
 use crate::command::spec::{ProgramCommand, Subject, entry, find};
@@ -8,10 +9,14 @@ use crate::message::failure::{Cause, Failure};
 use crate::program::Outcome;
 use crate::program::rights::Caller;
 use crate::script::Sha;
+use crate::seeded_bug::seeded_bug;
 use crate::transaction::interface::{Output, Surroundings, Ticket};
 use crate::transaction::job::Job;
 use crate::transaction::sink::{Progress, Sink};
 use crate::transaction::step::{Answer, Blob, ShippedProgram, Step};
+
+/// How often a read goes to another proposer.
+const REPEATS_MAX: u8 = 2;
 
 enum State {
     Unsent {
@@ -28,11 +33,12 @@ pub(super) struct Shipped {
     job: Option<Job>,
     key: Vec<u8>,
     state: State,
+    repeats: u8,
 }
 
 impl Shipped {
     pub(super) const fn new(job: Job, key: Vec<u8>) -> Self {
-        Self { job: Some(job), key, state: State::Unsent { with_sources: false } }
+        Self { job: Some(job), key, state: State::Unsent { with_sources: false }, repeats: 0 }
     }
 
     pub(super) fn answer(&mut self, answer: Result<Answer<'_>, Failure>) {
@@ -43,8 +49,18 @@ impl Shipped {
             Ok(Answer::NeedsMore) => State::NeedsTransaction,
             Ok(_) => State::Ended(Err(CommandError::Unknown)),
             Err(Failure::Refused(Cause::OutOfMemory)) => State::NoRoom,
+            Err(Failure::Unknown(_)) if self.job.as_ref().is_some_and(Job::only_reads) => self.repeat_read(),
             Err(failure) => State::Ended(Err(failure.into())),
         };
+    }
+
+    /// Goes on with a program that changes nothing, and whose proposer has vanished.
+    fn repeat_read(&mut self) -> State {
+        self.repeats += 1;
+        let may_repeat = self.repeats <= REPEATS_MAX;
+        seeded_bug!(ShippedReadNotRepeated => let may_repeat = false);
+        let refused = || State::Ended(Err(Failure::Refused(Cause::ProposerUnreachable).into()));
+        if may_repeat { State::Unsent { with_sources: false } } else { refused() }
     }
 
     pub(super) fn advance(

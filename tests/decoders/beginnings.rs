@@ -369,7 +369,7 @@ fn messages() -> Vec<Vec<u8>> {
         encode_answer(&ReplicaResponse { operation, result }, &mut input);
         inputs.push(input);
     }
-    for heartbeat in [Heartbeat::Call, Heartbeat::Response] {
+    for heartbeat in [Heartbeat::Call, Heartbeat::Response, Heartbeat::Goodbye] {
         let mut input = Vec::new();
         encode_heartbeat(heartbeat, &mut input);
         inputs.push(input);

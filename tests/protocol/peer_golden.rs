@@ -318,6 +318,7 @@ fn heartbeats() {
     for (heartbeat, golden) in [
         (Heartbeat::Call, "0C 00 00 00 05 00 00 00 00 00 00 00 00 00 00 00"),
         (Heartbeat::Response, "0C 00 00 00 15 00 00 00 00 00 00 00 00 00 00 00"),
+        (Heartbeat::Goodbye, "0C 00 00 00 34 00 00 00 00 00 00 00 00 00 00 00"),
     ] {
         let mut out = Vec::new();
         encode_heartbeat(heartbeat, &mut out);

@@ -12,6 +12,7 @@
 
 mod clients;
 mod coordinating;
+mod departure;
 mod links;
 mod serving;
 mod upkeep;
@@ -90,6 +91,7 @@ pub(crate) struct Replication {
     clock_stepped_ms: i64,
     links: Links,
     inbound_links: InboundLinks,
+    departure: departure::Departure,
     /// Messages of inbound links for the coordinator.
     received: InboundMessages,
     relay: Relay,
@@ -122,6 +124,7 @@ impl Replication {
         coordinator.set_share(Share { worker: index, workers: cluster.workers() });
         let outbox = Outbox::new(own, limits.value_bytes_max);
         Self {
+            departure: departure::Departure::new(Arc::clone(&cluster)),
             cluster,
             index,
             operations: Operations::new(
@@ -345,6 +348,7 @@ impl Replication {
         let next = self.recoveries.next_timeout().map_or(next, |at| at.max(now.after(RETRY_PAUSE)).min(next));
         let next = self.rounds.next_timeout().map_or(next, |at| at.max(now.after(RETRY_PAUSE)).min(next));
         let next = if self.operations.cache.len() > 0 { now.after(RETRY_PAUSE).min(next) } else { next };
+        let next = if self.departure.has_begun() { now.after(RETRY_PAUSE).min(next) } else { next };
         let next = self.received.wanted_pages.next_timeout(next, now, &self.cluster);
         Duration::from_nanos(next.nanos_since(now))
     }
@@ -462,6 +466,12 @@ impl Replication {
         self.inbound_links.awaits_saving()
             || !self.operations.unsaved.is_empty()
             || self.rounds.awaits_saving()
+    }
+
+    /// Goes on with the departure of a node that stops. Returns whether the worker may end.
+    pub(crate) fn has_departed(&mut self, now: Timestamp) -> bool {
+        let transactions_are_done = self.programs.transactions.are_done();
+        self.departure.advance(&mut self.operations, &mut self.inbound_links, transactions_are_done, now)
     }
 
     /// Counters of replication.

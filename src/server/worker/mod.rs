@@ -381,6 +381,7 @@ impl Worker {
                 }
             }
         }
-        connections.slab.is_empty()
+        let in_ring = self.peers.get_mut().filter(|_| engine.shared.mirror.is_none());
+        connections.slab.is_empty() && in_ring.is_none_or(|replication| replication.has_departed(engine.now))
     }
 }

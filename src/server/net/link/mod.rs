@@ -256,6 +256,7 @@ impl Link {
         // A heartbeat is sent between the parts of a long message too, because its answer may take long.
         let calls = self.answered && idle && liveness.wants_heartbeat(now);
         if calls {
+            liveness.note_called();
             encode_heartbeat(Heartbeat::Call, wire.output());
         }
         if wire.waiting_bytes() == 0 {

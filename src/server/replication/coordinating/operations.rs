@@ -62,6 +62,8 @@ pub(crate) struct Operations {
     /// Whether the last turn left requests for the local replica, or it has yet to be flushed. It may then lack a
     /// change that was already acknowledged.
     pub(crate) local_is_behind: bool,
+    /// The node stops, so other nodes must ask the next proposer.
+    pub(crate) takes_no_proposals: bool,
     /// Answers of the local replica that wait until changes are saved.
     pub(crate) unsaved: UntilSaved<OwnAnswer>,
     /// A buffer for the value in an answer of the local replica.
@@ -91,6 +93,7 @@ impl Operations {
             connection_operations_max,
             limits,
             local_is_behind: false,
+            takes_no_proposals: false,
             unsaved: UntilSaved::default(),
             value: Vec::new(),
             turn_at: Timestamp::default(),
@@ -112,6 +115,14 @@ impl Operations {
         if silent {
             self.coordinator.node_silent(node, &mut self.outbox);
         }
+    }
+
+    /// Whether another node or worker waits for the outcome of a proposal.
+    pub(crate) fn owes_outcomes(&self) -> bool {
+        self.outbox.waiting.iter().any(|(_, waiting)| matches!(waiting, Waiting::Requester(_)))
+            || !self.outbox.answers.is_empty()
+            || self.forwarding.under_way() > 0
+            || self.forwarding.has_unsent()
     }
 
     /// Whether there is something to do without an event.
@@ -425,7 +436,8 @@ impl Operations {
             let proposal = proposal.lend();
             let waiting =
                 Waiting::Requester(ProposalRequester { destination, operation: proposal.operation });
-            match replica.refuses(proposal.epoch, Some(proposal.remaining_ms)) {
+            let refusal = self.takes_no_proposals.then_some(ReplicaRefusal::NotServing);
+            match refusal.or_else(|| replica.refuses(proposal.epoch, Some(proposal.remaining_ms))) {
                 Some(refusal) => self.outbox.conclude(waiting, &ReplicaResult::Refused(refusal)),
                 None => {
                     let hash = shared.store.hash(proposal.key);

@@ -16,6 +16,7 @@ use crate::cluster::link::Long;
 use crate::config::link::INBOUND_MAX;
 use crate::message::peer::ReplicaResponse;
 use crate::protocol::handshake::LinkRefusal;
+use crate::protocol::peer::{Heartbeat, encode_heartbeat};
 use crate::server::machine::process::spares_files;
 use crate::server::machine::sockets::{Event, Registry, TcpListener};
 use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
@@ -44,6 +45,7 @@ pub(crate) struct InboundLinks {
     listener: TcpListener,
     /// Whether the kernel may have links to accept.
     accepting: bool,
+    has_said_goodbye: bool,
     inbound_links: Slab<InboundLink>,
     /// Bytes charged for all of them.
     held_bytes: usize,
@@ -82,6 +84,7 @@ impl InboundLinks {
         Self {
             listener,
             accepting: false,
+            has_said_goodbye: false,
             inbound_links: Slab::new(),
             held_bytes: 0,
             seen: 0,
@@ -122,6 +125,7 @@ impl InboundLinks {
     }
 
     pub(crate) fn accept(&mut self, now: Timestamp, registry: &Registry, identity: &CurrentIdentity) {
+        self.accepting &= !self.has_said_goodbye;
         while self.accepting {
             let Ok((mut socket, peer)) = self.listener.accept() else {
                 // After a failure, the next event starts another attempt.
@@ -290,6 +294,29 @@ impl InboundLinks {
     pub(crate) fn unsent_bytes(&mut self, slot: usize, serial: u64) -> Option<usize> {
         let inbound_link = self.inbound_links.get_mut(slot).filter(|it| it.serial == serial)?;
         Some(inbound_link.outgoing().short_bytes())
+    }
+
+    /// Whether every answer has been written to its socket.
+    pub(crate) fn are_sent(&mut self) -> bool {
+        self.inbound_links
+            .iter_mut()
+            .all(|(_, link)| !link.has_unsaved() && link.outgoing().waiting_bytes() == 0)
+    }
+
+    /// Has the other nodes close their links, and accepts no further one.
+    pub(crate) fn say_goodbye(&mut self) {
+        let mut goodbye = Vec::new();
+        encode_heartbeat(Heartbeat::Goodbye, &mut goodbye);
+        self.has_said_goodbye = true;
+        let of_nodes = self.inbound_links.iter().filter(|(_, link)| link.node().is_some());
+        for slot in of_nodes.map(|(slot, _)| slot).collect::<Vec<_>>() {
+            self.send_frames(slot, &goodbye);
+        }
+    }
+
+    /// Whether any node has a link.
+    pub(crate) fn has_any(&self) -> bool {
+        self.inbound_links.iter().any(|(_, link)| link.node().is_some())
     }
 
     /// Queues any number of short frames for a link that exists.

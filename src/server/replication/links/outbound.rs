@@ -111,6 +111,10 @@ impl Listeners<'_> {
             PeerMessage::Relayed(Relayed::AllChanged) => self.reported.push_everything(),
             // This only shows that the node is alive.
             PeerMessage::Heartbeat(Heartbeat::Response) => {}
+            PeerMessage::Heartbeat(Heartbeat::Goodbye) => {
+                coordinator.node_stops(node);
+                return Err(LinkError::Kernel(std::io::ErrorKind::ConnectionAborted.into()));
+            }
             PeerMessage::Page(page) => {
                 self.pages += 1;
                 if let Some(recovering) = self.recoveries.as_mut() {

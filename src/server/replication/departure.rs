@@ -1,0 +1,101 @@
+//! A worker of a ring's node that stops, and has answered its own clients, finishes what other nodes have asked of it.
+//!
+//! Invariant: no worker says goodbye before all have answered every proposal that they have taken. So the next proposer
+//! of a key meets no round of this node, and the other nodes can send it whatever is unanswered. Each wait is bounded.
+//!
+//! ```text
+//! Finishes own transactions ─► Drains: takes no proposal, answers the others ─► Parts: goodbye, links close ─► Gone
+//! ```
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::coordinating::operations::Operations;
+use super::links::inbound_links::InboundLinks;
+use crate::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT};
+use crate::message::topology::ProtocolVersions;
+use crate::seeded_bug::seeded_bug;
+use crate::server::shared::cluster::ClusterHandle;
+use crate::types::Timestamp;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Finishes,
+    Drains,
+    Parts,
+    Gone,
+}
+
+/// How far a worker is.
+pub(super) struct Departure {
+    cluster: Arc<ClusterHandle>,
+    stage: Stage,
+    /// When that stage ends at the latest; `None` until the node stops.
+    until: Option<Timestamp>,
+    /// Number of stages that this worker has completed. It waits for the others before it begins the next one.
+    completed: usize,
+}
+
+impl Departure {
+    pub(super) const fn new(cluster: Arc<ClusterHandle>) -> Self {
+        Self { cluster, stage: Stage::Finishes, until: None, completed: 0 }
+    }
+
+    pub(super) const fn has_begun(&self) -> bool {
+        self.until.is_some()
+    }
+
+    /// Goes on with the departure. Returns whether the worker may end.
+    pub(super) fn advance(
+        &mut self,
+        operations: &mut Operations,
+        inbound_links: &mut InboundLinks,
+        transactions_are_done: bool,
+        now: Timestamp,
+    ) -> bool {
+        seeded_bug!(StopsWithoutHandOver => return true);
+        let is_late = now >= *self.until.get_or_insert(now.after(STOP_TIMEOUT));
+        let is_done = match self.stage {
+            Stage::Finishes => transactions_are_done,
+            Stage::Drains => {
+                operations.coordinator.turn_away_parked(&mut operations.outbox);
+                !operations.owes_outcomes() && inbound_links.are_sent()
+            }
+            Stage::Parts => !inbound_links.has_any(),
+            Stage::Gone => return true,
+        };
+        if is_done {
+            self.complete(self.stage);
+        }
+        let have_all = self.cluster.staying[self.stage as usize].load(Ordering::SeqCst) == 0;
+        let (next, lasts) = match self.stage {
+            _ if !(is_done && have_all || is_late) => return false,
+            Stage::Finishes => {
+                self.complete(Stage::Finishes);
+                operations.takes_no_proposals = true;
+                (Stage::Drains, PROPOSALS_WAIT_MAX)
+            }
+            Stage::Drains if is_done && operations.view.protocol >= ProtocolVersions::V19 => {
+                inbound_links.say_goodbye();
+                (Stage::Parts, GOODBYE_WAIT_MAX)
+            }
+            _ => (Stage::Gone, GOODBYE_WAIT_MAX),
+        };
+        (self.stage, self.until) = (next, Some(now.after(lasts)));
+        next == Stage::Gone
+    }
+
+    fn complete(&mut self, stage: Stage) {
+        for staying in self.cluster.staying.iter().take(stage as usize + 1).skip(self.completed) {
+            staying.fetch_sub(1, Ordering::SeqCst);
+        }
+        self.completed = self.completed.max(stage as usize + 1);
+    }
+}
+
+/// Nobody waits for a worker that has ended, for whatever reason.
+impl Drop for Departure {
+    fn drop(&mut self) {
+        self.complete(Stage::Parts);
+    }
+}
