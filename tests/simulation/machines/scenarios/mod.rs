@@ -7,6 +7,7 @@ mod clocks;
 mod collection;
 mod databases;
 mod delays;
+mod healthy;
 mod large_commands;
 mod levels;
 mod losses;

@@ -289,9 +289,9 @@ impl Kernel for System {
     }
 
     fn sync(&self, file: &File) -> io::Result<()> {
-        let (writes, stalled_until) = self.with_disk(|disk| (disk.writes, disk.stall_of(file)));
+        let (writes, until, time) = self.with_disk(|disk| (disk.writes, disk.stall_of(file), disk.sync_time));
         self.sleep(
-            stalled_until.saturating_sub(self.elapsed()) + Duration::from_micros(fastrand::u64(50..2_000)),
+            until.saturating_sub(self.elapsed()) + time + Duration::from_micros(fastrand::u64(50..2_000)),
         );
         self.with_disk(|disk| disk.end_sync(file, writes))
     }
