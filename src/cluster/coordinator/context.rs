@@ -74,6 +74,8 @@ pub(super) struct OperationContext {
     /// When the present round began, and the replicas that had not answered it when they were first asked again.
     pub(super) asked_at: Timestamp,
     pub(super) late: Option<Set>,
+    /// When its requests were sent. That is later if the round continues a paired read.
+    pub(super) sent_at: Timestamp,
     /// How often the read was repeated because the value had been replaced meanwhile.
     pub(super) reads_again: u8,
     pub(super) key_bytes: usize,
@@ -131,6 +133,7 @@ impl OperationContext {
             spare: none,
             hedged: false,
             asked_at: Timestamp::default(),
+            sent_at: Timestamp::default(),
             late: None,
             reads_again: 0,
             key_bytes: 0,
@@ -193,7 +196,7 @@ impl OperationContext {
 
     /// Begins a round: answers to earlier ones no longer count.
     pub(super) fn new_round<O>(&mut self, env: &mut Env<'_, O>) {
-        (self.round, self.asked_at, self.late) = (env.next_round(), env.now, None);
+        (self.round, self.asked_at, self.sent_at, self.late) = (env.next_round(), env.now, env.now, None);
         self.pending = Set::default();
         self.parked = Set::default();
         self.spare = Set::default();

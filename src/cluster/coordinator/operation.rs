@@ -84,6 +84,7 @@ impl Operation {
             spare: Set::default(),
             hedged: false,
             asked_at: Timestamp::default(),
+            sent_at: Timestamp::default(),
             late: None,
             reads_again: 0,
             key_bytes: ask.key.len(),
@@ -260,7 +261,7 @@ impl Operation {
             return Ok(());
         }
         if self.context.late.is_some_and(|late| late.contains(place)) && self.client().is_some() {
-            env.patience.note_answer(self.context.asked_at, env.now);
+            env.patience.note_answer(self.context.sent_at, env.now);
         }
         let step = match &mut self.state {
             State::Write(write) => write.answer(place, result, &mut self.context, env),
