@@ -489,6 +489,8 @@ pub enum SeededBug {
     FlushEndsAllWrites,
     /// A link on which an answer is late counts as silent, without a heartbeat that would tell.
     SilenceNotProbed,
+    /// A node whose disk hangs answers heartbeats, and so stays the proposer of its keys.
+    HeartbeatPassesDisk,
     /// A reader writes a fresh cell back to a replica whose promise awaits an acceptance.
     ReaderPassesPromise,
     /// A forwarding node's replica promises a new ballot while its last promise awaits an acceptance.

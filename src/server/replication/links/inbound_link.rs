@@ -410,7 +410,14 @@ fn serve(
             answers.add_frame(output, |out| answer_copy(copy, replica, host.old, store, out));
         }
         PeerMessage::Relayed(relayed) => encode_relayed(relayed, &mut said.relayed),
-        PeerMessage::Heartbeat(Heartbeat::Call) => encode_heartbeat(Heartbeat::Response, output.short()),
+        PeerMessage::Heartbeat(Heartbeat::Call) => {
+            // Answers that wait for the disk are the next sign of life, so a node whose disk hangs looks silent.
+            let awaits_disk = !answers.unsaved.is_empty();
+            seeded_bug!(HeartbeatPassesDisk => let awaits_disk = false);
+            if !awaits_disk {
+                encode_heartbeat(Heartbeat::Response, output.short());
+            }
+        }
         PeerMessage::ReplicaResponse(ReplicaResponse {
             operation: operation @ OperationId::Proposal { .. },
             result,
