@@ -206,7 +206,19 @@ impl Read {
             return Step::Wait;
         }
         let Some(newest) = self.newest.cell else { return self.finish(None, context, env) };
-        let wall = env.clock.wall();
+        self.judge_cell(newest, impatient, context, env)
+    }
+
+    /// Decides what to do about the newest cell of enough answers.
+    #[inline]
+    fn judge_cell<O: Effects>(
+        &mut self,
+        newest: Summary,
+        impatient: bool,
+        context: &mut OperationContext,
+        env: &mut Env<'_, O>,
+    ) -> Step {
+        let (quorum, wall) = (context.quorum, env.clock.wall());
         // A round may be under way. A write-back would use up its promises, and its proposer shares it with reads.
         let (version, is_ballot) = (newest.rank.version, newest.rank.version.is_ballot());
         seeded_bug!(ReaderPassesPromise => let is_ballot = false);

@@ -314,7 +314,7 @@ fn sentinel(
         (Asked::Replicas, Ok(service)) => write(service.describe_others()),
         (Asked::Replicas, Err(_)) => write(Reply::array([])),
         (Asked::Sentinels, _) => {
-            write(Reply::array(facts.sentinels.iter().map(Server::describe_as_sentinel)))
+            write(Reply::array(facts.sentinels.iter().map(Server::describe_as_sentinel)));
         }
     }
     Ok(())

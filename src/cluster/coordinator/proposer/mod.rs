@@ -214,7 +214,7 @@ impl Proposers {
 
     pub(super) fn turn_away_parked<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         self.with_each(env, |proposer, env| {
-            proposer.refuse_parked(Timestamp(u64::MAX), Cause::NoProposer, env)
+            proposer.refuse_parked(Timestamp(u64::MAX), Cause::NoProposer, env);
         });
     }
 

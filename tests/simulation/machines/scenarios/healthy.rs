@@ -325,7 +325,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
 fn hot_keys_of_a_healthy_ring_give_no_error() {
     match number_in_environment("HEALTHY_SEED") {
         Some(seed) => {
-            _ = simulate(seed, true, random_layout, use_hot_keys).unwrap_or_else(|why| panic!("{why}"))
+            _ = simulate(seed, true, random_layout, use_hot_keys).unwrap_or_else(|why| panic!("{why}"));
         }
         None => many("HEALTHY").map_or_else(|| run_and_tell(fixed_and_fresh(10)), run_and_tell),
     }

@@ -69,7 +69,7 @@ impl Proposer {
             // A durable one needs a round, which waits for the disks.
             match self.made_version(change).filter(|_| !change.durable) {
                 Some(version) => {
-                    self.take(place).into_iter().for_each(|it| env.out.emit(it.written(version, false)))
+                    self.take(place).into_iter().for_each(|it| env.out.emit(it.written(version, false)));
                 }
                 None => place += 1,
             }
