@@ -125,20 +125,24 @@ fn a_proposer_whose_answer_takes_long_is_not_taken_for_silent() {
 }
 
 #[test]
-fn a_proposer_whose_disk_hangs_is_taken_for_silent() {
+fn a_node_whose_disk_hangs_is_taken_for_silent() {
     let count = |cluster: &Rc<Cluster>| {
         cluster.served(0, &["SET", "key", "0"])?;
         cluster.machine(2, |it| {
             (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log")
         });
+        let lost = || [0, 1].map(|node| cluster.info(node, "links_lost"));
+        let before = lost();
         let are_counted = cluster.at_once(12, |cluster, client| {
             let key = format!("counter:{client}");
             (0..5).any(|_| matches!(cluster.call(0, &["INCR", &key]), Some(Reply::Integer(_))))
         });
-        ensure(are_counted.into_iter().all(|it| it), "a key is never counted")
+        ensure(are_counted.into_iter().all(|it| it), "a key is never counted")?;
+        cluster.sleep_ms(3_000);
+        ensure(lost() != before, "nobody notices")
     };
     let layout = Layout { durability: Durability::Always, ..Layout::default() };
-    Scenario(layout, count).holds().finds(SeededBug::HeartbeatPassesDisk, "never counted");
+    Scenario(layout, count).holds().finds(SeededBug::HeartbeatPassesDisk, "nobody notices");
 }
 
 /// Has plain writes and changes of one key race.
