@@ -129,7 +129,7 @@ fn a_node_whose_disk_hangs_is_taken_for_silent() {
     let count = |cluster: &Rc<Cluster>| {
         cluster.served(0, &["SET", "key", "0"])?;
         cluster.machine(2, |it| {
-            (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log")
+            (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log");
         });
         let lost = || [0, 1].map(|node| cluster.info(node, "links_lost"));
         let before = lost();
