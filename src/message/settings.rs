@@ -9,7 +9,7 @@ use serde::de::{Error, SeqAccess};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Serialize};
 
-use crate::types::Durability;
+use crate::types::{Durability, Level};
 use row::{MILLISECONDS, Number, SettingRow, Unit};
 
 /// Maximum replication factor.
@@ -24,6 +24,8 @@ pub const DRIFT_MAX_DEFAULT: std::time::Duration = std::time::Duration::from_mil
 pub(crate) const OPERATION_TIMEOUT_MS_MAX: i64 = 60_000;
 /// The names of [`Durability::ALL`].
 pub(crate) const DURABILITIES: &[&str] = &["none", "interval", "always"];
+/// The names of [`Level::ALL`].
+const LEVELS: &[&str] = &["one", "quorum", "all", "linearizable"];
 
 /// A row of the table.
 pub(crate) struct ClusterRow {
@@ -149,6 +151,12 @@ cluster_settings! {
         name: "durability", unit: Unit::Names(DURABILITIES), bounds: 0..=2, default: 0,
         since: 13, subject: "the durability", flag_before: None, help: "",
     }
+    /// The level of the connections to a ring that have not chosen one.
+    default_level: Level, DefaultLevel {
+        name: "default-level", unit: Unit::Names(LEVELS), bounds: 0..=3, default: Level::Quorum as i64,
+        since: 20, subject: "the default level", flag_before: Some("zone"),
+        help: "Consistency level of connections to a ring that choose none; applies when a cluster is created",
+    }
 }
 
 /// A new value for the row with this variant. The order of the variants is their encoding: a new one comes last.
@@ -160,11 +168,12 @@ pub enum Setting {
     ReplicationFactor(u8),
     ValueBytesMax(u32),
     Durability(Durability),
+    DefaultLevel(Level),
 }
 
 /// What `annulus cluster settings --help` says about the rows.
-pub(crate) const ARGUMENT_HELP: &str =
-    "The setting to change: replication-factor, durability, value-max, drift-max-ms or operation-timeout-ms";
+pub(crate) const ARGUMENT_HELP: &str = "The setting to change: replication-factor, durability, default-level, value-max, \
+    drift-max-ms or operation-timeout-ms";
 
 impl ClusterRow {
     pub(crate) fn named(name: &str) -> Option<&'static Self> {

@@ -52,6 +52,7 @@ fn topology() -> Topology {
         operation_timeout_ms: 1000,
         value_bytes_max: 16 << 20,
         durability: annulus::types::Durability::None,
+        default_level: annulus::types::Level::Quorum,
     };
     let mut topology = Topology::new(ClusterId(7), 8, settings);
     topology.protocol = 12;
@@ -343,6 +344,17 @@ fn the_state_that_version_18_adds() {
 }
 
 #[test]
+fn what_version_20_adds() {
+    let mut topology = Topology { protocol: 19, ..topology() };
+    let earlier = postcard::to_stdvec(&topology).expect("it can be written");
+    (topology.protocol, topology.settings.default_level) = (20, annulus::types::Level::Linearizable);
+    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
+    let added = (1..earlier.len()).find(|&at| bytes[at] != earlier[at]).unwrap_or(earlier.len());
+    assert_eq!((bytes[0], bytes[added], &bytes[added + 1..]), (20, 3, &earlier[added..]));
+    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
+}
+
+#[test]
 fn handshakes() {
     let process_id = ProcessId(0x0102.try_into().expect("not zero"));
     for (purpose, number) in [
@@ -356,7 +368,7 @@ fn handshakes() {
         let handshake = Handshake { purpose, cluster: ClusterId(7), node: NodeNumber(3), process_id };
         let mut bytes = encode_handshake(&handshake);
         let rest = "03 00 07 00 00 00 00 00 00 00 02 01 00 00 00 00 00 00 11 00 00 00 00 00 00 00";
-        assert_eq!(hex(&bytes), format!("8B 41 4E 50 13 {number} {rest}"));
+        assert_eq!(hex(&bytes), format!("8B 41 4E 50 14 {number} {rest}"));
         assert_eq!(decode_handshake(&bytes), Ok(handshake));
         // Release 0.5 speaks the versions 12 to 17.
         (bytes[4], bytes[24]) = (17, 12);

@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::types::Durability;
+use crate::types::{Durability, Level};
 
 /// The name of a setting, its values and its flag.
 pub(crate) struct SettingRow {
@@ -99,6 +99,15 @@ impl Number for Duration {
 }
 
 impl Number for Durability {
+    fn of(number: i64, _: Unit) -> Self {
+        Self::ALL[number as usize]
+    }
+    fn number(self, _: Unit) -> i64 {
+        self as i64
+    }
+}
+
+impl Number for Level {
     fn of(number: i64, _: Unit) -> Self {
         Self::ALL[number as usize]
     }

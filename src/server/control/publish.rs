@@ -86,7 +86,6 @@ impl Publisher {
         seeded_bug!(RecoveringCounted => let recovering = Vec::new());
         let is_flushing = topology.flush.pending.contains(&own);
         seeded_bug!(ServedBeforeFlushed => let is_flushing = false);
-        let counts = state == Some(NodeState::Active);
         let milliseconds = |ms: u32| Duration::from_millis(u64::from(ms));
         let cluster_view = PublishedView {
             epoch: topology.epoch,
@@ -110,12 +109,13 @@ impl Publisher {
             revoked: those_in(NodeState::Revoked),
             streamed: topology.streamed().collect(),
             apart: core.apart.clone(),
-            fence: Some(fence).filter(|fence| fence.0 > 0 && counts),
+            fence: Some(fence).filter(|fence| fence.0 > 0 && state == Some(NodeState::Active)),
             closes_clients,
             clock_stepped_ms: core.time.stepped_ms(),
             drift_max: milliseconds(topology.settings.drift_max_ms),
             operation_timeout: milliseconds(topology.settings.operation_timeout_ms),
             value_bytes_max: topology.settings.value_bytes_max as usize,
+            default_level: topology.settings.default_level,
         };
         self.cluster_view = Some((Arc::new(cluster_view), vec![false; core.shared.mailboxes.len()]));
         core.shared.set_users(topology.users.clone());

@@ -49,7 +49,7 @@ use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::published_view::PublishedView;
 use crate::store::Store;
-use crate::types::{Epoch, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
+use crate::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 
 pub(crate) use clients::native::begin as begin_native;
 pub(crate) use clients::pending_replies::{PartReply, PendingReplies};
@@ -102,6 +102,7 @@ pub(crate) struct Replication {
     turns_at: [Timestamp; 2],
     /// For the budget for background work; the worker takes it after each turn.
     pub(crate) other_work: OtherWork,
+    pub(crate) default_level: Level,
 }
 
 impl Replication {
@@ -156,6 +157,7 @@ impl Replication {
             next_tick_at: Timestamp::default(),
             turns_at: [Timestamp::default(); 2],
             other_work: OtherWork::default(),
+            default_level: Level::default(),
         }
     }
 
@@ -196,8 +198,10 @@ impl Replication {
         operations.coordinator.set_times(cluster_view.operation_timeout, cluster_view.drift_max);
         operations.outbox.set_value_bytes_max(cluster_view.value_bytes_max);
         let PublishedView { epoch, role, drift_max, .. } = *cluster_view;
-        self.clock_stepped_ms = cluster_view.clock_stepped_ms;
+        (self.clock_stepped_ms, self.default_level) =
+            (cluster_view.clock_stepped_ms, cluster_view.default_level);
         if epoch != self.replica.epoch {
+            operations.turn_at = operations.turn_at.max(now);
             self.rounds.note_return(now);
         }
         self.replica = Replica { epoch, role, drift_max, ..self.replica };

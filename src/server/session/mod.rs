@@ -80,6 +80,8 @@ pub(crate) struct Session {
     pub(crate) resp: RespVersion,
     /// The context of requests that do not change it.
     pub(crate) context: RequestContext,
+    /// Whether the client has chosen its level. Otherwise that of a ring follows the cluster's setting.
+    has_own_level: bool,
     /// The selected database.
     database: Space,
     pub(crate) name: Box<[u8]>,
@@ -136,6 +138,7 @@ impl Session {
             protocol: Protocol::Unknown,
             resp: RespVersion::Two,
             context: RequestContext::default(),
+            has_own_level: false,
             database: Space::DEFAULT,
             name: Box::default(),
             library_name: Box::default(),
@@ -257,8 +260,16 @@ impl Session {
     }
 
     pub(crate) fn set_level(&mut self, level: Level) {
-        self.context.level = level;
+        (self.context.level, self.has_own_level) = (level, true);
         self.update_plain();
+    }
+
+    /// Adopts the default level of a ring, unless the client has chosen one.
+    #[inline]
+    pub(crate) const fn follow_default(&mut self, level: Level) {
+        if !self.has_own_level {
+            self.context.level = level;
+        }
     }
 
     pub(crate) fn select(&mut self, database: Space) {
@@ -361,6 +372,7 @@ impl Session {
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });
         self.resp = RespVersion::Two;
         self.set_level(Level::default());
+        self.has_own_level = false;
         self.name = Box::default();
         self.monitoring.is_monitor = false;
     }

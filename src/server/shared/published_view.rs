@@ -10,7 +10,7 @@ use crate::cluster::replica::ReplicaRole;
 use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
 use crate::space::Space;
-use crate::types::{Epoch, Incarnation, NodeNumber, WallTime};
+use crate::types::{Epoch, Incarnation, Level, NodeNumber, WallTime};
 
 /// The state of the cluster that a worker uses until it gets a newer one.
 pub(crate) struct PublishedView {
@@ -58,6 +58,8 @@ pub(crate) struct PublishedView {
     pub(crate) operation_timeout: Duration,
     /// Maximum length of a value.
     pub(crate) value_bytes_max: usize,
+    /// The level of connections that have not chosen one.
+    pub(crate) default_level: Level,
 }
 
 impl PublishedView {

@@ -246,6 +246,9 @@ impl Ran<'_> {
                 Verdict::Refused => return Ok(None),
             }
         }
+        replication
+            .iter()
+            .for_each(|replication| connection.session.follow_default(replication.default_level));
         // As in Redis, commands about the connection itself still run.
         let in_transaction =
             connection.session.refuses_transaction() && !self.is_allowed_unauthenticated(request);

@@ -42,6 +42,7 @@ pub(crate) fn founded(
         operation_timeout_ms,
         value_bytes_max: 16 << 20,
         durability: Durability::None,
+        default_level: annulus::types::Level::Quorum,
     };
     let mut topology = Topology::new(ClusterId(1), 7, settings);
     for node in 0..nodes {

@@ -17,7 +17,7 @@ use crate::message::topology::{
     Reign, Setting, Standing, Succession, Topology, TopologyChange,
 };
 use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, WallTime};
+use crate::types::{Level, NodeNumber, WallTime};
 
 /// The outcome of the reports of a term.
 enum Choice {
@@ -190,8 +190,12 @@ impl Topology {
     pub(super) fn judge_layout(&self, command: &TopologyChange) -> Result<(), Denial> {
         let fits = match command {
             TopologyChange::Mirror(_) => self.mirror.is_some(),
-            TopologyChange::Set(Setting::ReplicationFactor(_))
-            | TopologyChange::SetForced(Setting::ReplicationFactor(_)) => self.mirror.is_none(),
+            TopologyChange::Set(setting) | TopologyChange::SetForced(setting)
+                if let Setting::ReplicationFactor(_) | Setting::DefaultLevel(Level::One | Level::All) =
+                    setting =>
+            {
+                self.mirror.is_none()
+            }
             TopologyChange::Join(_)
             | TopologyChange::Revoke { .. }
             | TopologyChange::Set(_)
