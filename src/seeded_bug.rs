@@ -501,4 +501,18 @@ pub enum SeededBug {
     GoodbyeIgnored,
     /// A read of a collection fails when its proposer vanishes.
     ShippedReadNotRepeated,
+    /// DBSIZE does not wait for the locks of transactions that were acknowledged.
+    CountPassesLocks,
+    /// Each source sends a long value that never rests.
+    BusyValuesFromAllSources,
+    /// A source leaves out a long and busy value, whatever the requester holds.
+    BusyValueLeftOut,
+    /// A proposer sends the whole cell to a future owner, which gets it in a page too.
+    FutureOwnersGetWholeCells,
+    /// A proposer sends a cell again while the last transfer is still on its way.
+    SlowTransferRepeated,
+    /// A node owns a long and busy value before it has the patches that were made during the transfer.
+    ProposesBeforeCaughtUp,
+    /// A replica that has refused a patch for its epoch or its ballot does not get it later.
+    PatchesEndWithTheEpoch,
 }

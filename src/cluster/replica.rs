@@ -230,7 +230,10 @@ impl Replica {
     }
 
     fn refusal(&self, request: &ReplicaRequest<'_>, now: WallTime) -> Option<ReplicaRefusal> {
-        let mistimed = self.mistimed(request.epoch, Some(request.remaining_ms));
+        // These patches need exactly their base, and lead to a cell that a majority has held.
+        let fits_any_epoch = matches!(request.task, ReplicaTask::CatchUp { base: Some(_), .. });
+        let epoch = if fits_any_epoch { self.epoch } else { request.epoch };
+        let mistimed = self.mistimed(epoch, Some(request.remaining_ms));
         if mistimed.is_some() {
             return mistimed;
         }

@@ -119,6 +119,14 @@ pub const EXTENSIONS_MAX: u8 = 4;
 /// expected.
 pub const ROUNDS_AT_ONCE: u32 = 2;
 
+/// A node waits so long after the epoch in which it has taken over a key, before its first round for that key, …
+pub const HANDOVER_PAUSE: Duration = Duration::from_millis(250);
+/// … and for so long the former proposer passes requests on.
+pub const HANDOVER_LASTS: Duration = Duration::from_secs(2);
+
+/// How often a proposer rests for the patches that its replica lacks, before it fetches a long value.
+pub const RESTS_FOR_PATCHES_MAX: u32 = 2;
+
 /// Bound of the count of rounds that have kept their cell, less those that have stored one. Above half of it a proposer
 /// expects to keep the next cell too.
 pub const KEEPS_MAX: u8 = 3;

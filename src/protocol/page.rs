@@ -16,7 +16,7 @@ use crate::message::peer::{
     Cell, CollectionFloor, Fetch, HeldSpan, Kind, List, OperationId, RangeRequest, RangeStep, SliceDigest,
 };
 use crate::space::Space;
-use crate::types::{Epoch, Stamp, Token, TokenSpan, WallTime};
+use crate::types::{Epoch, Stamp, Token, TokenSpan, VERSION_BYTES, Version, WallTime, WriterId};
 
 /// Message kinds.
 const FETCH: u8 = 9;
@@ -79,11 +79,20 @@ impl<'a> HeldSpans<'a> {
     /// Checks that they are few, and follow each other from the token `from` on.
     fn decode(bytes: &'a [u8], from: Token) -> Result<Self, Malformed> {
         let ends = || Self(bytes).iter().map(|span| span.last);
-        let is_valid = bytes.len().is_multiple_of(16)
+        let is_valid = matches!(bytes.len() % 16, 0 | VERSION_BYTES)
             && bytes.len() / 16 <= HELD_SPANS_MAX
             && ends().all(|last| last >= from)
             && ends().is_sorted_by(|one, next| one < next);
         if is_valid { Ok(Self(bytes)) } else { Err(Malformed::new(Field::End, Fault::Misplaced)) }
+    }
+
+    /// The version that the sender holds at the first token of its request, where a busy value may be. It follows
+    /// the spans.
+    #[must_use]
+    pub fn busy(self) -> Option<Version> {
+        let (stamp, writer) = self.0.as_chunks::<16>().1.split_first_chunk()?;
+        let writer = WriterId(u32::from_le_bytes(*writer.first_chunk()?));
+        Some(Version { stamp: Stamp(u64::from_le_bytes(*stamp)), writer })
     }
 
     /// The spans, in the order of their tokens.
@@ -98,11 +107,24 @@ impl<'a> HeldSpans<'a> {
 
 /// Appends a frame with `fetch` to `out`.
 pub fn encode_fetch(fetch: &Fetch, held: impl IntoIterator<Item = HeldSpan>, out: &mut Vec<u8>) {
+    encode_fetch_beside(fetch, held, None, out);
+}
+
+/// The same for a sender that holds a [`busy`](HeldSpans::busy) value.
+pub fn encode_fetch_beside(
+    fetch: &Fetch,
+    held: impl IntoIterator<Item = HeldSpan>,
+    busy: Option<Version>,
+    out: &mut Vec<u8>,
+) {
     let start = begin_frame(out);
     put_head(FETCH, 0, 0, fetch.operation, out);
     out.extend_from_slice(&fetch.epoch.0.to_le_bytes());
     out.extend_from_slice(&fetch.from.0.to_le_bytes());
     out.extend(held.into_iter().flat_map(|span| [span.last.0, span.digest]).flat_map(u64::to_le_bytes));
+    if let Some(Version { stamp, writer }) = busy {
+        out.extend(stamp.0.to_le_bytes().into_iter().chain(writer.0.to_le_bytes()));
+    }
     finish_frame(start, 0, out);
 }
 

@@ -15,7 +15,7 @@ use crate::store::compare::hash_of;
 use crate::store::memory::hollow_bytes;
 use crate::store::peer_cell::describe;
 use crate::store::{Records, Store};
-use crate::types::{KeyHash, Stamp, Token, TokenSpan};
+use crate::types::{KeyHash, Stamp, Token, TokenSpan, Version};
 
 /// The end of the ring.
 const LAST: Token = Token(u64::MAX);
@@ -123,6 +123,22 @@ impl Store {
         let is_missing = |token| !is_held(place_of(token)) && wants(token);
         let visit = |_, cell: &Cell| visit(cell.key(), describe(cell));
         self.in_order((from, last), PAGE_CELLS_MAX, is_missing, visit).0.checked_add(1).map(Token)
+    }
+
+    /// The version of the cell with this token, if there is only one.
+    #[must_use]
+    pub fn version_at(&self, token: Token) -> Option<Version> {
+        let mut cells = Vec::new();
+        self.in_order(
+            (token, token),
+            HELD_CELLS_MAX,
+            |it| it == token,
+            |_, cell| {
+                cells.push(cell.version());
+                true
+            },
+        );
+        if let [version] = cells[..] { Some(version) } else { None }
     }
 
     /// Digests of the next cells from `from` on whose tokens are wanted, for [`Self::stream_missing`] on another node.

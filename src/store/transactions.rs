@@ -33,6 +33,12 @@ impl Store {
         self.table.entry(self.hash(key), key).last_stamp()
     }
 
+    /// Whether a ballot is promised above the cell of a key.
+    #[must_use]
+    pub fn is_promised(&self, hash: KeyHash, key: &[u8]) -> bool {
+        self.inspect(hash, key, |cell| self.promises.bounds(hash).promised > cell.map(|cell| cell.version))
+    }
+
     /// Whether the disk takes the writes of clients.
     #[must_use]
     pub fn takes_writes(&self) -> bool {
@@ -47,6 +53,7 @@ impl Store {
 
     /// Passes each lock and record to `visit`, with its key and under the lock of its shard.
     pub fn for_each_unresolved(&self, mut visit: impl FnMut(&[u8], Cell<'_>)) {
+        let _visiting = self.unresolved.visiting.lock();
         let listed = self.unresolved.take();
         let (mut rest, mut found) = (&listed[..], BTreeSet::new());
         while let Some((length, after)) = rest.split_first_chunk() {

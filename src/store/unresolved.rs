@@ -15,6 +15,8 @@ pub(super) struct Unresolved {
     /// The keys, each after its length in four bytes. A key may be there several times.
     keys: Mutex<Vec<u8>>,
     stored: AtomicU64,
+    /// Held by whoever has taken the keys, until they are back.
+    pub(super) visiting: Mutex<()>,
 }
 
 impl Unresolved {

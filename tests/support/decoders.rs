@@ -19,7 +19,7 @@ use annulus::protocol::frame::{Frame, Split, split_frame};
 use annulus::protocol::gossip::{GossipCodec, MEMBER_BYTES};
 use annulus::protocol::handshake::{HANDSHAKE_BYTES, decode_handshake, encode_handshake};
 use annulus::protocol::metadata::{decode_metadata, encode_metadata, seal};
-use annulus::protocol::page::{PageWriter, encode_fetch, encode_list};
+use annulus::protocol::page::{PageWriter, encode_fetch_beside, encode_list};
 use annulus::protocol::page::{begin_inventory, encode_digests, encode_range_request};
 use annulus::protocol::passed_session::{decode_session, encode_session};
 use annulus::protocol::peer::{
@@ -186,7 +186,7 @@ pub fn peer_message(bytes: &[u8]) {
             is_canonical(frame, |out| copy.head.encode(copy.cells.iter(), out))
         }
         Ok(PeerMessage::Fetch(fetch, held)) => {
-            is_canonical(frame, |out| encode_fetch(&fetch, held.iter(), out))
+            is_canonical(frame, |out| encode_fetch_beside(&fetch, held.iter(), held.busy(), out))
         }
         Ok(PeerMessage::List(list)) => is_canonical(frame, |out| encode_list(&list, out)),
         Ok(PeerMessage::Listing(listing)) => is_canonical(frame, |out| {

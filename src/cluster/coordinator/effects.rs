@@ -179,6 +179,24 @@ pub trait Effects {
         None
     }
 
+    /// The length of the value of a key at the local replica, whatever its version.
+    fn local_bytes(&self, hash: KeyHash, key: &[u8]) -> usize {
+        let _ = (hash, key);
+        0
+    }
+
+    /// Whether the local replica has promised a ballot above the cell of a key.
+    fn is_promised(&self, hash: KeyHash, key: &[u8]) -> bool {
+        let _ = (hash, key);
+        false
+    }
+
+    /// Whether a change stores a cell, whatever the key holds, or nearly so.
+    fn stores(&self, change: &[u8]) -> bool {
+        let _ = change;
+        false
+    }
+
     /// Whether the local replica can be read at once. If so, a key with this hash will soon be.
     fn expect_local_read(&mut self, hash: KeyHash) -> bool {
         let _ = hash;

@@ -147,6 +147,11 @@ impl Replicas {
         Set::first(self.count as usize)
     }
 
+    /// Whether the replica at `place` only gets the key with the present rebalance.
+    pub(super) const fn is_future_owner(&self, place: usize) -> bool {
+        place >= self.holding as usize
+    }
+
     pub(super) fn node(&self, place: usize) -> NodeNumber {
         self.nodes[place]
     }

@@ -428,7 +428,7 @@ impl Replication {
         operations.pass_on(shared, &proposals);
         operations.refuse_unsendable();
         let (pages, links) = (&mut self.received.wanted_pages, &mut self.inbound_links);
-        self.other_work.background_ns += pages.serve(clock, cluster, replica, &operations.view, store, links);
+        self.other_work.background_ns += pages.serve(clock, local, &operations.view, links);
         let mut changes = LinkEvents::new();
         // A stopping node sends everything.
         let all = shared.stopping.load(Ordering::Relaxed);

@@ -28,6 +28,7 @@ mod made;
 mod opening;
 mod parked;
 mod promises;
+mod succession;
 mod timeout;
 mod values;
 mod writes;
@@ -45,7 +46,9 @@ use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::cluster::coordinator::value::Value;
 use crate::config::coordinator::{PROMISE_IS_FRESH_FOR, ROUNDS_AT_ONCE};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, ReplicaTask, Summary};
+use crate::message::peer::{
+    OperationId, Rank, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask, Summary,
+};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
 use acceptances::Acceptances;
@@ -53,6 +56,7 @@ use history::PatchHistory;
 use lag::Lag;
 use opening::Opening;
 use promises::Promises;
+use succession::Succession;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
@@ -157,6 +161,7 @@ pub(super) struct Proposer {
     /// The latest patches, and by their places the replicas that get them. Both are empty for most keys.
     history: PatchHistory,
     lags: Vec<Lag>,
+    succession: Succession,
     /// All versions that replicas were asked to accept for the present change.
     attempts: Vec<AcceptAttempt>,
     /// Number of failed rounds for it.
@@ -200,6 +205,7 @@ impl Proposer {
             chosen: None,
             history: PatchHistory::default(),
             lags: Vec::new(),
+            succession: Succession::default(),
             attempts: Vec::new(),
             failures: 0,
             competes_until: Timestamp::default(),
@@ -314,6 +320,7 @@ impl Proposer {
         if !self.lags.is_empty() {
             self.send_chosen(env);
         }
+        self.send_owed(env);
         if self.acceptances.is_patched {
             self.acceptances.patch = Bytes::new();
         }
@@ -350,6 +357,9 @@ impl Proposer {
         let Some(place) = self.replicas.place_of(from) else { return };
         let result = &answer.result;
         let OperationId::Proposal { round, .. } = answer.operation else { return };
+        if let ReplicaResult::Refused(ReplicaRefusal::Epoch(_)) | ReplicaResult::Superseded { .. } = result {
+            self.note_refusal(from, round);
+        }
         self.note_lag(place, round, result, env.now);
         if round == self.round.number {
             if !self.round.pending.remove(place) {

@@ -38,7 +38,7 @@ use crate::server::replication::serving::pages::list_for;
 use crate::server::replication::serving::requests::{LocalReplica, serve_request};
 use crate::server::shared::cluster::ClusterHandle;
 use crate::store::{Journal, Shareable, Store};
-use crate::types::{NodeNumber, Timestamp, WallTime};
+use crate::types::{NodeNumber, Timestamp, Version, WallTime};
 
 /// The first byte of a TLS connection (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;
@@ -84,7 +84,7 @@ pub(crate) struct Said {
     /// Proposals.
     pub(crate) proposals: Vec<OwnedProposal>,
     /// The latest request for a page.
-    pub(crate) fetch: Option<(Fetch, Vec<HeldSpan>)>,
+    pub(crate) fetch: Option<(Fetch, Vec<HeldSpan>, Option<Version>)>,
     /// Answers of the other node's replica to last acceptances.
     pub(crate) answers: Vec<ReplicaResponse<'static>>,
     /// Frames of the stream for subscribers.
@@ -398,7 +398,7 @@ fn serve(
         PeerMessage::Proposal(proposal) => said.proposals.push(OwnedProposal::of(proposal)),
         // The page for the first copy of this request is still being sent.
         PeerMessage::Fetch(fetch, _) if output.holds(fetch.operation) => {}
-        PeerMessage::Fetch(fetch, held) => said.fetch = Some((*fetch, held.iter().collect())),
+        PeerMessage::Fetch(fetch, held) => said.fetch = Some((*fetch, held.iter().collect(), held.busy())),
         PeerMessage::List(list) => {
             answers
                 .add_frame(output, |out| list_for(list, cluster.latest_epoch(), replica, view, store, out));

@@ -189,8 +189,8 @@ impl InboundLinks {
             if let Some(node) = inbound_link.node() {
                 let destination = Destination::InboundLink { node, slot, serial };
                 received.proposals.extend(said.proposals.into_iter().map(|proposal| (destination, proposal)));
-                if let Some((fetch, held)) = said.fetch {
-                    received.wanted_pages.add(node, WantedPage { slot, serial, fetch, held });
+                if let Some((fetch, held, busy)) = said.fetch {
+                    received.wanted_pages.add(node, WantedPage { slot, serial, fetch, held, busy });
                 }
                 received.answers.extend(said.answers.into_iter().map(|answer| (node, answer)));
                 if !said.relayed.is_empty() {

@@ -12,16 +12,20 @@ use crate::cluster::replica::{Replica, ReplicaRole};
 use crate::cluster::view::RoutingView;
 use crate::config::background::QUIET_PAGE_BYTES;
 use crate::config::recovery::PAGE_BYTES;
+use crate::config::streaming::BUSY_VALUE_BYTES_MIN;
 use crate::config::turn;
-use crate::message::peer::{Fetch, HeldSpan, List, ReplicaRefusal, ReplicaResponse, ReplicaResult};
+use crate::message::peer::{Fetch, HeldSpan, List, ReplicaRefusal, ReplicaResponse, ReplicaResult, Summary};
 use crate::protocol::page::PageWriter;
 use crate::protocol::peer::encode_answer;
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::replication::links::inbound_links::InboundLinks;
+use crate::server::replication::serving::busy_values::Noted;
+use crate::server::replication::serving::requests::LocalReplica;
 use crate::server::shared::cluster::ClusterHandle;
+use crate::space::Space;
 use crate::store::Store;
-use crate::types::{Epoch, NodeNumber, Timestamp, Token};
+use crate::types::{Epoch, NodeNumber, Timestamp, Token, Version};
 
 /// A request for a page, and the link that it came from.
 pub(crate) struct WantedPage {
@@ -29,11 +33,12 @@ pub(crate) struct WantedPage {
     pub(crate) serial: u64,
     pub(crate) fetch: Fetch,
     pub(crate) held: Vec<HeldSpan>,
+    pub(crate) busy: Option<Version>,
 }
 
 /// The requests for pages that were not answered yet: of each node the latest, because it waits for no other.
 #[derive(Default)]
-pub(crate) struct WantedPages(BTreeMap<NodeNumber, WantedPage>);
+pub(crate) struct WantedPages(BTreeMap<NodeNumber, WantedPage>, BTreeMap<NodeNumber, Noted>);
 
 impl WantedPages {
     pub(crate) fn add(&mut self, requester: NodeNumber, wanted: WantedPage) {
@@ -44,10 +49,8 @@ impl WantedPages {
     pub(crate) fn serve(
         &mut self,
         clock: Clock,
-        cluster: &ClusterHandle,
-        replica: &Replica,
+        LocalReplica { cluster, replica, store, wall }: LocalReplica<'_>,
         view: &RoutingView,
-        store: &Store,
         inbound_links: &mut InboundLinks,
     ) -> u64 {
         if self.0.is_empty() {
@@ -60,7 +63,13 @@ impl WantedPages {
             if cluster.background.next(job, now) > now {
                 return true;
             }
-            let page = page_for(requester, wanted, cluster, replica, view, store);
+            let mut noted = self.1.get(&requester).copied().filter(|noted| noted.is_next(&wanted.fetch));
+            if noted.is_some_and(|noted| noted.waits(wanted.busy, now)) {
+                return false;
+            }
+            let local = LocalReplica { cluster, replica, store, wall };
+            let page = page_for(requester, wanted, &mut noted, &local, view, now);
+            self.1.extend(noted.map(|noted| (requester, noted)));
             inbound_links.send_answer(store.journal().take_awaited(), wanted.slot, wanted.serial, &page);
             let ended = clock.now();
             cluster.background.spent(job, ended, ended.nanos_since(now));
@@ -82,14 +91,15 @@ impl WantedPages {
     }
 }
 
-/// The page that `requester` has requested, or the reason for a refusal.
+/// The page that `requester` has requested, or the reason for a refusal. It begins with the busy value that was
+/// `noted`, if any, and ends before the next one, which is noted then.
 fn page_for(
     requester: NodeNumber,
-    WantedPage { fetch, held, .. }: &WantedPage,
-    cluster: &ClusterHandle,
-    replica: &Replica,
+    WantedPage { fetch, held, busy, .. }: &WantedPage,
+    noted: &mut Option<Noted>,
+    &LocalReplica { cluster, replica, store, wall }: &LocalReplica<'_>,
     view: &RoutingView,
-    store: &Store,
+    now: Timestamp,
 ) -> Vec<u8> {
     let mut frame = Vec::new();
     let has_earlier_epoch = cluster.adopted() < fetch.epoch;
@@ -108,18 +118,44 @@ fn page_for(
     let wants = |token| view.sends(view.own, requester, token);
     let quiet = cluster.background.read(Background::is_quiet);
     let bytes_max = if quiet { QUIET_PAGE_BYTES } else { PAGE_BYTES };
+    let (first, mut last) = (*noted, None);
     let next = store.stream_missing(fetch.from, held, wants, |key, cell| {
-        page.push(key, &cell);
-        page.bytes() < bytes_max
+        let token = (cell.value().len() >= BUSY_VALUE_BYTES_MIN).then(|| store.hash(key).token());
+        let first = first.filter(|first| Some(first.token) == token);
+        if last.is_none() && first.is_none() {
+            last = token.and_then(|token| Noted::of((token, &cell), requester, view, (now, wall)));
+        }
+        if last.is_none() && !first.is_some_and(|first| first.is_covered(*busy)) {
+            page.push(key, &cell);
+        }
+        last.is_none() && page.bytes() < bytes_max
     });
-    page.finish(next, cluster.wanted_clock_bound());
+    *noted = last.or(first);
+    page.finish(last.map(|last| last.token).or(next), cluster.wanted_clock_bound());
     frame
+}
+
+/// The locked keys of a space, as many as fill a page.
+fn locks_of(space: Space, holds: impl Fn(Token) -> bool, store: &Store) -> Vec<(Vec<u8>, Summary)> {
+    let (mut locks, mut bytes) = (Vec::new(), 0);
+    seeded_bug!(CountPassesLocks => return locks);
+    store.for_each_unresolved(|key, cell| {
+        if Space::of(key).0 == space && bytes < PAGE_BYTES && holds(store.hash(key).token()) {
+            bytes += key.len() + size_of::<Summary>();
+            locks.push((key.to_vec(), cell.summary()));
+        }
+    });
+    locks
 }
 
 /// Appends the list of keys that another node has requested to `out`.
 pub(crate) fn list(list: &List, holds: impl Fn(Token) -> bool, store: &Store, out: &mut Vec<u8>) {
+    // A count is wrong while a transaction that was acknowledged has its locks, so the asker waits for those. They are
+    // looked for first, because the count would miss the changes of locks that are released in between.
+    let locks = if list.count == 0 { locks_of(list.space, &holds, store) } else { Vec::new() };
     let mut listing = PageWriter::begin_listing(list.operation, store.counts(list.space).keys() as u64, out);
     if list.count == 0 {
+        locks.iter().for_each(|(key, cell)| listing.push_key(key, &cell.with(&[])));
         return listing.finish_listing(0);
     }
     let count = (list.count as usize).min(turn::PAGE_KEYS_MAX);
@@ -130,7 +166,7 @@ pub(crate) fn list(list: &List, holds: impl Fn(Token) -> bool, store: &Store, ou
     listing.finish_listing(page.next);
 }
 
-/// The same if this node may answer; otherwise returns the reason.
+/// Like [`list`], if this node may answer; otherwise returns the reason.
 pub(crate) fn list_for(
     asks: &List,
     latest: Epoch,

@@ -7,12 +7,15 @@ mod doubted;
 use std::sync::atomic::Ordering;
 
 use crate::cluster::background::Job;
+use crate::cluster::coordinator::Effects;
 use crate::cluster::recovery::{MergedPage, Recovery};
 use crate::cluster::replica::ReplicaRole;
 use crate::config::CLOCK_AHEAD_MAX;
 use crate::config::control::WAIT_LOG_INTERVAL;
 use crate::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
-use crate::protocol::page::{Page, encode_fetch};
+use crate::config::streaming::{BUSY_VALUE_BYTES_MIN, SETTLED_AFTER, SETTLING_WAIT_MAX};
+use crate::message::topology::ProtocolVersions;
+use crate::protocol::page::{Page, encode_fetch, encode_fetch_beside};
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::net::link::LimitedLog;
@@ -24,7 +27,7 @@ use crate::server::shared::messages::{ToControl, Whole};
 use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::saving::Doubt;
 use crate::store::{Shareable, Store};
-use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
+use crate::types::{Epoch, NodeNumber, Timestamp, Token, Version, WallTime};
 
 use doubted::{Doubted, Verdict};
 
@@ -40,6 +43,8 @@ pub(crate) struct Recovering {
     wait_logged_at: Timestamp,
     /// The rebalance is paused: no further pages are requested.
     paused: bool,
+    /// The last long value that it has received, and until when it waits for the patches that this has missed.
+    settling: Option<(Token, Version, Timestamp)>,
     since: Timestamp,
     cells: u64,
     limited_log: LimitedLog,
@@ -135,6 +140,12 @@ impl Recovering {
                 return self.limited_log.warn(now, &line);
             }
             self.cells += 1;
+            if cell.value().len() >= BUSY_VALUE_BYTES_MIN
+                && wall < cell.version.stamp.wall().after(SETTLED_AFTER)
+            {
+                let settling = (store.hash(key).token(), cell.version, now.after(SETTLING_WAIT_MAX));
+                self.settling = self.receiving.map(|_| settling);
+            }
         }
         // The source may have determined its latest time before it stored the last of these cells.
         let Page { operation, next, .. } = *page;
@@ -208,6 +219,7 @@ impl Recoveries {
                     .map(|doubt| Doubted::new(doubt, &operations.view, wall)),
                 wait_logged_at: now,
                 paused: false,
+                settling: None,
                 since: now,
                 cells: 0,
                 limited_log: LimitedLog::default(),
@@ -252,9 +264,14 @@ impl Recoveries {
     ) {
         if self.present.as_ref().is_some_and(|recovering| recovering.is_due(now)) {
             let begins = self.present.as_ref().is_some_and(|recovering| recovering.leftovers.is_some());
+            let is_unchanged = |(token, version, until): &mut (Token, Version, Timestamp)| {
+                now < *until && store.version_at(*token) == Some(*version)
+            };
+            let has_settled =
+                self.as_mut().and_then(|it| it.settling.take_if(|it| !is_unchanged(it))).is_some();
             self.fetch(now, operations, cluster, store);
             // Without other replicas, nothing is missing from the beginning.
-            if begins {
+            if begins || has_settled {
                 self.report_if_whole(operations, cluster, store);
             }
         }
@@ -305,15 +322,27 @@ impl Recoveries {
             return;
         }
         let Operations { outbox, view, .. } = operations;
+        let is_doubted = recovering.doubted.is_some();
         recovering.machine.resume(now, view, |node, fetch| {
+            if outbox.is_in_transfer(node, fetch.operation) {
+                return;
+            }
+            // A version that is doubted may be above that of a later write.
+            let busy = if is_doubted { Some(Version::default()) } else { store.version_at(fetch.from) };
+            let busy = busy.filter(|_| view.protocol >= ProtocolVersions::V20);
             let held = store.held_spans(fetch.from, |token| view.sends(node, view.own, token));
             cluster.events.add(ClusterEvent::ByteMoved, size_of_val(held.as_slice()));
-            encode_fetch(&fetch, held, outbox.messages.staged[usize::from(node.0)].urgent());
+            encode_fetch_beside(&fetch, held, busy, outbox.messages.staged[usize::from(node.0)].urgent());
         });
     }
 
     fn report_if_whole(&mut self, operations: &Operations, cluster: &ClusterHandle, store: &Store) {
-        let recovering = self.present.as_mut().filter(|recovering| recovering.leftovers.is_none());
+        // If this node became the proposer of a value that is behind, it would have to fetch all of it again.
+        let has_settled = |recovering: &Recovering| {
+            seeded_bug!(ProposesBeforeCaughtUp => return true);
+            recovering.settling.is_none()
+        };
+        let recovering = self.present.as_mut().filter(|it| it.leftovers.is_none() && has_settled(it));
         let Some(Recovering { machine, receiving, cells, doubted, .. }) = recovering else { return };
         let (view, wall) = (&operations.view, WallTime(operations.outbox.turn.wall_ms));
         machine.report(machine.is_recovered(view), |machine| {

@@ -260,7 +260,9 @@ impl Proposer {
         if self.quorum.is_met(expected) {
             return true;
         }
-        if !self.quorum.is_met(expected.union(self.acceptances.unsupplied())) {
+        if !self.quorum.is_met(expected.union(self.acceptances.unsupplied()))
+            || self.prefers_another_round(env)
+        {
             return false;
         }
         let receiving = self.supply(env);

@@ -82,6 +82,7 @@ impl Proposer {
     /// Records that a majority holds the present cell.
     pub(super) fn note_chosen(&mut self) {
         self.chosen = self.base.filter(|base| matches!(base.kind, Kind::Value { .. } | Kind::Tombstone));
+        self.succession.chosen = self.chosen;
     }
 
     /// Sends the cell that a majority holds to the replicas that are behind. No round may be in progress: the patch of
@@ -92,11 +93,15 @@ impl Proposer {
         let Some(cell) = chosen else { return };
         for place in 0..self.lags.len() {
             let to = self.replicas.node(place);
+            self.wait_for_transfer(place, env);
             if !self.lags[place].is_due(cell, env.now) || !self.replicas.reachable(env.view).contains(place) {
                 continue;
             }
             let missed = self.missed(place, cell);
-            if missed.is_none() && !self.hold(cell, env) {
+            // A future owner gets the whole cell in a page, and then the patches that it has missed.
+            let gets_page = self.replicas.is_future_owner(place);
+            seeded_bug!(FutureOwnersGetWholeCells => let gets_page = false);
+            if missed.is_none() && (gets_page || !self.hold(cell, env)) {
                 continue;
             }
             let round = env.next_round();
@@ -114,6 +119,15 @@ impl Proposer {
             let request = ReplicaRequest { operation, epoch, remaining_ms, key, task, durable: false };
             env.out.emit(Effect::Send { to, request, may_wait: false });
         }
+    }
+
+    /// Gives a transfer to a replica more time if its message is still on its way.
+    pub(super) fn wait_for_transfer<O: Effects>(&mut self, place: usize, env: &Env<'_, O>) {
+        let is_under_way = |round| {
+            env.out.is_in_transfer(self.replicas.node(place), OperationId::Proposal { slot: env.slot, round })
+        };
+        seeded_bug!(SlowTransferRepeated => return);
+        self.lags[place].prolong(env.now.after(env.config.timeout), is_under_way);
     }
 
     /// The version that a replica holds and the series of patches that makes `cell` of it, if the history has them.
@@ -147,9 +161,18 @@ impl Proposer {
     /// Asks the replicas that lack the base of the present patch to accept, with all that they need for it. Returns
     /// those that will be asked when an earlier transfer to them has ended.
     pub(super) fn supply<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Set {
+        (0..self.lags.len()).for_each(|place| self.wait_for_transfer(place, env));
         let receiving = self.receiving(env.now).map(|(place, _)| place).fold(Set::default(), Set::with);
         let Some(cell) = self.base else { return Set::default() };
-        for place in self.acceptances.unsupplied().without(receiving).iter() {
+        let lacking = self.acceptances.unsupplied().without(receiving);
+        let near = lacking
+            .iter()
+            .filter(|place| self.missed(*place, cell).is_some())
+            .fold(Set::default(), Set::with);
+        let expected = self.acceptances.given.union(self.round.pending).union(near);
+        // Those that need the whole value are left out if the others suffice.
+        let suffice = self.round.hedges == 0 && self.quorum.is_met(expected);
+        for place in if suffice { near } else { lacking }.iter() {
             let missed = self.missed(place, cell);
             if missed.is_none() && !self.hold_patched(env) {
                 continue;

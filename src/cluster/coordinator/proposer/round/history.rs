@@ -46,6 +46,19 @@ impl PatchHistory {
         self.entries.push_back(entry);
     }
 
+    /// The patch that makes `version`, with its base.
+    pub(super) fn patch_of(&self, version: Version) -> Option<(Version, Bytes)> {
+        self.entries
+            .iter()
+            .rfind(|entry| entry.version == version)
+            .map(|entry| (entry.base, entry.patch.clone()))
+    }
+
+    /// The base of the patch of a round.
+    pub(super) fn base_of(&self, round: u32) -> Option<Version> {
+        self.entries.iter().rfind(|entry| entry.round == round).map(|entry| entry.base)
+    }
+
     /// The series of patches that makes `version` from `base`, if all of them are here.
     pub(super) fn series(&self, base: Version, version: Version) -> Option<Vec<u8>> {
         let first = self.entries.binary_search_by_key(&base, |entry| entry.base).ok()?;

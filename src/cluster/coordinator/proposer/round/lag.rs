@@ -69,6 +69,14 @@ impl Lag {
         self.transfer.filter(|transfer| now < transfer.until).map(|transfer| transfer.round)
     }
 
+    /// Has a transfer last at least `until` this time, if the message of its round `is_under_way`.
+    pub(super) fn prolong(&mut self, until: Timestamp, is_under_way: impl Fn(u32) -> bool) {
+        if let Some(transfer) = self.transfer.as_mut().filter(|it| it.until < until && is_under_way(it.round))
+        {
+            transfer.until = until;
+        }
+    }
+
     /// Whether it is to be sent `cell` now.
     pub(super) fn is_due(&self, cell: Summary, now: Timestamp) -> bool {
         let lacks = self.holds.is_none_or(|holds| holds.rank < cell.rank);

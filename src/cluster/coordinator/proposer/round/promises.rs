@@ -140,7 +140,11 @@ impl Proposer {
         }
         if let Some(newest) = newest
             && !self.hold(newest, env)
+            && !self.hold_own_patch(newest, env)
         {
+            if self.rests_for_patches(env) {
+                return;
+            }
             // A replica that reported its version but then returned no value is not asked again for a while.
             let holders = self.promises.newest.holders.without(self.promises.asked_whole);
             if self.promises.whole.is_empty()

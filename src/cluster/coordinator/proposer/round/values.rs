@@ -47,14 +47,29 @@ impl Proposer {
     /// The same for the cell that the present patch makes, which the local replica may not have yet.
     pub(super) fn hold_patched<O: Effects>(&mut self, env: &mut Env<'_, O>) -> bool {
         let (Some(cell), Some(base)) = (self.base, self.acceptances.decided_on) else { return false };
-        if self.hold(cell, env) {
-            return true;
-        }
+        let patch = self.acceptances.patch.clone();
+        self.hold(cell, env) || self.hold_made(base, &patch, cell, env)
+    }
+
+    /// The same for a cell that an earlier round has made, and that the local replica has refused.
+    pub(super) fn hold_own_patch<O: Effects>(&mut self, cell: Summary, env: &mut Env<'_, O>) -> bool {
+        let Some((version, patch)) = self.history.patch_of(cell.rank.version) else { return false };
+        self.hold_made(Rank { version, expired: false }, &patch, cell, env)
+    }
+
+    /// Holds the value of `cell`, which a `series` makes of the local `base`.
+    fn hold_made<O: Effects>(
+        &mut self,
+        base: Rank,
+        series: &[u8],
+        cell: Summary,
+        env: &mut Env<'_, O>,
+    ) -> bool {
         if !self.hold_value(base, env) {
             return false;
         }
         let mut value = self.value.bytes().to_vec();
-        let patches = Series::decode(&self.acceptances.patch).into_iter().flat_map(Series::patches);
+        let patches = Series::decode(series).into_iter().flat_map(Series::patches);
         patches.for_each(|patch| patch.apply(&mut value));
         self.value.share(value.into());
         (self.held, self.is_value_local) = (Some(cell.rank), false);

@@ -1,0 +1,73 @@
+//! What a proposer leaves to the next one: the requests that wait, and the last patches of a long value. Replicas
+//! refuse patches of other epochs, and those below the fence with which they take over keys, so the next proposer
+//! would otherwise fetch the whole value.
+//!
+//! Invariant: only patches that lead to a cell which a majority has held are sent across epochs. A replica that holds
+//! exactly their base can store that cell in any epoch.
+
+use super::{Phase, Proposer};
+use crate::cluster::coordinator::effects::{Effect, Effects};
+use crate::cluster::coordinator::env::Env;
+use crate::config::coordinator::RESTS_FOR_PATCHES_MAX;
+use crate::config::streaming::BUSY_VALUE_BYTES_MIN;
+use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask, Summary};
+use crate::seeded_bug::seeded_bug;
+use crate::types::{NodeNumber, Version};
+
+#[derive(Default)]
+pub(super) struct Succession {
+    /// The last cell that a majority was known to hold, in any epoch. It counts only with the patches in the history.
+    pub(super) chosen: Option<Summary>,
+    /// The replicas that have refused a patch although they had its base, each with the base of that patch.
+    owed: Vec<(NodeNumber, Version)>,
+}
+
+impl Proposer {
+    /// Records that a replica has refused the request of a round for its epoch or its ballot.
+    pub(super) fn note_refusal(&mut self, node: NodeNumber, round: u32) {
+        seeded_bug!(PatchesEndWithTheEpoch => return);
+        let is_first = self.succession.owed.iter().all(|(other, _)| *other != node);
+        self.succession
+            .owed
+            .extend(self.history.base_of(round).filter(|_| is_first).map(|base| (node, base)));
+    }
+
+    /// Sends those replicas what they have refused. No round may be in progress.
+    #[inline]
+    pub(super) fn send_owed<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        while let Some((to, base)) = self.succession.owed.pop() {
+            let Some(cell) = self.succession.chosen.filter(|_| env.view.is_reachable(to)) else { continue };
+            let Some(series) = self.history.series(base, cell.rank.version) else { continue };
+            let operation = OperationId::Proposal { slot: env.slot, round: env.next_round() };
+            let (epoch, task) =
+                (self.epoch, ReplicaTask::CatchUp { base: Some(base), cell: cell.with(&series) });
+            let request = ReplicaRequest {
+                operation,
+                epoch,
+                remaining_ms: u16::MAX,
+                key: &self.key,
+                task,
+                durable: false,
+            };
+            env.out.emit(Effect::Send { to, request, may_wait: false });
+        }
+    }
+
+    /// Whether a round with a higher ballot is cheaper than sending the whole value to a replica that lacks it.
+    pub(super) fn prefers_another_round<O: Effects>(&self, env: &Env<'_, O>) -> bool {
+        self.failures < RESTS_FOR_PATCHES_MAX
+            && !self.acceptances.never.without(self.acceptances.lacking).is_empty()
+            && env.out.local_bytes(self.hash, &self.key) >= BUSY_VALUE_BYTES_MIN
+    }
+
+    /// Rests before it fetches a value of which the local replica has a long and older one; returns whether it does.
+    pub(super) fn rests_for_patches<O: Effects>(&mut self, env: &Env<'_, O>) -> bool {
+        let rests = self.failures < RESTS_FOR_PATCHES_MAX
+            && self.promises.asked_whole.is_empty()
+            && env.out.local_bytes(self.hash, &self.key) >= BUSY_VALUE_BYTES_MIN;
+        if rests {
+            (self.failures, self.phase) = (self.failures + 1, Phase::Resting);
+        }
+        rests
+    }
+}
