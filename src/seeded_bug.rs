@@ -503,6 +503,10 @@ pub enum SeededBug {
     ShippedReadNotRepeated,
     /// DBSIZE does not wait for the locks of transactions that were acknowledged.
     CountPassesLocks,
+    /// A blocking pop tries each of many keys after the one before.
+    QueuesTriedOneByOne,
+    /// A blocking pop can time out before it has tried a key that a look has found.
+    LookedAtCountsAsEmpty,
     /// Each source sends a long value that never rests.
     BusyValuesFromAllSources,
     /// A source leaves out a long and busy value, whatever the requester holds.

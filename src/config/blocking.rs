@@ -44,3 +44,8 @@ pub const RENEWED_MAX: usize = 256;
 
 /// Bytes of notices that may wait for a link. Further ones are dropped.
 pub const NOTICE_BYTES_MAX: usize = 64 << 20;
+
+/// In a ring, a blocking pop looks at its further keys together if they are at least so many, and at most at so many.
+pub const LOOKS_MIN: usize = 3;
+/// See [`LOOKS_MIN`].
+pub const LOOKS_MAX: usize = 256;

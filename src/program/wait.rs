@@ -1,8 +1,8 @@
 //! A blocking command from its arrival to its reply: which try comes next, and when the command ends.
 //!
-//! Invariant: at most one try is under way, and it decides the reply, also after the timeout. A try is repeated only if
-//! it has surely taken nothing. This is a state machine: its owner calls [`Wait::next`], carries out the try that it
-//! asks for, and passes the result to [`Wait::note`].
+//! Invariant: at most one try that can take something is under way, and it decides the reply, also after the timeout. A
+//! try is repeated only if it has surely taken nothing. This is a state machine: its owner calls [`Wait::next`],
+//! carries out the try that it asks for, and passes the result to [`Wait::note`].
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::command::collections::{Blocked, refusal};
 use crate::command::program_error::ProgramError;
 use crate::command::spec::CommandId;
 use crate::command::words::Commands;
-use crate::config::blocking::{REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES};
+use crate::config::blocking::{LOOKS_MAX, LOOKS_MIN, REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES};
 use crate::invariant::{assert_invariants, first_violation};
 use crate::message::Refusal;
 use crate::message::failure::Failure;
@@ -20,6 +20,7 @@ use crate::program::waiter::{Try, Waiter};
 use crate::program::{Outcome, Program};
 use crate::protocol::resp::request::Arguments;
 use crate::seeded_bug::seeded_bug;
+use crate::space::Space;
 use crate::types::{KeyHash, Level, Timestamp, Version};
 
 /// A longer timeout is cut to this, so that its end can be computed.
@@ -49,6 +50,8 @@ enum Scope {
     Whole,
     /// Only the key with this number. A move then only looks at its source.
     Key(usize),
+    /// A look at each key from the first unregistered one up to `end`, of which all before `sent` were asked.
+    Looks { sent: usize, end: usize, missing: usize },
 }
 
 /// How CLIENT UNBLOCK ends a wait.
@@ -85,6 +88,8 @@ pub(crate) struct Wait {
     is_local: bool,
     /// The number of keys, from the first on, at which a try has left the waiter.
     registered: usize,
+    /// The number of those, from the first on, that were found empty.
+    found_empty: usize,
     needs_whole: bool,
     under_way: Option<Scope>,
     arrived: Timestamp,
@@ -122,6 +127,7 @@ impl Wait {
             keys,
             is_local,
             registered: 0,
+            found_empty: 0,
             needs_whole,
             under_way: None,
             arrived,
@@ -150,7 +156,7 @@ impl Wait {
 
     /// Whether it has found nothing at any key, or waits for the cluster. Until then it cannot time out.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.registered == self.keys.len() || self.refused.is_some()
+        self.found_empty == self.keys.len() || self.refused.is_some()
     }
 
     /// Whether it would make a try if it were woken now.
@@ -182,6 +188,11 @@ impl Wait {
         assert_invariants(self.first_violation());
         let deadline = self.deadline.filter(|_| self.is_blocked());
         let is_over = self.unblocking.is_some() || deadline.is_some_and(|deadline| now >= deadline);
+        if let Some(Scope::Looks { sent, end, .. }) = self.under_way
+            && sent < end
+        {
+            return Next::Try;
+        }
         let awaits_try = self.under_way.is_some();
         seeded_bug!(TimeoutOvertakesTry => let awaits_try = awaits_try && !is_over);
         if awaits_try {
@@ -226,20 +237,40 @@ impl Wait {
         if self.needs_whole {
             return Some(Scope::Whole);
         }
-        let untried = Some(self.registered).filter(|number| *number < self.keys.len());
+        let (first, end) = (self.registered, self.keys.len().min(self.registered + LOOKS_MAX));
+        // The first key often has something. Many further ones are looked at together, and tried only if they exist.
+        let looks = first > 0
+            && first == self.found_empty
+            && first + LOOKS_MIN <= end
+            && self.shape.form != Form::Read;
+        seeded_bug!(QueuesTriedOneByOne => let looks = false);
+        if looks {
+            return Some(Scope::Looks { sent: first, end, missing: end - first });
+        }
+        let untried = Some(self.found_empty).filter(|number| *number < self.keys.len());
         untried.or_else(|| self.keys.iter().position(|waited| waited.is_woken)).map(Scope::Key)
+    }
+
+    /// The number of the key that the last try has looked at, if it is one of several looks.
+    pub(crate) const fn looked_at(&self) -> usize {
+        if let Some(Scope::Looks { sent, .. }) = self.under_way { sent - 1 } else { 0 }
     }
 
     /// Returns the program of the try that is due, without the circumstances of its client.
     pub(crate) fn begin_try(&mut self) -> Program {
+        let looks = self.under_way.take_if(|scope| matches!(scope, Scope::Looks { .. }));
         assert_invariants(first_violation!([(self.under_way.is_none(), "one try is under way at a time")]));
-        let (scope, arguments, mut program) =
-            (self.scope().unwrap_or(Scope::Whole), self.arguments(), Program::default());
+        let (mut scope, arguments, mut program) =
+            (looks.or_else(|| self.scope()).unwrap_or(Scope::Whole), self.arguments(), Program::default());
         let only_looks = self.only_looks(scope);
-        match scope {
+        match &mut scope {
+            Scope::Looks { sent, .. } => {
+                program.commands.push([&b"type"[..], Space::of(&self.keys[*sent].key).1]);
+                *sent += 1;
+            }
             Scope::Whole => program.commands.push(arguments.iter_from(0, 1)),
             Scope::Key(_) if only_looks => program.commands.push([&b"type"[..], &arguments[1]]),
-            Scope::Key(number) => program.commands.push(self.shape.narrowed(&arguments, number)),
+            Scope::Key(number) => program.commands.push(self.shape.narrowed(&arguments, *number)),
         }
         let is_repeated = self.registered > 0 || matches!(scope, Scope::Key(_)) && self.keys.len() > 1;
         program.blocking = Some(Try { waiter: self.waiter, is_repeated, only_looks });
@@ -255,19 +286,29 @@ impl Wait {
     }
 
     fn only_looks(&self, scope: Scope) -> bool {
-        scope != Scope::Whole && self.shape.form == Form::Move
+        matches!(scope, Scope::Looks { .. }) || scope != Scope::Whole && self.shape.form == Form::Move
     }
 
     fn set_due(&mut self, scope: Scope, is_due: bool) {
         match scope {
             Scope::Whole => self.needs_whole = is_due,
             Scope::Key(number) => self.keys[number].is_woken = is_due,
+            Scope::Looks { .. } => {}
         }
     }
 
-    /// Handles the result of the try that is under way.
-    pub(crate) fn note(&mut self, result: Result<Outcome, CommandError>, now: Timestamp) {
+    /// Handles the result of the try that is under way, or of the look at the key with the number `looked_at`.
+    pub(crate) fn note(&mut self, looked_at: usize, result: Result<Outcome, CommandError>, now: Timestamp) {
         let Some(scope) = self.under_way.take() else { return };
+        if let Scope::Looks { sent, end, missing } = scope {
+            // If the look has failed, the try of its key will tell why.
+            self.keys[looked_at].is_woken |= !result.is_ok_and(|outcome| outcome.reply == b"+none\r\n");
+            self.under_way = (missing > 1).then_some(Scope::Looks { sent, end, missing: missing - 1 });
+            if missing == 1 {
+                self.note_empty(self.found_empty, end);
+            }
+            return;
+        }
         let outcome = match result {
             Ok(outcome) => outcome,
             Err(error) => return self.note_failure(scope, error, now),
@@ -276,18 +317,19 @@ impl Wait {
         match (outcome.blocked, scope) {
             (Some(blocked), _) => self.note_blocked(scope, *blocked),
             (None, _) if self.only_looks(scope) => {
-                self.registered = 1;
+                self.note_empty(1, 1);
                 self.needs_whole |= outcome.reply == b"+list\r\n";
             }
             (None, Scope::Key(number)) => {
                 // The proposer of this key has removed the waiter.
                 if number < self.registered {
                     self.registered -= 1;
+                    self.found_empty = self.found_empty.min(self.registered);
                     self.keys.swap(number, self.registered);
                 }
                 self.decided = Some(Ok(outcome.reply));
             }
-            (None, Scope::Whole) => self.decided = Some(Ok(outcome.reply)),
+            (None, Scope::Whole | Scope::Looks { .. }) => self.decided = Some(Ok(outcome.reply)),
         }
     }
 
@@ -303,11 +345,21 @@ impl Wait {
             self.command = command;
         }
         match scope {
-            Scope::Whole if self.is_local => self.registered = self.keys.len(),
+            Scope::Whole if self.is_local => self.note_empty(self.keys.len(), self.keys.len()),
             // A transaction tells the proposers of its keys nothing of the waiter.
-            Scope::Whole => self.keys.iter_mut().for_each(|waited| waited.is_woken = true),
-            Scope::Key(number) => self.registered = self.registered.max(number + 1),
+            Scope::Whole | Scope::Looks { .. } => {
+                self.keys.iter_mut().for_each(|waited| waited.is_woken = true);
+            }
+            Scope::Key(number) => self.note_empty(number + 1, number + 1),
         }
+    }
+
+    /// Records that so many keys were found `empty`, and that the waiter is `registered` at so many.
+    fn note_empty(&mut self, empty: usize, registered: usize) {
+        (self.found_empty, self.registered) = (self.found_empty.max(empty), self.registered.max(registered));
+        let looked_at = &self.keys[self.found_empty..self.registered];
+        seeded_bug!(LookedAtCountsAsEmpty => return self.found_empty = self.registered);
+        self.found_empty += looked_at.iter().take_while(|waited| !waited.is_woken).count();
     }
 
     fn set_timeout(&mut self, timeout: Option<Duration>) {

@@ -61,7 +61,7 @@ pub(crate) fn begin(
                 out.give(outcome.reply);
                 return Ok(());
             }
-            Tried::Ended(outcome) => wait.note(Ok(outcome), engine.now),
+            Tried::Ended(outcome) => wait.note(0, Ok(outcome), engine.now),
             Tried::Deferred(_) => wait.take_back_try(),
         }
     }

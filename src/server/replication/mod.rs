@@ -53,6 +53,7 @@ use crate::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterI
 
 pub(crate) use clients::native::begin as begin_native;
 pub(crate) use clients::pending_replies::{PartReply, PendingReplies};
+pub(crate) use clients::programs::Tried;
 pub(crate) use clients::reply_to::{Finished, KeptReply, Owner, Recipient, ReplyTo};
 pub(crate) use clients::requests::{Client, Dispatch};
 

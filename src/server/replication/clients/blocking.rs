@@ -15,7 +15,7 @@ use crate::server::session::ConnectionId;
 use crate::types::{KeyHash, NodeNumber};
 
 impl Replication {
-    /// Starts a try of a waiter.
+    /// Starts a try of a waiter. Its result names the key that it has `looked_at`.
     ///
     /// # Errors
     /// The cluster cannot serve it now.
@@ -23,13 +23,14 @@ impl Replication {
         &mut self,
         engine: &Engine,
         waiter: Waiter,
+        looked_at: usize,
         program: Program,
     ) -> Result<(), CommandError> {
         let Self { operations, programs, .. } = self;
         if programs.last_number.is_none() || operations.view.ring.replicas() == 0 {
             return Err(Failure::Refused(Cause::NotOpen).into());
         }
-        let client = ConnectionId { slot: 0, session: waiter.session };
+        let client = ConnectionId { slot: looked_at, session: waiter.session };
         let owner = Owner { client, received: engine.now, begun: engine.now };
         let dialect = Dialect::Resp(program.setting.resp);
         let reply_to = ReplyTo { recipient: Recipient::Try, ..ReplyTo::new(owner, waiter.since, 0, dialect) };

@@ -61,7 +61,12 @@ enum Form {
 }
 
 /// The result of a try, with the session and the `since` of its waiter.
-pub(crate) type Tried = ((u64, u64), Result<Outcome, CommandError>);
+pub(crate) struct Tried {
+    pub(crate) session: u64,
+    pub(crate) since: u64,
+    pub(crate) looked_at: usize,
+    pub(crate) result: Result<Outcome, CommandError>,
+}
 
 /// The programs of one worker.
 #[derive(Default)]
@@ -401,7 +406,12 @@ impl Programs {
                     if self.clients[tag.0].recipient == Recipient::Try =>
                 {
                     let ReplyTo { client, sequence, .. } = self.clients.remove(tag.0);
-                    self.tried.push(((client.session, sequence), result));
+                    self.tried.push(Tried {
+                        session: client.session,
+                        since: sequence,
+                        looked_at: client.slot,
+                        result,
+                    });
                 }
                 transaction::Output::Reply { tag, result } => {
                     let outbox = &mut operations.outbox;

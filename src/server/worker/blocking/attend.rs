@@ -19,7 +19,7 @@ use crate::server::execute::blocking::{Tried, next_try, try_here};
 use crate::server::execute::context::fail;
 use crate::server::execute::deferred::Deferred;
 use crate::server::execute::engine::Engine;
-use crate::server::replication::Replication;
+use crate::server::replication::{Replication, Tried as Ended};
 use crate::server::session::{ConnectionId, Presence, Session};
 use crate::server::shared::slow_log::excerpt;
 use crate::server::shared::users::refused;
@@ -71,9 +71,12 @@ impl Connections {
 
     /// Handles the tries that have ended in a cluster.
     pub(super) fn conclude_tries(&mut self, engine: &mut Engine, replication: &mut Replication) {
-        for ((session, since), result) in replication.take_tried(engine) {
-            if self.blocked.parked.get(&session).is_some_and(|parked| parked.wait.waiter.since == since) {
-                self.conclude_try(engine, Some(replication), session, result);
+        for Ended { session, since, looked_at, result } in replication.take_tried(engine) {
+            if let Some(parked) =
+                self.blocked.parked.get_mut(&session).filter(|it| it.wait.waiter.since == since)
+            {
+                parked.note(engine, looked_at, result);
+                self.advance(engine, Some(replication), session);
             }
         }
     }
@@ -87,7 +90,7 @@ impl Connections {
         result: Result<Outcome, CommandError>,
     ) {
         if let Some(parked) = self.blocked.parked.get_mut(&session) {
-            parked.note(engine, result);
+            parked.note(engine, 0, result);
             self.advance(engine, replication, session);
         }
     }
@@ -176,21 +179,22 @@ impl Parked {
         let Some(replication) = replication else {
             match try_here(engine, session, &mut self.wait) {
                 Ok(Tried::Deferred(deferred)) => return Some(deferred),
-                Ok(Tried::Ended(outcome)) => self.note(engine, Ok(outcome)),
-                Err(error) => self.note(engine, Err(error)),
+                Ok(Tried::Ended(outcome)) => self.note(engine, 0, Ok(outcome)),
+                Err(error) => self.note(engine, 0, Err(error)),
             }
             return None;
         };
         let program = next_try(engine, session, &mut self.wait);
-        if let Err(error) = replication.begin_try(engine, self.wait.waiter, program) {
-            self.note(engine, Err(error));
+        let looked_at = self.wait.looked_at();
+        if let Err(error) = replication.begin_try(engine, self.wait.waiter, looked_at, program) {
+            self.note(engine, looked_at, Err(error));
         }
         None
     }
 
-    fn note(&mut self, engine: &Engine, result: Result<Outcome, CommandError>) {
+    fn note(&mut self, engine: &Engine, looked_at: usize, result: Result<Outcome, CommandError>) {
         self.tried_ns = engine.time.now().nanos_since(self.tried_at);
-        self.wait.note(result, engine.now);
+        self.wait.note(looked_at, result, engine.now);
     }
 }
 
