@@ -519,4 +519,8 @@ pub enum SeededBug {
     ProposesBeforeCaughtUp,
     /// A replica that has refused a patch for its epoch or its ballot does not get it later.
     PatchesEndWithTheEpoch,
+    /// A former proposer goes on with the requests that wait there.
+    FormerProposerCompetes,
+    /// A node that has taken over a key begins its first round at once.
+    NewProposerHurries,
 }

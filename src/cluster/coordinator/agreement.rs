@@ -127,5 +127,8 @@ impl Coordinator {
         // Each proposer sets its own slot and deadline.
         let mut env = common.env(0, true, 0, out);
         act(proposers, &mut env);
+        if !self.common.handover.passed_on.is_empty() {
+            self.forward_passed_on(out);
+        }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::cluster::coordinator::counts::Counts;
+use crate::cluster::coordinator::handover::Handover;
 use crate::cluster::coordinator::patience::Patience;
 use crate::cluster::view::RoutingView;
 use crate::config::coordinator::KEEPS_MAX;
@@ -35,6 +36,7 @@ pub(super) struct Common {
     pub(super) evicted_bytes_max: Option<usize>,
     /// How many more of the latest rounds have kept their cell than have stored one, within bounds.
     pub(super) keeps: u8,
+    pub(super) handover: Handover,
     /// The present monotonic time.
     pub(super) now: Timestamp,
     /// Determines which of several equivalent nodes are asked first in this turn.
@@ -56,6 +58,7 @@ pub(super) struct Env<'a, O> {
     pub(super) prepares_until: &'a mut Timestamp,
     pub(super) evicted_bytes_max: Option<usize>,
     pub(super) keeps: &'a mut u8,
+    pub(super) handover: &'a mut Handover,
     /// Whether this worker proposes for the operation's key.
     pub(super) proposes: bool,
     /// Remaining time of the operation.
@@ -88,6 +91,7 @@ impl Common {
             prepares_until: Timestamp::default(),
             evicted_bytes_max: None,
             keeps: 0,
+            handover: Handover::default(),
             now: Timestamp::default(),
             favourite: 0,
         }
@@ -114,6 +118,7 @@ impl Common {
             cramped_until,
             prepares_until,
             keeps,
+            handover,
             ..
         } = self;
         let (clock_bound, now, favourite) = (self.clock_bound, self.now, self.favourite);
@@ -131,6 +136,7 @@ impl Common {
             prepares_until,
             evicted_bytes_max: self.evicted_bytes_max,
             keeps,
+            handover,
             proposes,
             remaining_ms,
             now,

@@ -26,6 +26,7 @@ mod counts;
 mod effects;
 mod env;
 mod forward;
+mod handover;
 mod invariants;
 mod newest;
 mod operation;
@@ -172,6 +173,12 @@ impl Coordinator {
     #[must_use]
     pub fn timeout_ms(&self) -> u16 {
         u16::try_from(self.common.config.timeout.as_millis()).unwrap_or(u16::MAX)
+    }
+
+    /// The present view of the ring.
+    #[must_use]
+    pub fn view(&self) -> &RoutingView {
+        &self.common.view
     }
 
     /// Sets the monotonic time, and the wall time that versions and expiry use.

@@ -24,7 +24,7 @@ use crate::config::coordinator::HISTORY_BYTES_MAX;
 use crate::config::link::EXTENSION_MAX;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Proposed, ReplicaResponse, Report};
-use crate::types::{KeyHash, NodeNumber, RequestContext, Timestamp};
+use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 use promised_ballots::{ByHash, PromisedBallots};
 use round::Proposer;
@@ -80,6 +80,31 @@ impl Change {
     /// Remaining time.
     fn remaining_ms(&self, now: Timestamp) -> u16 {
         (self.deadline.nanos_since(now) / 1_000_000).min(u64::from(u16::MAX)) as u16
+    }
+}
+
+/// A change that has had no effect here, and goes to the new proposer of its key.
+pub(super) struct PassedOn {
+    key: Box<[u8]>,
+    hash: KeyHash,
+    change: Change,
+}
+
+impl PassedOn {
+    pub(super) fn wanted(&self) -> Wanted<'_> {
+        let Self { key, hash, change: Change { client, proposed, bytes, traces, durable, deadline, .. } } =
+            self;
+        Wanted {
+            client: *client,
+            requester: None,
+            key,
+            hash: *hash,
+            report: None,
+            proposed: proposed.with_value(bytes),
+            traces: *traces,
+            deadline: *deadline,
+            context: RequestContext { level: Level::Linearizable, durable: *durable },
+        }
     }
 }
 

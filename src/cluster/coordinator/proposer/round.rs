@@ -302,6 +302,10 @@ impl Proposer {
     fn resume<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         while self.is_idle() {
             self.clean_up(env);
+            let hands_over = env.handover.is_recent(env.now);
+            if hands_over {
+                self.pass_on(env);
+            }
             self.gather(env);
             if self.queue.is_empty() {
                 return;
@@ -309,6 +313,9 @@ impl Proposer {
             self.attempts.clear();
             self.failures = 0;
             env.remaining_ms = self.remaining_ms(env.now);
+            if hands_over && env.handover.is_awaited(self.hash, env.view, env.now) {
+                return self.phase = Phase::Resting;
+            }
             let opening = self.choose_opening(env);
             self.open(opening, env);
         }

@@ -104,6 +104,12 @@ impl Operations {
     pub(crate) fn adopt_view(&mut self) {
         let timeout = Duration::from_millis(self.coordinator.timeout_ms().into());
         self.outbox.evaluation.adopt(&self.view, timeout);
+        // The first view of a new node has no epoch before it.
+        let (before, store) = (self.coordinator.view(), self.outbox.evaluation.store());
+        let has_past = before.ring.replicas() > 0 || store.is_some_and(|store| !store.is_empty());
+        if before.epoch != self.view.epoch && has_past {
+            self.coordinator.expect_handover(self.turn_at);
+        }
         self.coordinator.adopt(Arc::new(self.view.clone()), &mut self.outbox);
     }
 

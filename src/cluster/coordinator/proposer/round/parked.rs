@@ -87,7 +87,7 @@ impl Proposer {
     }
 
     /// Puts the parked requests at the front of the queue. No round may be in progress.
-    fn unpark(&mut self) {
+    pub(super) fn unpark(&mut self) {
         self.parked.sort_by_key(|parked| parked.locks);
         (self.prepared_for, self.accepted_for) = (0, 0);
         while let Some(last) = self.parked.pop() {

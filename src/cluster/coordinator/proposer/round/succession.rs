@@ -5,6 +5,7 @@
 //! Invariant: only patches that lead to a cell which a majority has held are sent across epochs. A replica that holds
 //! exactly their base can store that cell in any epoch.
 
+use super::super::PassedOn;
 use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
@@ -12,7 +13,7 @@ use crate::config::coordinator::RESTS_FOR_PATCHES_MAX;
 use crate::config::streaming::BUSY_VALUE_BYTES_MIN;
 use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask, Summary};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Version};
+use crate::types::{NodeNumber, Stamp, Version};
 
 #[derive(Default)]
 pub(super) struct Succession {
@@ -23,6 +24,25 @@ pub(super) struct Succession {
 }
 
 impl Proposer {
+    /// Passes on all that waits, if another node has become the proposer. No round may be in progress.
+    #[cold]
+    pub(super) fn pass_on<O>(&mut self, env: &mut Env<'_, O>) {
+        seeded_bug!(FormerProposerCompetes => return);
+        if self.replicas.proposer(env.view).is_none_or(|node| node == env.view.own) {
+            return;
+        }
+        self.unpark();
+        let mut place = 0;
+        while let Some(change) = self.queue.get(place) {
+            // Only this proposer knows whether it has built on a copy of such a write.
+            if change.proposed.above() > Stamp::default() {
+                place += 1;
+            } else if let Some(change) = self.take(place) {
+                env.handover.passed_on.push(PassedOn { key: self.key[..].into(), hash: self.hash, change });
+            }
+        }
+    }
+
     /// Records that a replica has refused the request of a round for its epoch or its ballot.
     pub(super) fn note_refusal(&mut self, node: NodeNumber, round: u32) {
         seeded_bug!(PatchesEndWithTheEpoch => return);

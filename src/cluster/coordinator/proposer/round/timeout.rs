@@ -48,6 +48,7 @@ impl Proposer {
             Phase::Idle | Phase::Evaluating => {}
             // Random backoff: the more rounds have failed, the longer it waits, so that competing proposers succeed.
             Phase::Resting if env.random.u32(..self.failures.clamp(1, 8)) > 0 => {}
+            Phase::Resting if env.handover.is_awaited(self.hash, env.view, now) => {}
             Phase::Resting => self.prepare(env),
             Phase::Accepting if self.abandons_round(env) => self.lose(env),
             Phase::Preparing if self.round.opening.only_asked().is_some() => self.prepare(env),

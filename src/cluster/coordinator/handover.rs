@@ -1,0 +1,56 @@
+//! Keeps two proposers of a key apart after a new epoch has given it to another node. If their rounds met, the outcome
+//! of one would often be unknown.
+//!
+//! Invariant: this only prevents errors; safety never depends on who proposes. The former proposer ends the round in
+//! progress, and passes on the requests that have had no effect. The new one waits a moment before its first round.
+
+use std::sync::Arc;
+
+use crate::cluster::coordinator::Coordinator;
+use crate::cluster::coordinator::effects::Effects;
+use crate::cluster::coordinator::proposer::PassedOn;
+use crate::cluster::coordinator::replicas::Replicas;
+use crate::cluster::view::RoutingView;
+use crate::config::coordinator::{HANDOVER_LASTS, HANDOVER_PAUSE};
+use crate::seeded_bug::seeded_bug;
+use crate::types::{KeyHash, Timestamp};
+
+#[derive(Default)]
+pub(super) struct Handover {
+    /// The view of the epoch before, and when that ended.
+    before: Option<(Arc<RoutingView>, Timestamp)>,
+    pub(super) passed_on: Vec<PassedOn>,
+}
+
+impl Handover {
+    /// Whether the epoch has only just begun.
+    #[inline]
+    pub(super) fn is_recent(&self, now: Timestamp) -> bool {
+        self.before.as_ref().is_some_and(|(_, since)| now < since.after(HANDOVER_LASTS))
+    }
+
+    /// Whether another node may still be in a round for a key that this one has taken over.
+    pub(super) fn is_awaited(&self, hash: KeyHash, view: &RoutingView, now: Timestamp) -> bool {
+        seeded_bug!(NewProposerHurries => return false);
+        self.before.as_ref().is_some_and(|(before, since)| {
+            let former = Replicas::of(before, hash.token()).proposer(before);
+            now < since.after(HANDOVER_PAUSE)
+                && former.is_none_or(|node| node != view.own && view.is_reachable(node))
+        })
+    }
+}
+
+impl Coordinator {
+    /// Prepares for the view of another epoch, in which other nodes may have proposed for its keys until `now`.
+    pub(crate) fn expect_handover(&mut self, now: Timestamp) {
+        self.common.handover.before = Some((Arc::clone(&self.common.view), now));
+    }
+
+    /// Forwards what the proposers have passed on.
+    #[cold]
+    pub(super) fn forward_passed_on(&mut self, out: &mut impl Effects) {
+        for passed in std::mem::take(&mut self.common.handover.passed_on) {
+            self.agree(&passed.wanted(), out);
+        }
+    }
+}
