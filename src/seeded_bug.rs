@@ -501,12 +501,50 @@ pub enum SeededBug {
     GoodbyeIgnored,
     /// A read of a collection fails when its proposer vanishes.
     ShippedReadNotRepeated,
+    /// A program keeps the time at which it has arrived, whatever changes it sees.
+    TimeGoesBack,
+    /// An attempt that has locks waits for those of any other.
+    AttemptsWaitForAll,
+    /// A home returns a program whose commit is in doubt, as if it had done nothing.
+    DoubtfulVisitRepeated,
+    /// Programs stay at the workers of their clients, however often they meet.
+    HomesIgnored,
+    /// A transaction replies when its locks are gone.
+    RepliedAfterTheLocks,
+    /// The record of an attempt has any proposer.
+    RecordsAnywhere,
+    /// An attempt locks the keys whose names a script has made from a doubtful guess.
+    GuessedNamesLocked,
+    /// An attempt never locks a key that it only reads.
+    ReadKeysNeverLocked,
+    /// After a conflict, an attempt locks all keys that it reads.
+    ReadKeysLocked,
+    /// An attempt fetches large values instead of going to them.
+    ValuesTravelToPrograms,
+    /// One replica suffices to confirm the version of a transaction's key.
+    CheckedAtOneReplica,
     /// DBSIZE does not wait for the locks of transactions that were acknowledged.
     CountPassesLocks,
+    /// Transactions and the requests that wait for their locks have the same time, however slowly replicas answer.
+    WaitsHaveFixedTime,
+    /// A home does not tell the sender of a program to wait longer.
+    VisitsNotExtended,
+    /// A plain request after a change of its key asks the replicas as any other does.
+    ChangedKeysForgotten,
+    /// The requests of a linearizable connection overlap if they have different keys.
+    LinearizablePipelinesOverlap,
+    /// MSET, MGET and DEL work key by key at every level.
+    LinearizableKeyByKey,
+    /// Commands of strings and messages never join a series.
+    PlainCommandsStayApart,
+    /// The replies to MULTI and to queued commands do not wait for those of a series.
+    QueuedRepliesOvertake,
     /// A blocking pop tries each of many keys after the one before.
     QueuesTriedOneByOne,
     /// A blocking pop can time out before it has tried a key that a look has found.
     LookedAtCountsAsEmpty,
+    /// A forwarding node makes the last acceptance only if its link ends at the worker of the proposer.
+    OtherWorkersAcceptLast,
     /// Each source sends a long value that never rests.
     BusyValuesFromAllSources,
     /// A source leaves out a long and busy value, whatever the requester holds.
@@ -519,6 +557,8 @@ pub enum SeededBug {
     ProposesBeforeCaughtUp,
     /// A replica that has refused a patch for its epoch or its ballot does not get it later.
     PatchesEndWithTheEpoch,
+    /// A home that stops goes on taking programs, and says goodbye before it has answered them.
+    GoodbyeBeforeVisitors,
     /// A former proposer goes on with the requests that wait there.
     FormerProposerCompetes,
     /// A node that has taken over a key begins its first round at once.

@@ -171,6 +171,12 @@ impl FromIterator<Space> for Spaces {
     }
 }
 
+/// The part of a key's name between its first braces, unless that is empty.
+pub(crate) fn hash_tag(name: &[u8]) -> Option<&[u8]> {
+    let rest = &name[name.iter().position(|&byte| byte == b'{')? + 1..];
+    Some(&rest[..rest.iter().position(|&byte| byte == b'}')?]).filter(|tag| !tag.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,6 +4,8 @@
 //! never expires, and messages, files and repairs carry it like any other value. The key's own value, or its absence,
 //! and its expiry time stay under the lock.
 
+use std::cmp::Reverse;
+
 use serde::{Deserialize, Serialize};
 
 use crate::patch::Draft;
@@ -29,6 +31,14 @@ pub struct AttemptId {
 }
 
 impl AttemptId {
+    /// Whether it may wait for a lock of the `other` while it has locks itself. The attempt with more time ranks
+    /// higher, and among equals the older one. That is one order of all attempts, so none wait in a circle.
+    #[must_use]
+    pub fn outranks(&self, other: &Self) -> bool {
+        let rank = |it: &Self| (it.deadline.0.saturating_sub(it.number.stamp.wall().0), Reverse(it.number));
+        rank(self) > rank(other)
+    }
+
     /// Appends its [`ATTEMPT_BYTES`] bytes.
     pub fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.number.stamp.0.to_le_bytes());

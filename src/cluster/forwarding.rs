@@ -11,9 +11,9 @@ use bytes::Bytes;
 use slab::Slab;
 
 use crate::invariant::{assert_invariants, first_violation};
-use crate::message::peer::{OperationId, Proposal, ProposalOutcome, ReplicaResult};
+use crate::message::peer::{OperationId, Proposal, ProposalOutcome, ReplicaResponse, ReplicaResult};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Timestamp, WORKERS_MAX};
+use crate::types::{NodeNumber, Timestamp, WORKERS_MAX};
 
 /// A message from one worker to another.
 #[derive(Debug)]
@@ -24,11 +24,36 @@ pub enum Forwarded {
     Outcome {
         /// The ticket of the forwarded proposal.
         ticket: usize,
-        /// The answer, encoded as on a link.
+        /// The answer, or the last acceptance that precedes it, encoded as on a link.
         answer: Box<[u8]>,
         /// Its value, if that is long and therefore not encoded; otherwise empty.
         value: Bytes,
     },
+    /// The node that has forwarded a proposal has made its last acceptance, and needs no outcome.
+    Told {
+        /// The ticket of the forwarded proposal.
+        ticket: usize,
+    },
+    /// The answer of that node to the last acceptance, which has come on the link of its proposal.
+    Accepted(NodeNumber, Box<ReplicaResponse<'static>>),
+}
+
+/// The slot of a proposer has fewer bits than this.
+const SLOT_BITS: u32 = 20;
+
+/// The id of a proposer's round, marked with its `worker`, because the answer will come to another one.
+#[must_use]
+pub const fn with_worker(round: OperationId, worker: usize) -> OperationId {
+    let OperationId::Proposal { slot, round } = round else { return round };
+    OperationId::Proposal { slot: slot | (worker as u32 + 1) << SLOT_BITS, round }
+}
+
+/// The worker and the id that [`with_worker`] has joined; `None` for any other id.
+#[must_use]
+pub fn split_worker(round: OperationId) -> Option<(usize, OperationId)> {
+    let OperationId::Proposal { slot, round } = round else { return None };
+    let worker = (slot >> SLOT_BITS).checked_sub(1)?;
+    Some((worker as usize, OperationId::Proposal { slot: slot % (1 << SLOT_BITS), round }))
 }
 
 /// A proposal that one worker forwards to another, because the other proposes for the key.
@@ -38,6 +63,8 @@ pub struct ForwardedProposal {
     pub from: usize,
     /// Identifies the proposal at that worker.
     pub ticket: usize,
+    /// The other node from which it has come, if any.
+    pub requester: Option<NodeNumber>,
     /// When it was forwarded.
     sent_at: Timestamp,
     proposal: OwnedProposal,
@@ -90,9 +117,21 @@ impl<W: Copy> Forwarding<W> {
 
     /// Forwards a proposal to the worker `to`; `waiting` gets its outcome.
     pub fn propose(&mut self, now: Timestamp, to: usize, waiting: W, proposal: &Proposal<'_>) {
+        self.propose_for(None, now, to, waiting, proposal);
+    }
+
+    /// The same for a proposal that another node may have sent.
+    pub fn propose_for(
+        &mut self,
+        requester: Option<NodeNumber>,
+        now: Timestamp,
+        to: usize,
+        waiting: W,
+        proposal: &Proposal<'_>,
+    ) {
         let (from, ticket) = (self.own, self.waiting.insert(waiting));
         let proposal = OwnedProposal::of(proposal);
-        let forwarded = ForwardedProposal { from, ticket, sent_at: now, proposal };
+        let forwarded = ForwardedProposal { from, ticket, requester, sent_at: now, proposal };
         self.push(to, Forwarded::Proposal(Box::new(forwarded)));
     }
 
@@ -101,7 +140,8 @@ impl<W: Copy> Forwarding<W> {
         self.push(to, Forwarded::Outcome { ticket, answer, value });
     }
 
-    fn push(&mut self, to: usize, message: Forwarded) {
+    /// Sends any message to the worker `to`.
+    pub fn push(&mut self, to: usize, message: Forwarded) {
         assert_invariants(self.first_violation(to, &message));
         self.unsent.push_back((to, message));
     }
@@ -111,6 +151,7 @@ impl<W: Copy> Forwarding<W> {
         let (from, waited_for, says) = match message {
             Forwarded::Proposal(it) => (it.from, self.waiting.contains(it.ticket), true),
             Forwarded::Outcome { answer, .. } => (self.own, true, !answer.is_empty()),
+            Forwarded::Told { .. } | Forwarded::Accepted(..) => (self.own, true, true),
         };
         first_violation!([
             (to != self.own, "a worker sends no message to itself"),
@@ -127,6 +168,17 @@ impl<W: Copy> Forwarding<W> {
             ReplicaResult::Proposal(ProposalOutcome::Extended { .. }) => self.waiting.get(ticket).copied(),
             _ => self.waiting.try_remove(ticket),
         }
+    }
+
+    /// Who waits for the outcome of a proposal.
+    #[must_use]
+    pub fn waiting(&self, ticket: usize) -> Option<W> {
+        self.waiting.get(ticket).copied()
+    }
+
+    /// Forgets a proposal that needs no outcome.
+    pub fn forget(&mut self, ticket: usize) {
+        self.waiting.try_remove(ticket);
     }
 
     /// Passes unsent messages to `send`, and keeps those that it returns because a mailbox is full.
@@ -182,7 +234,7 @@ mod tests {
     fn slot_of(message: &Forwarded) -> OperationId {
         match message {
             Forwarded::Proposal(forwarded) => forwarded.operation(),
-            Forwarded::Outcome { .. } => panic!("it is a proposal"),
+            _ => panic!("it is a proposal"),
         }
     }
 
@@ -229,7 +281,13 @@ mod tests {
         forwarding.propose(SENT_AT, 1, (), &proposal(1));
         let of = |from, ticket| {
             let proposal = OwnedProposal::of(&proposal(1));
-            Forwarded::Proposal(Box::new(ForwardedProposal { from, ticket, sent_at: SENT_AT, proposal }))
+            Forwarded::Proposal(Box::new(ForwardedProposal {
+                from,
+                ticket,
+                requester: None,
+                sent_at: SENT_AT,
+                proposal,
+            }))
         };
         let outcome =
             |answer: &[u8]| Forwarded::Outcome { ticket: 0, answer: answer.into(), value: Bytes::new() };

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use crate::seeded_bug::seeded_bug;
+
 /// Settings of a coordinator.
 #[derive(Clone, Debug)]
 pub struct CoordinatorConfig {
@@ -42,6 +44,14 @@ impl CoordinatorConfig {
         self.timeout + transfer(bytes, TRANSFER_BYTES_A_MS_MIN)
     }
 
+    /// The time for a request that waits for the rounds of others: the timeout, or more if replicas answer slowly.
+    #[must_use]
+    pub fn timeout_of_waiting(&self) -> Duration {
+        seeded_bug!(WaitsHaveFixedTime => return self.timeout);
+        let is_measured = self.hedge_after > HEDGE_AFTER_DEFAULT;
+        if is_measured { self.timeout.max(self.hedge_after * HEDGES_IN_WAITING) } else { self.timeout }
+    }
+
     /// How long a replica may take for this many bytes before it is asked again.
     #[inline]
     #[must_use]
@@ -69,7 +79,7 @@ impl Default for CoordinatorConfig {
             connection_operations_max: 512,
             timeout: Duration::from_secs(1),
             drift_max: Duration::from_millis(500),
-            hedge_after: Duration::from_millis(10),
+            hedge_after: HEDGE_AFTER_DEFAULT,
             retries_max: 16,
             repair_share: 0.1,
             proposers_max: 512,
@@ -136,6 +146,12 @@ pub const ACCEPT_REPEATED_AFTER: Duration = Duration::from_millis(150);
 
 /// However slowly replicas answer, an operation has time to ask them so often.
 pub const HEDGES_IN_TIMEOUT: u32 = 4;
+
+/// The shortest wait before replicas are asked again.
+const HEDGE_AFTER_DEFAULT: Duration = Duration::from_millis(10);
+
+/// Transactions, and the requests that wait for their locks, have the time of so many of those waits.
+pub const HEDGES_IN_WAITING: u32 = 24;
 
 /// For so many of those waits, the plain requests about a contended key go to its proposer at once.
 pub const CONTENDED_FOR_HEDGES: u32 = 4;

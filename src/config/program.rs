@@ -113,15 +113,59 @@ pub const FAILURE_PAUSE: Duration = Duration::from_millis(10);
 pub const ATTEMPTS_MAX: usize = 256;
 
 /// Maximum number of programs that share an attempt, and of the keys that they declare.
-pub const BATCH_PROGRAMS_MAX: usize = 64;
+pub const BATCH_PROGRAMS_MAX: usize = 256;
 /// See [`BATCH_PROGRAMS_MAX`].
-pub const BATCH_KEYS_MAX: usize = 256;
+pub const BATCH_KEYS_MAX: usize = 1024;
 
-/// After a conflict, so many keys of a program are added to those that are locked one after the other.
+/// After this time a helper evaluates the programs of an attempt, …
+pub const BATCH_TIME_ON_WORKER_MAX: Duration = Duration::from_millis(2);
+/// … and after this one each of them gets an attempt of its own.
+pub const BATCH_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// No further attempt of a worker begins while those in progress have declared so many keys.
+pub const CLAIMED_KEYS_MAX: usize = 4096;
+
+/// Not used: an attempt waits for one contended key, and locks the others together.
 pub const ORDERED_KEYS: usize = 8;
 
+/// Each of the first conflicts of a program adds so many hundredths of the operation timeout to its attempts, which
+/// raises their rank.
+pub const RANK_HUNDREDTHS: u32 = 3;
+/// See [`RANK_HUNDREDTHS`].
+pub const RANKS_MAX: u32 = 8;
+
+/// For so many evaluations the time of an attempt follows the changes that it finds.
+pub const TIMED_PASSES_MAX: usize = 6;
+
+/// For so long after a conflict, or after a home has found them still contended, programs on these keys go there.
+pub const CONTENDED_FOR: Duration = Duration::from_secs(1);
+
+/// A program goes to another node if that saves so many bytes of its values, and later ones on its keys for so long.
+pub const TRAVEL_BYTES_MIN: usize = 16 << 10;
+/// See [`TRAVEL_BYTES_MIN`].
+pub const LARGE_FOR: Duration = Duration::from_secs(10);
+
+/// How often a program may be sent to a home.
+pub const VISITS_MAX: u8 = 3;
+
+/// A home takes no further program while it has so many of other workers, or so many bytes of them.
+pub const VISITORS_MAX: usize = 16 << 10;
+/// See [`VISITORS_MAX`].
+pub const VISITOR_BYTES_MAX: usize = 16 << 20;
+
+/// Maximum number of keys whose homes a worker remembers, and of those that one conflict adds for a program.
+pub const NOTED_KEYS_MAX: usize = 4096;
+/// See [`NOTED_KEYS_MAX`].
+pub const NOTES_OF_CONFLICT_MAX: usize = 16;
+
+/// So many names are tried for a key that is to have a certain proposer.
+pub const CANDIDATES_MAX: u64 = 256;
+
+/// Commands of a series run one by one if their transaction would fetch more bytes than this.
+pub const FETCHED_FOR_SERIES_BYTES_MAX: usize = 4 << 20;
+
 /// Maximum number of steps of one attempt that are under way.
-pub const STEPS_MAX: usize = 128;
+pub const STEPS_MAX: usize = 1024;
 
 /// Pause before a lock or record that is still there is resolved again.
 pub const RESOLVE_PAUSE: Duration = Duration::from_millis(200);
@@ -132,11 +176,26 @@ pub const LOOK_PAUSE_PER_LOCK: Duration = Duration::from_micros(20);
 /// The answer to a lock or a read contains a value up to this length. A longer one is taken from the local replica.
 pub const SENT_VALUE_BYTES_MAX: usize = 2 << 10;
 
-/// Maximum number of pipelined scripts and commands of collections that a connection has in progress in a cluster,
-/// and the bytes from which no further one is added.
-pub const SERIES_COMMANDS_MAX: usize = 256;
-/// See [`SERIES_COMMANDS_MAX`].
+/// Maximum number of requests in the series of a connection, and the bytes from which no further one is added.
+pub const SERIES_REQUESTS_MAX: usize = 2 * SERIES_COMMANDS_MAX;
+/// See [`SERIES_REQUESTS_MAX`].
 pub const SERIES_BYTES_MAX: usize = 256 << 10;
+
+/// Maximum number of them that share a program.
+pub const SERIES_COMMANDS_MAX: usize = 512;
+
+/// The commands of a block are queued while so many replies wait behind a series.
+pub const HELD_REPLIES_MAX: usize = 8 * SERIES_REQUESTS_MAX;
+
+/// A longer command of a string, or a longer message, runs by itself.
+pub const JOINING_REQUEST_BYTES_MAX: usize = 16 << 10;
+
+/// Such requests join a series if, among so many that follow, …
+pub const OUTLOOK_REQUESTS_MAX: usize = 256;
+/// … at least so many would have to wait for an earlier one, …
+pub const STALLS_MIN: u32 = 8;
+/// … and at least one in so many.
+pub const STALL_EVERY_MAX: u32 = 3;
 
 /// Maximum number of a connection's scripts that share a program, …
 pub const SERIES_SCRIPTS_MAX: usize = 64;
@@ -146,5 +205,8 @@ pub const SERIES_TIME_MAX: Duration = Duration::from_millis(20);
 /// Bytes of replies after which the further reads of a series wait for the next round trip.
 pub const SERIES_REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// So many of them must wait before those on different keys run as one transaction.
+/// The requests of a series run as one transaction if they change their key as often as the worker has series, within
+/// these bounds.
+pub const SERIES_ACROSS_KEYS_LEAST: usize = 6;
+/// See [`SERIES_ACROSS_KEYS_LEAST`].
 pub const SERIES_ACROSS_KEYS_MIN: usize = 32;

@@ -75,6 +75,9 @@ pub(crate) trait Environment {
     /// Number of loaded scripts that the node stores.
     fn loaded_scripts(&self) -> usize;
 
+    /// Whether the node knows the rules of a user that the node of its client knew, or later ones.
+    fn has_rules(&mut self, user: &Caller) -> bool;
+
     /// What a user may not do of a command.
     fn forbidden(&mut self, user: &Caller, asked: Asked<'_>) -> Option<Forbidden>;
 
@@ -492,9 +495,9 @@ impl Run<'_> {
                     *self.time.get_or_insert_with(|| source.time().unwrap_or((now, micros)));
                 // Scripts that were sent apart get different times.
                 let earlier = if is_block { 0 } else { self.scripts.saturating_sub(1) };
-                let micros = (u64::from(micros) + earlier).min(999);
+                let micros = ms * 1000 + u64::from(micros) + earlier;
                 reply::array_head(out, 2);
-                for number in [ms / 1000, ms % 1000 * 1000 + micros] {
+                for number in [micros / 1_000_000, micros % 1_000_000] {
                     reply::bulk(out, itoa::Buffer::new().format(number).as_bytes());
                 }
             }

@@ -12,6 +12,7 @@ pub(crate) mod overlay;
 pub(crate) mod rights;
 pub(crate) mod scripts;
 pub(crate) mod source;
+pub(crate) mod time;
 pub(crate) mod wait;
 pub(crate) mod waiter;
 pub(crate) mod watch;
@@ -19,7 +20,7 @@ pub(crate) mod watch;
 use serde::{Deserialize, Serialize};
 
 use crate::command::collections::Blocked;
-use crate::command::spec::{Subject, entry, find};
+use crate::command::spec::{Spec, Subject, entry, find};
 use crate::command::words::Commands;
 use crate::protocol::resp::RespVersion;
 use crate::protocol::resp::request::Arguments;
@@ -98,14 +99,26 @@ impl Program {
     }
 
     /// Passes the stored keys that its commands name to `visit`. Scripts may use others.
-    pub(crate) fn for_each_declared(&self, buffer: &mut Vec<u8>, mut visit: impl FnMut(&[u8])) {
+    pub(crate) fn for_each_declared(&self, buffer: &mut Vec<u8>, visit: impl FnMut(&[u8])) {
+        self.for_each_key(buffer, |_, _, _| true, visit);
+    }
+
+    /// The same for the keys that are `wanted`, by their command and their number in it.
+    #[inline]
+    pub(crate) fn for_each_key(
+        &self,
+        buffer: &mut Vec<u8>,
+        wanted: impl Fn(&Spec, &Arguments<'_>, usize) -> bool,
+        mut visit: impl FnMut(&[u8]),
+    ) {
         let mut space = self.setting.space;
         for arguments in self.commands.iter() {
             let Some(spec) = arguments.get(0).and_then(find).map(entry) else { continue };
             if let (Subject::Node(_), Some(selected)) = (spec.subject, selected(&arguments)) {
                 space = selected;
             }
-            for name in spec.key_places(&arguments).filter_map(|place| arguments.get(place)) {
+            let places = spec.key_places(&arguments).enumerate().filter(|it| wanted(spec, &arguments, it.0));
+            for name in places.filter_map(|(_, place)| arguments.get(place)) {
                 if space == Space::DEFAULT {
                     visit(name);
                     continue;

@@ -293,6 +293,17 @@ impl Store {
         self.table.read(hash, key, |cell| read(cell.map(describe)))
     }
 
+    /// The same, and a cache counts it as a use.
+    #[inline]
+    pub(crate) fn inspect_as_use<R>(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        read: impl FnOnce(Option<PeerCell<'_>>) -> R,
+    ) -> R {
+        self.table.read_counted(hash, key, |cell| read(cell.map(describe)))
+    }
+
     /// Returns the summary of the key's cell, and appends its string to `value`. A cache counts this as a use. `None`
     /// if the string is long, or the cell is not saved yet.
     #[inline]

@@ -6,8 +6,8 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use crate::config::program::{ATTEMPTS_MAX, BATCH_KEYS_MAX, BATCH_PROGRAMS_MAX, ORDERED_KEYS};
-use crate::transaction::job::{Company, Job};
+use crate::config::program::{ATTEMPTS_MAX, BATCH_KEYS_MAX, BATCH_PROGRAMS_MAX, CLAIMED_KEYS_MAX};
+use crate::transaction::job::Job;
 use crate::types::{KeyHash, Timestamp};
 
 /// The keys that an attempt has declared.
@@ -26,17 +26,14 @@ pub(super) struct Batches {
 struct Forming {
     jobs: Vec<Job>,
     keys: Vec<KeyHash>,
-    company: Company,
 }
 
 impl Forming {
     fn takes(&self, job: &Job, new_keys: usize) -> bool {
-        // Contended keys are locked one after the other, so there must not be many.
-        let keys_max =
-            if self.company.max(job.company) == Company::Any { BATCH_KEYS_MAX } else { 2 * ORDERED_KEYS };
-        self.company.max(job.company) != Company::None
+        !job.is_alone
+            && self.jobs.first().is_none_or(|first| !first.is_alone)
             && self.jobs.len() < BATCH_PROGRAMS_MAX
-            && self.keys.len() + new_keys <= keys_max
+            && self.keys.len() + new_keys <= BATCH_KEYS_MAX
     }
 }
 
@@ -52,13 +49,17 @@ impl Batches {
         self.next_at = Some(Timestamp::default());
     }
 
-    /// Frees the keys of an attempt that has ended.
+    /// Frees the keys of an attempt that has ended, or has sent its last steps.
     pub(super) fn release(&mut self, claim: &Claim) {
         for key in &claim.0 {
             self.claimed.remove(key);
         }
         self.attempts -= 1;
         self.next_at = (!self.waiting.is_empty()).then(Timestamp::default);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
     }
 
     pub(super) const fn next_timeout(&self) -> Option<Timestamp> {
@@ -73,14 +74,15 @@ impl Batches {
         let mut forming: Vec<Forming> = Vec::new();
         // The batch that has each key; `None` if an earlier program waits for it.
         let mut owners: HashMap<KeyHash, Option<usize>> = HashMap::new();
-        for job in std::mem::take(&mut self.waiting) {
+        for mut job in std::mem::take(&mut self.waiting) {
             let place = self.place_for(&job, &forming, &owners).filter(|_| job.not_before <= now);
             if place == Some(forming.len()) {
-                forming.push(Forming { jobs: Vec::new(), keys: Vec::new(), company: job.company });
+                forming.push(Forming { jobs: Vec::new(), keys: Vec::new() });
             }
             for key in &job.declared {
-                if let (None, Some(place)) = (owners.insert(*key, place), place) {
-                    forming[place].keys.push(*key);
+                match (owners.insert(*key, place), place) {
+                    (None, Some(place)) => forming[place].keys.push(*key),
+                    _ => job.needs_home = true,
                 }
             }
             let Some(place) = place else {
@@ -90,7 +92,6 @@ impl Batches {
                 self.waiting.push_back(job);
                 continue;
             };
-            forming[place].company = forming[place].company.max(job.company);
             forming[place].jobs.push(job);
         }
         self.attempts += forming.len();
@@ -118,11 +119,10 @@ impl Batches {
             return forming[place].takes(job, new_keys).then_some(place);
         }
         // Nothing is known of the keys of a program that declares none.
-        let mixes = job.company == Company::Any && new_keys > 0;
-        let is_open = |batch: &Forming| {
-            mixes && batch.company == Company::Any && !batch.keys.is_empty() && batch.takes(job, new_keys)
-        };
-        let new = (self.attempts + forming.len() < ATTEMPTS_MAX).then_some(forming.len());
+        let is_open = |batch: &Forming| new_keys > 0 && !batch.keys.is_empty() && batch.takes(job, new_keys);
+        let has_room = self.attempts + forming.len() < ATTEMPTS_MAX
+            && self.claimed.len() + owners.len() < CLAIMED_KEYS_MAX;
+        let new = (has_room || self.attempts + forming.len() == 0).then_some(forming.len());
         forming.iter().rposition(is_open).or(new)
     }
 }

@@ -4,8 +4,6 @@
 //! counts. A step whose answer contains the version that the round gives the key ends that round, so equal versions
 //! mean equal contents.
 
-use std::sync::Arc;
-
 use crate::cell_size::cell_bytes;
 use crate::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
 use crate::cells::lock::{AttemptId, LOCK_BYTES, Lock};
@@ -16,18 +14,16 @@ use crate::message::peer::{Cell, Content, Kind};
 use crate::message::settings::VALUE_BYTES_MAX_BOUND;
 use crate::patch::{Edits, View};
 use crate::program::evaluate::{Environment, Evaluator, Unfinished};
-use crate::program::rights::Caller;
 use crate::program::source::{Found, Source};
+use crate::program::time::ProgramTime;
 use crate::program::waiter::Try;
 use crate::program::watch::Seen;
 use crate::program::{Outcome, Program};
-use crate::protocol::resp::reply;
-use crate::script::Script;
 use crate::seeded_bug::seeded_bug;
 use crate::space::Space;
 use crate::transaction::room::Room;
-use crate::transaction::step::{Answer, Blob, ShippedProgram, Step, Value};
-use crate::types::{Epoch, KeyHash, Stamp, ValueType, Version};
+use crate::transaction::step::{Answer, AnswerTail, Blob, ShippedProgram, Step, Value};
+use crate::types::{Epoch, KeyHash, Stamp, ValueType, Version, WallTime};
 
 /// What the evaluation of a step needs from the proposer's node.
 pub(crate) trait Proposing: Environment {
@@ -43,8 +39,11 @@ pub(crate) trait Proposing: Environment {
     /// Whether the disk of the local replica takes more writes.
     fn has_disk_space(&self) -> bool;
 
-    /// Whether the node knows the rules of a user that the node of its client knew, or later ones.
-    fn has_rules(&mut self, user: &Caller) -> bool;
+    /// A time that is not before that of the last program that has changed this key here.
+    fn changed_at(&self, key: &[u8]) -> ProgramTime;
+
+    /// Records the `time` of a program that changes a key at the local time `wall`.
+    fn note_change(&self, key: &[u8], time: ProgramTime, wall: WallTime);
 
     /// Tells the waiters of a key what a step does to it. If the step is a program, that is given, and whether it is a
     /// blocking command that has found nothing.
@@ -77,8 +76,17 @@ pub(crate) fn decide<N: Proposing>(
         aside.base == input.current.map(|cell| cell.version)
     });
     let mut deciding = Deciding { input, present: found(input.current, input.edits), node, evaluated };
-    let Some(step) = Step::decode(input.change) else { return deciding.keep(&Answer::Impossible) };
+    let Some((step, tail)) = Step::decode(input.change) else { return deciding.keep(&Answer::Impossible) };
+    let queues_behind = |lock: Lock<'_>| {
+        seeded_bug!(AttemptsWaitForAll => return tail.queues_as.is_some());
+        tail.queues_as.is_some_and(|attempt| attempt.outranks(&lock.attempt))
+    };
     match (step, lock_of(input)) {
+        // This worker has become the proposer after the program was sent off, or has ceased to be it.
+        (Step::Visit(_), _) => deciding.keep(&Answer::NeedsMore),
+        (step @ (Step::Read { .. } | Step::Lock { .. }), Some(lock)) if queues_behind(lock) => {
+            CellAction::Wait { locks: matches!(step, Step::Lock { .. }) }
+        }
         (Step::Run(_) | Step::Try(..) | Step::Read { waits: true, .. }, Some(_)) => {
             CellAction::Wait { locks: false }
         }
@@ -99,6 +107,7 @@ pub(crate) fn decide<N: Proposing>(
         }
         (Step::Lock { attempt, watched, .. }, None) => deciding.lock(attempt, watched),
         (Step::Release { attempt, new }, lock) => {
+            deciding.node.note_change(input.key, tail.time, input.wall);
             deciding.release(lock.filter(|lock| lock.attempt == attempt), new)
         }
         (Step::Commit { attempt, record, grows }, _) => deciding.commit(attempt, record.0, grows),
@@ -115,14 +124,14 @@ pub(crate) fn decide_aside<N: Proposing>(
     node: &mut N,
 ) -> EvaluatedAside {
     let (shipped, blocking) = match Step::decode(input.change) {
-        Some(Step::Run(shipped)) => (shipped, None),
-        Some(Step::Try(blocking, shipped)) => (shipped, Some(blocking)),
+        Some((Step::Run(shipped), _)) => (shipped, None),
+        Some((Step::Try(blocking, shipped), _)) => (shipped, Some(blocking)),
         _ => unreachable!("only programs are large"),
     };
-    let (mut evaluated, program) = (Evaluated::default(), Program { blocking, ..program_of(&shipped) });
+    let (mut evaluated, mut program) = (Evaluated::default(), Program { blocking, ..shipped.program() });
     let mut deciding =
         Deciding { input, present: found(input.current, input.edits), node, evaluated: &mut evaluated };
-    let (action, is_blocked) = deciding.evaluate(&program, shipped.sources.is_empty(), evaluator);
+    let (action, is_blocked) = deciding.evaluate(&mut program, shipped.sources.is_empty(), evaluator);
     // The proposer would send no patch of such edits.
     if evaluated.edits.held_bytes() > evaluated.edits.value_bytes() / 2 {
         evaluated.make_whole(input.view().parts().0);
@@ -184,6 +193,18 @@ impl<N: Proposing> Deciding<'_, N> {
         Seen { version: known.stored.unwrap_or_else(dropped), is_live, epoch, at: version.stamp }
     }
 
+    /// A time that is not before that of the key's last change.
+    fn changed_at(&self) -> ProgramTime {
+        let stored = self.input.known.stored.unwrap_or_default();
+        self.node.changed_at(self.input.key).max(stored.stamp.wall().into())
+    }
+
+    /// Ends the answer to a read, or to a lock that gets the version `locked_as`.
+    fn add_tail(&mut self, locked_as: Option<Version>) {
+        AnswerTail { time: self.changed_at(), locked_as, is_welcome: false }
+            .encode(&mut self.evaluated.reply);
+    }
+
     /// Reads the key, and its value if there is a `bytes_max` for that.
     fn read(&mut self, bytes_max: Option<usize>) -> CellAction {
         let (seen, ChangeInput { known, version, .. }) = (self.seen(), *self.input);
@@ -193,6 +214,7 @@ impl<N: Proposing> Deciding<'_, N> {
             return self.keep(&Answer::Found { seen, kept, value: Value::Absent });
         };
         self.answer_with(bytes_max, |value| Answer::Found { seen, kept, value });
+        self.add_tail(None);
         CellAction::Keep
     }
 
@@ -206,6 +228,7 @@ impl<N: Proposing> Deciding<'_, N> {
         }
         let room_bytes = self.room().encode();
         self.answer_with(bytes_max, |value| Answer::Locked { seen, value, room_bytes });
+        self.add_tail(Some(self.input.version));
         let expiry = self.present.map(|found| found.cell.expires_at);
         let marker = Lock::put(attempt, expiry, &mut self.evaluated.edit(self.input.view()));
         self.evaluated.ends_round = true;
@@ -291,20 +314,18 @@ impl<N: Proposing> Deciding<'_, N> {
         if shipped.watched.is_some_and(|watched| !watched.lasts_until(&self.seen())) {
             return self.keep(&Answer::Ran(Outcome::aborted(shipped.setting.resp)));
         }
-        let program = Program { blocking, ..program_of(shipped) };
+        let mut program = Program { blocking, ..shipped.program() };
         // A change of a user may be so new that only the node of the client knows it.
         if program.user.as_ref().is_some_and(|user| !self.node.has_rules(user)) {
             return self.keep(&Answer::NeedsMore);
         }
-        for script in shipped.sources.iter().filter_map(|source| Script::new(source.0).ok()) {
-            self.node.keep_script(&Arc::new(script));
-        }
+        shipped.keep_scripts(self.node);
         let (action, is_blocked) = match aside {
             Some(aside) => {
                 *self.evaluated = aside.evaluated;
                 (aside.action, aside.is_blocked)
             }
-            None => self.evaluate(&program, shipped.sources.is_empty(), evaluator),
+            None => self.evaluate(&mut program, shipped.sources.is_empty(), evaluator),
         };
         if action != CellAction::Large {
             self.node.tell_waiters(self.input.key, action, Some((&program, is_blocked)));
@@ -316,10 +337,11 @@ impl<N: Proposing> Deciding<'_, N> {
     /// command that has found nothing.
     fn evaluate(
         &mut self,
-        program: &Program,
+        program: &mut Program,
         may_ask: bool,
         evaluator: &mut Evaluator,
     ) -> (CellAction, bool) {
+        let time = program.follow(self.changed_at());
         let (mut source, mut outcome) =
             (OneKey::new(self.input.key, self.input.current, self.input.edits), Outcome::default());
         let result = evaluator.evaluate(program, &mut source, self.node, &mut outcome);
@@ -331,17 +353,16 @@ impl<N: Proposing> Deciding<'_, N> {
             (Some(_), ..) | (None, Err(Unfinished::Listing(..)), _) => self.keep(&Answer::NeedsMore),
             (None, Err(Unfinished::Large), _) => CellAction::Large,
             (None, Err(Unfinished::Failed(error)), _) => {
-                (outcome, self.evaluated.is_stopped) = (Outcome::default(), true);
-                reply::error(&mut outcome.reply, error.to_string());
-                self.keep(&Answer::Ran(outcome))
+                self.evaluated.is_stopped = true;
+                self.keep(&Answer::stopped(&error))
             }
             (None, Ok(()), _) if outcome.is_local() => self.keep(&Answer::NeedsMore),
             (None, Ok(()), writes) => {
-                let kept = match outcome.blocked.take() {
-                    Some(blocked) => self.keep(&Answer::Blocked(outcome, blocked)),
-                    None => self.keep(&Answer::Ran(outcome)),
-                };
-                writes.first().map_or(kept, |written| CellAction::Store(self.take_over(written.new_value())))
+                let kept = self.keep(&Answer::of(outcome));
+                writes.first().map_or(kept, |written| {
+                    self.node.note_change(self.input.key, time, self.input.wall);
+                    CellAction::Store(self.take_over(written.new_value()))
+                })
             }
         };
         evaluator.writes.clear();
@@ -354,15 +375,6 @@ impl<N: Proposing> Deciding<'_, N> {
         self.evaluated.edit(View::new(self.input.view().parts().0, Some(edits)));
         Kind::Value { expires_at, value_type }
     }
-}
-
-fn program_of(shipped: &ShippedProgram<'_>) -> Program {
-    let (setting, user) = (shipped.setting, shipped.user.map(Caller::decode));
-    let (mut program, mut words) = (Program { setting, user, ..Program::default() }, shipped.words.iter());
-    for length in &shipped.lengths {
-        program.commands.push(words.by_ref().take(*length as usize).map(|word| word.0));
-    }
-    program
 }
 
 /// The only key that a replica has at hand.

@@ -2,28 +2,30 @@
 //!
 //! Invariant: a program is tried again only after an attempt that surely had no effect, and only for a bounded time.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::command::CommandError;
 use crate::command::demand::Purpose;
 use crate::command::program_error::ProgramError;
 use crate::command::spec::{Flags, Subject, entry, find};
-use crate::config::program::{ALLOWANCE_MAX, FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY, TIMEOUTS_MAX};
+use crate::config::program::{
+    ALLOWANCE_MAX, FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY, TIMEOUTS_MAX, VISITS_MAX,
+};
 use crate::message::failure::{Cause, Failure};
 use crate::program::Program;
+use crate::protocol::resp::request::Arguments;
+use crate::transaction::homes::Route;
 use crate::transaction::interface::{ProgramTag, Surroundings};
 use crate::transaction::sink::Sink;
 use crate::types::{KeyHash, Timestamp};
 
-/// With which other programs one may share an attempt.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Company {
-    Any,
-    /// Those with a key in common, because an attempt on many keys has met another transaction.
-    Related,
-    /// None, because an attempt has failed and one program may be the reason.
-    None,
+/// Where a program may still go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Travel {
+    /// Its client is here. It may be sent to a home so many more times.
+    Left(u8),
+    /// It has come from another worker, and may be sent on to its large values or not.
+    Visits { may_move: bool },
 }
 
 /// Why an attempt has ended without effect.
@@ -35,6 +37,10 @@ pub(super) enum Setback {
     Late,
     /// Its programs are too large or too slow together.
     Crowded,
+    /// One of its programs leaves it.
+    Regrouped,
+    /// Its large values are at this home.
+    Elsewhere(Route),
     /// The writes need more memory than the replicas have or can make.
     NoRoom,
     /// Replicas have refused a step, or have not answered it.
@@ -56,9 +62,19 @@ pub(super) struct Job {
     pub(super) program: Program,
     /// The hashes of the keys that it names or watches.
     pub(super) declared: Vec<KeyHash>,
-    /// The keys that are locked first, one after the other, because they were contended.
-    pub(super) ordered: BTreeSet<Box<[u8]>>,
-    pub(super) company: Company,
+    /// Number of attempts that have met others.
+    pub(super) conflicts: u32,
+    /// The contended key for which its next attempt waits first, and whether it locks that.
+    pub(super) first: Option<(Box<[u8]>, bool)>,
+    /// Whether it locks the keys that it only reads, because they keep changing.
+    pub(super) locks_reads: bool,
+    /// Whether it shares no attempt, as when one has failed and this program may be the reason.
+    pub(super) is_alone: bool,
+    pub(super) travel: Travel,
+    /// The home that its last attempt has found for it.
+    pub(super) route: Option<Route>,
+    /// Whether it has met other programs on its keys, or has used large values.
+    pub(super) needs_home: bool,
     /// Number of attempts that were too slow.
     pub(super) doublings: u32,
     failures: u32,
@@ -84,18 +100,25 @@ impl Job {
         program.watches.iter().for_each(|watch| add(&watch.key));
         declared.sort_unstable_by_key(|hash| hash.0);
         declared.dedup();
-        let job = Self {
+        let mut job = Self {
             tag,
             program,
             allowance: TIME_PER_KEY * declared.len() as u32,
             declared,
-            ordered: BTreeSet::new(),
-            company: Company::Any,
+            conflicts: 0,
+            first: None,
+            locks_reads: false,
+            is_alone: false,
+            travel: Travel::Left(VISITS_MAX),
+            route: None,
+            needs_home: false,
             doublings: 0,
             failures: 0,
             begun: surroundings.now,
             not_before: Timestamp::default(),
         };
+        // It asks for no values, so another program would find its keys absent.
+        job.is_alone = job.is_watch();
         (job, first.filter(|_| is_only))
     }
 
@@ -104,11 +127,50 @@ impl Job {
         !self.program.setting.is_block && self.program.commands.is_empty()
     }
 
+    pub(super) const fn is_visitor(&self) -> bool {
+        matches!(self.travel, Travel::Visits { .. })
+    }
+
+    /// Whether it can go to another worker. Listings stay with its client, and WATCH gains nothing.
+    pub(super) fn may_travel(&self, surroundings: &Surroundings<'_>) -> bool {
+        matches!(self.travel, Travel::Left(1..) | Travel::Visits { may_move: true })
+            && self.program.listings.len() == 0
+            && !self.is_watch()
+            && surroundings.placement.has_homes()
+    }
+
+    pub(super) fn declares(&self, hash: KeyHash) -> bool {
+        self.declared.binary_search_by_key(&hash.0, |it| it.0).is_ok()
+    }
+
+    /// Has it wait for the attempts of this worker that declare a key or a script, as if it named that.
+    pub(super) fn declare(&mut self, hash: KeyHash) {
+        if let Err(place) = self.declared.binary_search_by_key(&hash.0, |it| it.0) {
+            self.declared.insert(place, hash);
+        }
+    }
+
+    /// The hash of its first script, which stands for the keys that the script does not declare.
+    pub(super) fn script(&self) -> Option<KeyHash> {
+        let mut commands = self.program.commands.iter();
+        let script = commands.find(|it| it.get(0).and_then(find).is_some_and(|id| entry(id).runs_script()));
+        Some(KeyHash::of(script?.get(1)?, 0))
+    }
+
+    /// Whether it is a series of commands that could each run at the proposer of its key.
+    pub(super) fn is_divisible(&self) -> bool {
+        let Program { commands, setting, .. } = &self.program;
+        let is_simple = |arguments: Arguments<'_>| {
+            let spec = arguments.get(0).and_then(find).map(entry);
+            spec.is_none_or(|spec| !spec.runs_script() && spec.key_places(&arguments).len() <= 1)
+        };
+        !setting.is_block && commands.len() > 1 && commands.iter().all(is_simple)
+    }
+
     /// Whether none of its commands can change a key.
     pub(super) fn only_reads(&self) -> bool {
-        let mut specs =
-            self.program.commands.iter().map(|arguments| arguments.get(0).and_then(find).map(entry));
-        specs.all(|spec| spec.is_some_and(|spec| spec.flags.has(Flags::READONLY)))
+        let reads = |name| find(name).is_some_and(|id| entry(id).flags.has(Flags::READONLY));
+        self.program.commands.iter().all(|arguments| arguments.get(0).is_none_or(reads))
     }
 
     /// Whether it may be entitled to the reserve of full nodes.
@@ -136,15 +198,17 @@ impl Job {
     ) {
         let mut error: CommandError = ProgramError::Contended.into();
         match setback {
-            Setback::Conflict => self.company = self.company.max(Company::Related),
+            Setback::Conflict => self.conflicts += 1,
+            Setback::Elsewhere(route) => self.route = Some(route),
             Setback::Late => {
                 self.doublings += 1;
                 // A node that is slow for its size, such as a busy one, needs more than a doubling.
                 self.allowance = (4 * self.allowance).min(ALLOWANCE_MAX).max(self.allowance);
             }
-            Setback::Crowded => self.company = Company::None,
+            Setback::Crowded => self.is_alone = true,
+            Setback::Regrouped => {}
             Setback::NoRoom => {
-                (self.company, error) = (Company::None, Failure::Refused(Cause::OutOfMemory).into());
+                (self.is_alone, error) = (true, Failure::Refused(Cause::OutOfMemory).into());
                 self.failures += if was_alone { FAILURES_MAX + 1 } else { 0 };
             }
             Setback::Failed(cause) => {
@@ -155,7 +219,7 @@ impl Job {
                     (true, true) => FAILURES_MAX + 1,
                     (true, false) => 1,
                 };
-                (self.company, self.not_before) = (Company::None, surroundings.now.after(FAILURE_PAUSE));
+                (self.is_alone, self.not_before) = (true, surroundings.now.after(FAILURE_PAUSE));
                 error = Failure::Refused(cause).into();
             }
         }

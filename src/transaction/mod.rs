@@ -6,20 +6,23 @@
 //!
 //! ```text
 //! evaluate on what is at hand ─► lock what it writes, read the rest ─► evaluate ─► validate all
-//!                                  ─► commit: write the record ─► apply to each key ─► reply ─► remove the record
+//!                                  ─► commit: write the record ─► reply ─► apply to each key ─► remove the record
 //! ```
 //!
-//! The worker of the client makes the attempts. Programs that wait there at the same time share one attempt, and
-//! attempts on other keys run beside it. The driving order is: [`Transactions::begin`], [`Transactions::resolve`] and
-//! the answers at any time; then [`Transactions::advance`]; then the outputs and the large attempts.
+//! The worker of the client makes the attempts, or a home (`homes`). Programs that wait there at the same time share
+//! one attempt, and attempts on other keys run beside it. The driving order is: [`Transactions::begin`],
+//! [`Transactions::visit`], [`Transactions::resolve`] and the answers at any time; then [`Transactions::advance`]; then
+//! the outputs and the large attempts.
 //!
 //! Sources: Peng and Dabek, "Large-scale Incremental Processing Using Distributed Transactions and Notifications"
 //! (2010), for locks in cells that one record decides; Kung and Robinson, "On Optimistic Methods for Concurrency
-//! Control" (1981), for the validation.
+//! Control" (1981), for the validation; Rosenkrantz, Stearns and Lewis, "System Level Concurrency Control for
+//! Distributed Database Systems" (1978), for the rule of who waits.
 
 mod attempt;
 mod batches;
 pub(crate) mod decide;
+mod homes;
 mod interface;
 mod job;
 mod resolution;
@@ -44,15 +47,18 @@ use crate::config::program::{ATTEMPTS_MAX, PASSES_MAX, RESOLVE_PAUSE};
 use crate::message::failure::{Doubt, Failure};
 use crate::program::Program;
 use crate::program::evaluate::{Environment, Evaluator};
+use crate::seeded_bug::seeded_bug;
 use crate::types::Timestamp;
 use attempt::Attempt;
 use batches::Batches;
-pub(crate) use interface::{Counts, LocalCells, LocalValue, Output, ProgramTag, Surroundings, Ticket};
+pub(crate) use interface::{
+    Counts, LocalCells, LocalValue, Output, Placement, ProgramTag, Surroundings, Ticket,
+};
 use job::Job;
 use resolution::Resolution;
 use shipped::Shipped;
 use sink::{Progress, Sink};
-use step::Answer;
+use step::{Answer, AnswerTail, Step};
 
 enum Task {
     Shipped(Shipped),
@@ -98,17 +104,66 @@ pub(crate) struct Transactions {
 impl Transactions {
     /// Whether no attempt is under way, and none has locks or a record left to remove.
     pub(crate) fn are_done(&self) -> bool {
-        self.tasks.is_empty()
+        self.tasks.is_empty() && self.batches.is_empty()
     }
 
     /// Begins a program. One without commands is a WATCH: its outcome has what was found of its keys.
     pub(crate) fn begin(&mut self, tag: ProgramTag, program: Program, surroundings: &Surroundings<'_>) {
         let (job, only_key) = Job::new(tag, program, surroundings);
+        // A script that needs a home would only learn at the proposer that it uses further keys.
+        let has_home = |job: &Job| job.script().is_some() && self.home_of(job, surroundings).is_some();
         match only_key {
             _ if job.is_watch() => self.start(Task::Attempt(Box::new(Attempt::new(vec![job])))),
-            Some(key) => self.start(Task::Shipped(Shipped::new(job, key))),
-            None => self.batches.add(job),
+            Some(key) if self.sink.homes.is_empty() || !has_home(&job) => {
+                self.start(Task::Shipped(Shipped::to_proposer(job, key)));
+            }
+            _ => self.place(job, Batches::add, surroundings),
         }
+    }
+
+    /// Begins the program in a [`Step::Visit`], for which this worker is the home.
+    pub(crate) fn visit(&mut self, tag: ProgramTag, change: &[u8], surroundings: &mut Surroundings<'_>) {
+        let Some((Step::Visit(visit), _)) = Step::decode(change) else {
+            return self.sink.outputs.push(Output::Answer { tag, answer: None });
+        };
+        match visit.job(tag, surroundings) {
+            (job, Some(obstacle)) => self.sink.answer(&job, &obstacle),
+            (job, None) => self.place(job, Batches::add, surroundings),
+        }
+    }
+
+    /// The home that is known for a program of a local client.
+    fn home_of(&self, job: &Job, surroundings: &Surroundings<'_>) -> Option<homes::Route> {
+        seeded_bug!(HomesIgnored => return None);
+        if self.sink.homes.is_empty() || job.is_visitor() || !job.may_travel(surroundings) {
+            return None;
+        }
+        let mut names = job.declared.iter().copied().chain(job.script());
+        names.find_map(|name| self.sink.homes.get(name, surroundings.now))
+    }
+
+    /// Sends a program to its home, or has it `wait` for an attempt here.
+    fn place(&mut self, mut job: Job, wait: fn(&mut Batches, Job), surroundings: &Surroundings<'_>) {
+        let found = job.route.take().filter(|_| job.may_travel(surroundings));
+        match found.or_else(|| self.home_of(&job, surroundings)) {
+            Some(route) if job.is_visitor() => self.sink.answer(&job, &Answer::Moved(route)),
+            Some(route) => self.start(Task::Shipped(Shipped::to_home(job, route))),
+            None => {
+                let homes = &self.sink.homes;
+                let script = (!homes.is_empty()).then(|| job.script()).flatten();
+                script
+                    .into_iter()
+                    .filter(|it| homes.get(*it, surroundings.now).is_some())
+                    .for_each(|it| job.declare(it));
+                wait(&mut self.batches, job);
+            }
+        }
+    }
+
+    /// Forgets what is no longer known of keys.
+    pub(crate) fn tick(&mut self, now: Timestamp) {
+        self.sink.homes.forget_old(now);
+        self.sink.restless.forget_old(now);
     }
 
     /// Finishes or undoes an attempt whose deadline has passed. The local replica has its lock at each of the `locked`
@@ -128,12 +183,16 @@ impl Transactions {
     /// Handles the outcome of a change.
     pub(crate) fn answer(&mut self, ticket: Ticket, mut outcome: Result<Bytes, Failure>) {
         let reply = outcome.as_mut().map_err(|failure| *failure);
-        let answer =
-            reply.and_then(|reply| Answer::decode_in_place(reply).ok_or(Failure::Unknown(Doubt::Untold)));
+        let decoded = reply.and_then(|reply| match reply.len() {
+            0 => Ok((Answer::Done, AnswerTail::default())),
+            _ => Answer::decode(reply).ok_or(Failure::Unknown(Doubt::Untold)),
+        });
+        let tail = decoded.as_ref().map(|(_, tail)| *tail).unwrap_or_default();
+        let answer = decoded.map(|(answer, _)| answer);
         let (slot, key) = (ticket.task as usize, ticket.key as usize);
         match self.tasks.get_mut(slot) {
-            Some(Task::Shipped(shipped)) => shipped.answer(answer),
-            Some(Task::Attempt(attempt)) => attempt.answer(key, answer),
+            Some(Task::Shipped(shipped)) => shipped.answer(answer, tail),
+            Some(Task::Attempt(attempt)) => attempt.answer(key, answer, tail),
             Some(Task::Resolution(resolution)) => resolution.answer(answer),
             Some(Task::Listing(..) | Task::Aside) | None => return,
         }
@@ -205,26 +264,31 @@ impl Transactions {
             Some(Task::Resolution(resolution)) => resolution.advance(task, sink),
             Some(Task::Listing(..) | Task::Aside) | None => return,
         };
+        if let Task::Attempt(attempt) = &mut self.tasks[slot]
+            && (progress == Progress::Ended || attempt.has_sent_all())
+        {
+            attempt.claim.take().into_iter().for_each(|claim| self.batches.release(&claim));
+        }
         if progress == Progress::Aside
             && let Task::Attempt(attempt) = std::mem::replace(&mut self.tasks[slot], Task::Aside)
         {
             self.large.push(LargeAttempt { task: slot, attempt });
         }
-        if progress == Progress::Ended {
-            match self.tasks.remove(slot) {
-                Task::Attempt(attempt) => {
-                    attempt.claim.into_iter().for_each(|claim| self.batches.release(&claim));
-                }
-                Task::Resolution(resolution) => {
-                    self.resolving.insert(resolution.attempt, surroundings.now.after(RESOLVE_PAUSE));
-                }
-                Task::Shipped(_) | Task::Listing(..) | Task::Aside => {}
-            }
+        if progress == Progress::Ended
+            && let Task::Resolution(resolution) = self.tasks.remove(slot)
+        {
+            self.resolving.insert(resolution.attempt, surroundings.now.after(RESOLVE_PAUSE));
         }
-        self.sink.again.drain(..).rev().for_each(|job| self.batches.add_first(job));
+        while let Some(job) = self.sink.again.pop() {
+            self.place(job, Batches::add_first, surroundings);
+        }
         let bytes_max = || surroundings.environment.begin(0).reply_bytes_max;
         let bytes_max = (!self.sink.listings.is_empty()).then(bytes_max).unwrap_or_default();
         for (job, name, scan) in std::mem::take(&mut self.sink.listings) {
+            if job.is_visitor() {
+                self.sink.answer(&job, &Answer::NeedsMore);
+                continue;
+            }
             if job.program.listings.len() >= PASSES_MAX || job.program.listings.bytes() > bytes_max {
                 self.sink.reply(&job, Err(ProgramError::TooManyPasses.into()));
                 continue;

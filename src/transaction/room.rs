@@ -5,6 +5,7 @@
 
 use crate::cell_size::HEADER_BYTES;
 use crate::command::demand::Portion;
+use crate::config::AMPLE_BYTES;
 use crate::config::RESERVE_ON_FULL_DISK_BYTES_MAX;
 
 /// The reserve is reported in so many parts.
@@ -25,6 +26,10 @@ pub(crate) enum Room {
 }
 
 impl Room {
+    pub(crate) fn is_ample(self) -> bool {
+        matches!(self, Self::Ample) || matches!(self, Self::Bytes(bytes) if i64::from(bytes) >= AMPLE_BYTES)
+    }
+
     /// A shortage at a replica that has `spent` so many of the `bytes` of its reserve.
     pub(crate) fn short((spent, bytes): (i64, i64), is_disk_full: bool) -> Self {
         let spent_parts = (spent * i64::from(PARTS)).checked_div(bytes).map_or(PARTS, |parts| parts as u32);

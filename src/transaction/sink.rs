@@ -1,9 +1,14 @@
 //! What a task tells the machine after it has gone on.
 
+use crate::command::program_error::ProgramError;
 use crate::command::{CommandError, Scan};
+use crate::metrics::ErrorKind;
 use crate::program::Outcome;
+use crate::seeded_bug::seeded_bug;
+use crate::transaction::homes::{Notes, Route};
 use crate::transaction::interface::{Counts, Output};
 use crate::transaction::job::Job;
+use crate::transaction::step::{Answer, AnswerTail};
 
 /// What tasks leave behind in a turn.
 #[derive(Default)]
@@ -13,12 +18,38 @@ pub(super) struct Sink {
     pub(super) again: Vec<Job>,
     /// Programs that need a listing first.
     pub(super) listings: Vec<(Job, Vec<u8>, Box<Scan>)>,
+    /// The homes of the programs that name a key or a script.
+    pub(super) homes: Notes<Route>,
+    /// The keys that have changed under an attempt that only read them.
+    pub(super) restless: Notes<()>,
     pub(super) counts: Counts,
 }
 
 impl Sink {
     pub(super) fn reply(&mut self, job: &Job, result: Result<Outcome, CommandError>) {
-        self.outputs.push(Output::Reply { tag: job.tag, result });
+        if !job.is_visitor() {
+            return self.outputs.push(Output::Reply { tag: job.tag, result });
+        }
+        match result {
+            Ok(outcome) => self.answer(job, &Answer::of(outcome)),
+            Err(error) if error.kind() == ErrorKind::Unknown => {
+                seeded_bug!(DoubtfulVisitRepeated => return self.answer(job, &Answer::NeedsMore));
+                self.outputs.push(Output::Answer { tag: job.tag, answer: None });
+            }
+            Err(CommandError::Program(error)) if error != ProgramError::Contended => {
+                self.answer(job, &Answer::stopped(&error));
+            }
+            // The worker of its client tries once more, and so learns the reason.
+            Err(_) => self.answer(job, &Answer::NeedsMore),
+        }
+    }
+
+    /// Answers the worker from which a program has come.
+    pub(super) fn answer(&mut self, job: &Job, answer: &Answer<'_>) {
+        let mut bytes = Vec::new();
+        answer.encode(&mut bytes);
+        AnswerTail { is_welcome: job.needs_home, ..AnswerTail::default() }.encode(&mut bytes);
+        self.outputs.push(Output::Answer { tag: job.tag, answer: Some(bytes) });
     }
 }
 

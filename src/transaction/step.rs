@@ -1,7 +1,8 @@
 //! The changes that programs and transactions make to single cells, and their answers, as types and as bytes.
 //!
 //! Invariant: a step begins with a byte that no update begins with. The numbers of steps and answers are their
-//! positions in the enums, and records are stored in files, so new variants and fields are added at the end.
+//! positions in the enums, and records are stored in files, so new variants and fields are added at the end. A step or
+//! an answer may be followed by a *tail*, which nodes before protocol 20 neither send nor read.
 
 pub(crate) mod settle;
 
@@ -10,14 +11,18 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::cells::lock::{ATTEMPT_BYTES, AttemptId};
 use crate::command::collections::Blocked;
+use crate::command::program_error::ProgramError;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::peer::Kind;
 use crate::patch::{Draft, Patch};
+use crate::program::time::ProgramTime;
 use crate::program::waiter::Try;
 use crate::program::watch::Seen;
 use crate::program::{Effect, Outcome, Setting};
+use crate::protocol::resp::reply;
 use crate::space::{PREFIX_BYTES, Space};
-use crate::types::{ValueType, WallTime};
+use crate::transaction::homes::Route;
+use crate::types::{ValueType, Version, WallTime};
 
 /// The first byte of a step.
 const MARK: u8 = 2;
@@ -92,6 +97,43 @@ pub(crate) enum Step<'a> {
     Fetch { attempt: Option<AttemptId> },
     /// Does what `Run` does, for a blocking command. If it finds nothing, its waiter stays at the key.
     Try(Try, ShippedProgram<'a>),
+    /// Has the worker that would propose for the key make the attempts of a program. The key has no cell.
+    Visit(Visit<'a>),
+}
+
+/// The number of [`Step::Visit`].
+const VISIT: u8 = 9;
+
+/// What follows a step.
+#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct StepTail {
+    /// After `Read` and `Lock`: the step waits for a lock whose attempt this one [outranks](AttemptId::outranks).
+    pub(super) queues_as: Option<AttemptId>,
+    /// After `Release`: the time of the programs that have made the new value.
+    pub(super) time: ProgramTime,
+}
+
+/// What follows an answer.
+#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct AnswerTail {
+    /// After `Found` and `Locked`: no change of the key was made at a later time.
+    pub(super) time: ProgramTime,
+    /// After `Locked`: the version of the locked cell.
+    pub(super) locked_as: Option<Version>,
+    /// After the answer to `Visit`: programs on these keys should keep coming.
+    pub(super) is_welcome: bool,
+}
+
+/// A program on its way to a home.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Visit<'a> {
+    #[serde(borrow)]
+    pub(super) program: ShippedProgram<'a>,
+    pub(super) watches: Vec<(Blob<'a>, Option<Seen>)>,
+    pub(super) blocking: Option<Try>,
+    pub(super) locks_reads: bool,
+    /// Whether it may be sent on, to a replica of its large values.
+    pub(super) may_move: bool,
 }
 
 /// A program on its way to the proposer of its key.
@@ -115,7 +157,7 @@ pub(crate) enum Answer<'a> {
     Ran(Outcome),
     /// To `Run`: nothing was done, because the proposer lacks a script.
     NeedsScripts,
-    /// To `Run`: nothing was done, because the program needs more than this key, or the node of its client.
+    /// To `Run` and `Visit`: nothing was done, because the program needs more keys, or the node of its client.
     NeedsMore,
     /// To `Read` and `Lock`: what the key had, and how it counts from now on if this read gave it a new version.
     Found {
@@ -142,6 +184,8 @@ pub(crate) enum Answer<'a> {
     Blocked(Outcome, Box<Blocked>),
     /// To `Fetch`: the value under the attempt's lock.
     Under(Value<'a>),
+    /// To `Visit`: nothing was done, because its large values are at this other home.
+    Moved(Route),
 }
 
 impl<'a> Step<'a> {
@@ -151,41 +195,79 @@ impl<'a> Step<'a> {
         postcard::to_extend(self, bytes).expect("a vector takes all")
     }
 
+    pub(super) fn encode_with(&self, tail: StepTail) -> Vec<u8> {
+        postcard::to_extend(&tail, self.encode()).expect("a vector takes all")
+    }
+
+    /// Whether a change is a [`Step::Visit`].
+    #[inline]
+    pub(crate) fn is_visit(change: &[u8]) -> bool {
+        change.starts_with(&[MARK, VISIT])
+    }
+
+    /// Whether a change is a step that nearly always stores a cell.
+    pub(crate) fn stores(change: &[u8]) -> bool {
+        // These are the numbers from `Lock` to `Forget`.
+        matches!(change, [MARK, 2..=6, ..])
+    }
+
     /// Whether a change is a step, and not a sequence of updates.
     #[inline]
     pub(crate) fn is_one(change: &[u8]) -> bool {
         change.first() == Some(&MARK)
     }
 
-    pub(crate) fn decode(change: &'a [u8]) -> Option<Self> {
-        postcard::from_bytes(change.strip_prefix(&[MARK])?).ok()
+    pub(crate) fn decode(change: &'a [u8]) -> Option<(Self, StepTail)> {
+        with_tail(change.strip_prefix(&[MARK])?)
+    }
+}
+
+fn with_tail<'a, T: Deserialize<'a>, Tail: Deserialize<'a> + Default>(bytes: &'a [u8]) -> Option<(T, Tail)> {
+    let (decoded, rest) = postcard::take_from_bytes(bytes).ok()?;
+    Some((decoded, if rest.is_empty() { Tail::default() } else { postcard::from_bytes(rest).ok()? }))
+}
+
+impl AnswerTail {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        *out = postcard::to_extend(self, std::mem::take(out)).expect("a vector takes all");
     }
 }
 
 impl<'a> Answer<'a> {
+    /// The answer with the outcome of a program.
+    pub(super) fn of(mut outcome: Outcome) -> Self {
+        match outcome.blocked.take() {
+            Some(blocked) => Self::Blocked(outcome, blocked),
+            None => Self::Ran(outcome),
+        }
+    }
+
+    /// The answer for a program that has exceeded a limit.
+    pub(super) fn stopped(error: &ProgramError) -> Self {
+        let mut outcome = Outcome::default();
+        reply::error(&mut outcome.reply, error.to_string());
+        Self::Ran(outcome)
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         *out = postcard::to_extend(self, std::mem::take(out)).expect("a vector takes all");
     }
 
-    pub(super) fn decode(reply: &'a [u8]) -> Option<Self> {
-        postcard::from_bytes(reply).ok()
-    }
-
-    /// The same, but a long reply of a program stays in the memory of the answer, unless that is shared.
-    pub(super) fn decode_in_place(bytes: &'a mut Bytes) -> Option<Self> {
+    /// Decodes an answer. A long reply of a program stays in its memory, unless that is shared.
+    pub(super) fn decode(bytes: &'a mut Bytes) -> Option<(Self, AnswerTail)> {
         /// The beginning of `Answer`, with the fields of `Outcome` that are sent.
         #[derive(Deserialize)]
         enum Borrowed<'r> {
             Ran(#[serde(borrow)] Blob<'r>, Vec<(usize, Effect)>, Option<Space>),
         }
         if bytes.len() >= LONG_VALUE_BYTES_MIN
-            && let Ok(Borrowed::Ran(reply, effects, selected)) = postcard::from_bytes(bytes)
+            && let Some((Borrowed::Ran(reply, effects, selected), tail)) = with_tail(bytes)
         {
             *bytes = bytes.slice_ref(reply.0);
             let reply = std::mem::take(bytes).into();
-            return Some(Self::Ran(Outcome { reply, effects, selected, ..Outcome::default() }));
+            return Some((Self::Ran(Outcome { reply, effects, selected, ..Outcome::default() }), tail));
         }
-        Self::decode(bytes)
+        with_tail(bytes)
     }
 }
 

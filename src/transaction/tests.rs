@@ -13,7 +13,7 @@ use crate::program::overlay::WriteLimit;
 use crate::program::rights::{Caller, Refused};
 use crate::program::watch::Seen;
 use crate::script::{Script, Sha};
-use crate::types::{Epoch, KeyHash, Stamp, Version, WallTime};
+use crate::types::{Epoch, KeyHash, NodeNumber, Stamp, Version, WallTime};
 
 const ABSENT: Seen = Seen {
     version: Version { stamp: Stamp(0), writer: crate::types::WriterId(0) },
@@ -29,6 +29,32 @@ struct Empty;
 impl LocalCells for Empty {
     fn value(&self, _: KeyHash, _: &[u8]) -> Option<LocalValue> {
         None
+    }
+
+    fn is_locked(&self, _: KeyHash, _: &[u8]) -> bool {
+        false
+    }
+}
+
+impl Placement for Empty {
+    fn own(&self) -> NodeNumber {
+        NodeNumber(1)
+    }
+
+    fn replicas(&self, _: KeyHash) -> Vec<NodeNumber> {
+        vec![self.own()]
+    }
+
+    fn is_local(&self, _: KeyHash) -> bool {
+        true
+    }
+
+    fn proposer(&self, _: KeyHash) -> Option<NodeNumber> {
+        Some(self.own())
+    }
+
+    fn has_homes(&self) -> bool {
+        false
     }
 }
 
@@ -72,6 +98,10 @@ impl Environment for Empty {
 
     fn loaded_scripts(&self) -> usize {
         0
+    }
+
+    fn has_rules(&mut self, _: &Caller) -> bool {
+        true
     }
 
     fn forbidden(&mut self, _: &Caller, _: Asked<'_>) -> Option<Forbidden> {
@@ -134,6 +164,7 @@ impl Worker {
             evaluator: &mut self.evaluator,
             environment: &mut Empty,
             local: &Empty,
+            placement: &Empty,
         };
         act(&mut self.transactions, &mut surroundings);
     }
@@ -155,7 +186,7 @@ impl Worker {
             Output::Reply { result: Err(error), .. } => return format!("{:?}", error.kind()),
             _ => unreachable!("it neither scans nor evicts"),
         };
-        match Step::decode(&change).unwrap() {
+        match Step::decode(&change).unwrap().0 {
             Step::Lock { attempt, .. } => {
                 self.attempt = Some(attempt);
                 format!("lock {key}")
@@ -188,17 +219,17 @@ impl Worker {
 const UNKNOWN: Failure = Failure::Unknown(Doubt::ChangeUnconfirmed);
 
 #[test]
-fn a_commit_is_applied_before_the_reply_and_its_record_is_then_removed() {
+fn the_reply_follows_the_commit_and_the_record_is_removed_when_all_is_applied() {
     let mut worker = Worker::committing();
-    assert_eq!(worker.answer([Ok(Answer::Done)]), ["apply a", "apply b"]);
-    assert_eq!(worker.release_both(), ["forget", r"+OK\r\n"]);
+    assert_eq!(worker.answer([Ok(Answer::Done)]), [r"+OK\r\n", "apply a", "apply b"]);
+    assert_eq!(worker.release_both(), ["forget"]);
 }
 
 #[test]
 fn the_record_stays_while_a_key_may_still_have_its_lock() {
     let mut worker = Worker::committing();
     worker.answer([Ok(Answer::Done)]);
-    assert_eq!(worker.answer([Ok(Answer::Released(None)), Err(UNKNOWN)]), [r"+OK\r\n"]);
+    assert_eq!(worker.answer([Ok(Answer::Released(None)), Err(UNKNOWN)]), [""; 0]);
 }
 
 #[test]

@@ -9,19 +9,39 @@ use crate::config::program::STEPS_MAX;
 use crate::invariant::{assert_invariants, first_violation};
 use crate::transaction::interface::{Output, Ticket};
 use crate::transaction::sink::Sink;
-use crate::transaction::step::Step;
+use crate::transaction::step::{Step, StepTail};
+use crate::types::Version;
+
+/// What is asked about a key.
+enum Request {
+    Change(Vec<u8>),
+    Check(Version),
+}
 
 #[derive(Default)]
 pub(super) struct Window {
-    /// The index of each step's key, the key, and the change.
-    unsent: VecDeque<(u32, Vec<u8>, Vec<u8>)>,
+    /// The index of each step's key, the key, and the request.
+    unsent: VecDeque<(u32, Vec<u8>, Request)>,
     under_way: usize,
 }
 
 impl Window {
     /// Adds a step for the key with this index.
     pub(super) fn add(&mut self, place: usize, key: &[u8], step: &Step<'_>) {
-        self.unsent.push_back((place as u32, key.to_vec(), step.encode()));
+        self.unsent.push_back((place as u32, key.to_vec(), Request::Change(step.encode())));
+    }
+
+    pub(super) fn add_with(&mut self, place: usize, key: &[u8], step: &Step<'_>, tail: StepTail) {
+        self.unsent.push_back((place as u32, key.to_vec(), Request::Change(step.encode_with(tail))));
+    }
+
+    /// Adds the question whether a key still has this version.
+    pub(super) fn add_check(&mut self, place: usize, key: &[u8], version: Version) {
+        self.unsent.push_back((place as u32, key.to_vec(), Request::Check(version)));
+    }
+
+    pub(super) fn has_sent_all(&self) -> bool {
+        self.unsent.is_empty()
     }
 
     pub(super) fn note_answer(&mut self) {
@@ -37,15 +57,15 @@ impl Window {
     /// Sends as many steps as may be under way; returns whether any is.
     pub(super) fn send(&mut self, task: u32, durable: bool, sink: &mut Sink) -> bool {
         while self.under_way < STEPS_MAX
-            && let Some((place, key, change)) = self.unsent.pop_front()
+            && let Some((place, key, request)) = self.unsent.pop_front()
         {
             self.under_way += 1;
-            sink.outputs.push(Output::Change {
-                ticket: Some(Ticket { task, key: place }),
-                key,
-                change,
-                durable,
-                adds: false,
+            let ticket = Ticket { task, key: place };
+            sink.outputs.push(match request {
+                Request::Change(change) => {
+                    Output::Change { ticket: Some(ticket), key, change, durable, adds: false }
+                }
+                Request::Check(version) => Output::Check { ticket, key, version, durable },
             });
         }
         self.under_way > 0

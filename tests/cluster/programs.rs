@@ -188,6 +188,23 @@ fn pipelined_commands_of_collections_share_rounds_and_fail_one_by_one() {
 }
 
 #[test]
+fn a_long_script_leaves_the_attempt_that_it_shares_and_one_kill_ends_it() {
+    let cluster = Cluster::start(3);
+    let [mut first, mut running, mut short, mut other] = [(); 4].map(|()| cluster.resp(0));
+    let endless = request(&["EVAL", "while true do end", "2", "a", "b"]);
+    // The next two wait for the keys of the first, and then begin together.
+    first.send(&endless);
+    wait_until("the script runs", || other.info("unfinished_commands") > 0);
+    short.send(&request(&["EVAL", "return 1", "2", "a", "c"]));
+    running.send(&endless);
+    for client in [&mut first, &mut running] {
+        wait_until("the script is killed", || other.call(&["SCRIPT", "KILL"]) == Reply::ok());
+        assert!(client.reply().error().starts_with("ERR Script killed"));
+    }
+    assert_eq!(short.reply(), Reply::Integer(1));
+}
+
+#[test]
 fn one_kill_ends_a_script_that_lacks_some_of_its_keys() {
     let cluster = Cluster::start(3);
     let (mut running, mut other) = (cluster.resp(0), cluster.resp(0));

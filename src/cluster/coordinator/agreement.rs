@@ -28,8 +28,13 @@ impl Wanted<'_> {
 
 impl Coordinator {
     /// Returns what is to be proposed for an operation; `None` if the operation needs no consensus.
-    pub(super) fn to_propose<'a>(&self, ask: &Ask<'a>) -> Option<Proposed<'a>> {
+    pub(super) fn proposal_for<'a>(&mut self, ask: &Ask<'a>, out: &impl Effects) -> Option<Proposed<'a>> {
         let (now, level) = (self.common.now, ask.context.level);
+        let meets_promise = matches!(ask.action, Action::Put { .. })
+            && self.changed.take(ask.hash, now)
+            && level == Level::Quorum
+            && (!self.common.view.owns(self.common.view.own, ask.hash.token())
+                || out.is_promised(ask.hash, ask.key));
         let is_contended =
             || self.contended.has(ask.hash, now) && matches!(level, Level::Quorum | Level::Linearizable);
         match ask.action {
@@ -37,7 +42,9 @@ impl Coordinator {
             Action::Confirm => Some(Proposed::Confirm),
             Action::Get if is_contended() => Some(Proposed::Confirm),
             Action::Put { value, expires_at }
-                if now < self.common.cramped_until && level != Level::One || is_contended() =>
+                if now < self.common.cramped_until && level != Level::One
+                    || meets_promise
+                    || is_contended() =>
             {
                 let content = Kind::string(expires_at).with(value);
                 Some(Proposed::Write { content, above: Version::default() })

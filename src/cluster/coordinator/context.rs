@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::cluster::coordinator::ask::ClientTag;
+use crate::cluster::coordinator::check::Check;
 use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
@@ -41,6 +42,7 @@ pub(super) enum State {
     WriteBack(WriteBack),
     BackgroundRepair(BackgroundRepair),
     Forward(Forward),
+    Check(Check),
 }
 
 /// Why an operation continues without an answer.

@@ -19,6 +19,8 @@
 
 mod agreement;
 mod ask;
+mod changed;
+mod check;
 mod claims;
 mod contended;
 mod context;
@@ -59,7 +61,7 @@ use crate::message::peer::{
     LastAcceptance, OperationId, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
 };
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Level, NodeNumber, Timestamp, WallTime, WriterId};
+use crate::types::{KeyHash, Level, NodeNumber, Timestamp, WallTime, WriterId};
 
 pub use ask::{Action, Ask, ClientTag};
 pub use counts::Counts;
@@ -67,6 +69,7 @@ pub use effects::{CellAction, ChangeInput, Effect, Effects, Evaluated, Evaluated
 pub use share::Share;
 
 use claims::is_credible;
+use context::State;
 use env::{Common, Env};
 use operation::{Ended, Operation, Progress};
 use paired_reads::PairedRead;
@@ -88,6 +91,7 @@ pub struct Coordinator {
     timers: Timers,
     unsent_reads: UnsentReads,
     contended: contended::ContendedKeys,
+    changed: changed::ChangedKeys,
     /// Reusable buffers.
     spare: Vec<Vec<u8>>,
     /// The keys that this worker proposes for.
@@ -110,6 +114,7 @@ impl Coordinator {
             timers: Timers::default(),
             unsent_reads: UnsentReads::default(),
             contended: Default::default(),
+            changed: Default::default(),
             spare: Vec::new(),
             share: Share::default(),
             repair_sampler: ReadRepairSampler::default(),
@@ -173,6 +178,18 @@ impl Coordinator {
     #[must_use]
     pub fn timeout_ms(&self) -> u16 {
         u16::try_from(self.common.config.timeout.as_millis()).unwrap_or(u16::MAX)
+    }
+
+    /// The time for a request that waits for the rounds of others: the timeout, or more if replicas answer slowly.
+    #[must_use]
+    pub fn timeout_of_waiting(&self) -> Duration {
+        self.common.config.timeout_of_waiting()
+    }
+
+    /// Records that a client of this worker changes a key by consensus.
+    #[inline]
+    pub fn note_change(&mut self, hash: KeyHash) {
+        self.changed.note(hash, self.common.now);
     }
 
     /// The present view of the ring.
@@ -251,7 +268,7 @@ impl Coordinator {
     /// Begins an operation.
     pub fn begin<O: Effects>(&mut self, now: Timestamp, ask: &Ask<'_>, out: &mut O) {
         self.common.now = now;
-        if let Some(proposed) = self.to_propose(ask) {
+        if let Some(proposed) = self.proposal_for(ask, out) {
             let Ask { client, key, hash, context, .. } = *ask;
             let deadline = now.after(self.common.config.timeout_for(proposed.value().len()));
             let (requester, traces) = (None, Traces::default());
@@ -265,7 +282,8 @@ impl Coordinator {
         }
         let repairs = std::mem::take(&mut self.next_read_repairs) || self.draw_repair();
         if (repairs || !self.begin_paired(ask, out))
-            && let Some((slot, generation)) = self.begin_operation(now, ask, Some(Read::new(repairs)), out)
+            && let Some((slot, generation)) =
+                self.begin_operation(now, ask, Some(State::Read(Read::new(repairs))), out)
         {
             self.unsent_reads.add(ask.hash, slot, generation);
         }
@@ -277,7 +295,7 @@ impl Coordinator {
         &mut self,
         begun: Timestamp,
         ask: &Ask<'_>,
-        read: Option<Read>,
+        read: Option<State>,
         out: &mut O,
     ) -> Option<(u32, u32)> {
         let mut replicas = Replicas::of(&self.common.view, ask.hash.token());

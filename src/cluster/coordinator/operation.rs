@@ -51,7 +51,7 @@ impl Operation {
         replicas: Replicas,
         mut buffer: Vec<u8>,
         deadline: Timestamp,
-        read: Option<Read>,
+        read: Option<State>,
         out: &mut O,
     ) -> Self {
         buffer.clear();
@@ -65,7 +65,7 @@ impl Operation {
             buffer.extend_from_slice(carried);
         }
         let state = match ask.action {
-            Action::Get => State::Read(read.unwrap_or(Read::new(false))),
+            Action::Get => read.unwrap_or(State::Read(Read::new(false))),
             Action::Repair => State::Read(Read::for_repair()),
             Action::Put { expires_at, .. } => State::Write(Write::new(Kind::string(expires_at))),
             Action::Remove => State::Write(Write::new(Kind::Tombstone)),
@@ -145,7 +145,7 @@ impl Operation {
         match &self.state {
             State::Forward(forward) => forward.proposed(self.context.value()),
             State::Write(write) => write.handed_over(self.context.value()),
-            State::Read(_) | State::WriteBack(_) | State::BackgroundRepair(_) => {
+            State::Read(_) | State::WriteBack(_) | State::BackgroundRepair(_) | State::Check(_) => {
                 (Proposed::Confirm, Traces::default())
             }
         }
@@ -237,7 +237,7 @@ impl Operation {
                 self.state = State::Read(Read::new(false));
             }
             State::BackgroundRepair(_) => return Err(Ended::Replied),
-            State::Forward(_) => {}
+            State::Forward(_) | State::Check(_) => {}
         }
         self.enter(env)
     }
@@ -270,6 +270,7 @@ impl Operation {
             State::BackgroundRepair(repair_later) => {
                 repair_later.answer(place, result, &mut self.context, env)
             }
+            State::Check(check) => check.answer(place, result, &self.context, env),
             State::Forward(_) => Step::Wait,
         };
         self.take(step, env)
@@ -348,6 +349,7 @@ impl Operation {
             State::BackgroundRepair(_) if cause == NoAnswer::Expired => Step::End,
             State::BackgroundRepair(_) => Step::Wait,
             State::Forward(forward) => forward.no_answer(cause, &mut self.context, env),
+            State::Check(check) => check.no_answer(cause, &self.context, env),
         };
         self.take(step, env)
     }
@@ -360,6 +362,7 @@ impl Operation {
             State::BackgroundRepair(_) if self.context.pending.is_empty() => Step::End,
             State::BackgroundRepair(_) => Step::Wait,
             State::Forward(forward) => forward.start(&mut self.context, env),
+            State::Check(check) => check.start(&mut self.context, env),
         };
         self.take(step, env)
     }

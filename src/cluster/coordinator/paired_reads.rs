@@ -9,6 +9,7 @@
 
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::coordinator::ask::{Action, Ask, ClientTag};
+use crate::cluster::coordinator::context::State;
 use crate::cluster::coordinator::effects::{Effect, Effects, KeyReply};
 use crate::cluster::coordinator::read::Read;
 use crate::cluster::coordinator::replicas::Replicas;
@@ -43,6 +44,10 @@ impl Coordinator {
         }
         let partner = Replicas::partner(&self.common.view, ask.hash.token(), self.common.favourite);
         let Some(with) = partner.filter(|_| out.expect_local_read(ask.hash)) else { return false };
+        // The third replica may not have the last change yet.
+        let proposer =
+            self.changed.has(ask.hash, self.common.now).then(|| self.proposer_of(ask.hash)).flatten();
+        let with = proposer.filter(|node| *node != self.common.view.own).unwrap_or(with);
         let slot = self.pair(ask, with, None, out);
         self.unsent_reads.add(ask.hash, slot, self.common.rounds);
         true
@@ -196,7 +201,7 @@ impl Coordinator {
         let place = Replicas::of(&self.common.view, hash.token()).place_of(with);
         let read = place.zip(theirs).map_or(Read::new(false), |(place, cell)| Read::knowing(place, cell));
         let ask = Ask { client, key: &key, hash, context, action: Action::Get };
-        self.begin_operation(begun, &ask, Some(read), out);
+        self.begin_operation(begun, &ask, Some(State::Read(read)), out);
         self.keep_buffer(key);
     }
 }

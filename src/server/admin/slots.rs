@@ -11,17 +11,14 @@ use std::ops::RangeInclusive;
 
 use crate::command::Reply;
 use crate::message::description::{Cluster, ClusterNode};
+use crate::space::hash_tag;
 
 /// Number of slots.
 const SLOTS: u32 = 16_384;
 
 /// The slot of a key, computed from the hash tag between braces if there is one.
 pub(super) fn slot_of(key: &[u8]) -> u16 {
-    let tag = key.iter().position(|&byte| byte == b'{').and_then(|open| {
-        let rest = &key[open + 1..];
-        rest.iter().position(|&byte| byte == b'}').map(|close| &rest[..close])
-    });
-    crc16(tag.filter(|tag| !tag.is_empty()).unwrap_or(key)) % SLOTS as u16
+    crc16(hash_tag(key).unwrap_or(key)) % SLOTS as u16
 }
 
 /// CRC-16/XMODEM.

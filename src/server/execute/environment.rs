@@ -20,6 +20,7 @@ use crate::program::Program;
 use crate::program::evaluate::{Asked, Environment, ProgramLimits};
 use crate::program::overlay::WriteLimit;
 use crate::program::rights::{Caller, Refused};
+use crate::program::time::ProgramTime;
 use crate::script::{Script, Sha};
 use crate::server::machine::clock::{Clock, thread_time};
 use crate::server::shared::Shared;
@@ -28,7 +29,7 @@ use crate::server::shared::users::Users;
 use crate::server::shared::waiters::notices::Notices;
 use crate::space::Space;
 use crate::transaction::decide::Proposing;
-use crate::types::{Epoch, Stamp, Timestamp};
+use crate::types::{Epoch, Stamp, Timestamp, WallTime};
 
 /// A program that has run for longer ends the turn of its worker.
 const SLOW: Duration = Duration::from_millis(1);
@@ -154,6 +155,10 @@ impl Environment for Node<'_> {
         counts.cells.saturating_sub(counts.dead + counts.expiring)
     }
 
+    fn has_rules(&mut self, user: &Caller) -> bool {
+        self.users.insert(self.shared.users.current()).of_caller(user).is_some()
+    }
+
     fn forbidden(&mut self, user: &Caller, asked: Asked<'_>) -> Option<Forbidden> {
         let Asked { id, arguments, level, space } = asked;
         let (registry, budget) = (&self.shared.users, &mut Budget::new(STEPS_OF_PERMISSION));
@@ -201,8 +206,12 @@ impl Proposing for Node<'_> {
         self.shared.store.takes_writes()
     }
 
-    fn has_rules(&mut self, user: &Caller) -> bool {
-        self.users.insert(self.shared.users.current()).of_caller(user).is_some()
+    fn changed_at(&self, key: &[u8]) -> ProgramTime {
+        self.shared.programs.change_times.of(self.shared.store.hash(key))
+    }
+
+    fn note_change(&self, key: &[u8], time: ProgramTime, wall: WallTime) {
+        self.shared.programs.change_times.note(self.shared.store.hash(key), time, wall);
     }
 
     fn tell_waiters(&mut self, key: &[u8], action: CellAction, ran: Option<(&Program, bool)>) {

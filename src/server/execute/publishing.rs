@@ -17,10 +17,14 @@ use crate::cluster::link::{Backlog, StreamSender};
 use crate::command::CommandError;
 use crate::command::budget::Budget;
 use crate::command::channels::check_name;
+use crate::command::role::ChannelUse;
+use crate::command::spec::Spec;
 use crate::command::users::error::Forbidden;
+use crate::config::work;
 use crate::config::work::BYTES_PER_STEP;
 use crate::message::peer::{Publication, Subscription};
 use crate::program::Effect;
+use crate::protocol::resp::request::Arguments;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::clock::Clock;
@@ -181,6 +185,13 @@ impl Engine {
         let mut streams = route.nodes.iter().filter_map(|node| self.publishing.streams.get(node));
         route.workers.iter().any(|worker| has(&self.shared.channels.inbox(usize::from(*worker)).backlog))
             || streams.any(|stream| has(&stream.backlog))
+    }
+
+    /// Whether the receivers of a command that publishes are behind.
+    pub(crate) fn is_congested(&self, spec: &Spec, arguments: &Arguments<'_>) -> bool {
+        let sharded = matches!(spec.channel_use(), Some(ChannelUse::Publish { sharded: true }));
+        let route = self.shared.channels.route(&arguments[1], sharded, &mut Budget::new(work::STEPS));
+        self.any_backlog(&route, Backlog::is_congested)
     }
 
     /// Has those of these workers that run on other threads attend to channels.

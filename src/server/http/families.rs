@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 132] = [
+pub(super) static FAMILIES: [Family; 133] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -209,6 +209,10 @@ pub(super) static FAMILIES: [Family; 132] = [
     counter("changes_combined", "Changes that shared the round of an earlier change of their key."),
     counter("requests_parked", "Requests that waited at their key's proposer for the lock of a transaction."),
     counter("programs_at_proposer", "Transactions and scripts with one key, which its proposer evaluated."),
+    counter(
+        "programs_at_home",
+        "Programs that were sent to a home, because they were contended or had large values.",
+    ),
     counter("transaction_attempts", "Attempts of transactions and scripts that locked keys."),
     counter("transaction_commits", "Attempts that committed; several transactions may share one."),
     counter(

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::clients::programs::Programs;
 use super::coordinating::operations::Operations;
 use super::links::inbound_links::InboundLinks;
 use crate::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT};
@@ -50,16 +51,20 @@ impl Departure {
         &mut self,
         operations: &mut Operations,
         inbound_links: &mut InboundLinks,
-        transactions_are_done: bool,
+        programs: &mut Programs,
         now: Timestamp,
     ) -> bool {
         seeded_bug!(StopsWithoutHandOver => return true);
+        programs.visitors.are_turned_away = true;
+        let has_visitors = !programs.visitors.is_empty();
+        seeded_bug!(GoodbyeBeforeVisitors => let has_visitors = false);
+        seeded_bug!(GoodbyeBeforeVisitors => programs.visitors.are_turned_away = false);
         let is_late = now >= *self.until.get_or_insert(now.after(STOP_TIMEOUT));
         let is_done = match self.stage {
-            Stage::Finishes => transactions_are_done,
+            Stage::Finishes => programs.transactions.are_done(),
             Stage::Drains => {
                 operations.coordinator.turn_away_parked(&mut operations.outbox);
-                !operations.owes_outcomes() && inbound_links.are_sent()
+                !operations.owes_outcomes() && !has_visitors && inbound_links.are_sent()
             }
             Stage::Parts => !inbound_links.has_any(),
             Stage::Gone => return true,

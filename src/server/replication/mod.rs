@@ -51,6 +51,7 @@ use crate::server::shared::published_view::PublishedView;
 use crate::store::Store;
 use crate::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 
+pub(crate) use clients::lane::Outlook;
 pub(crate) use clients::native::begin as begin_native;
 pub(crate) use clients::pending_replies::{PartReply, PendingReplies};
 pub(crate) use clients::programs::Tried;
@@ -398,7 +399,7 @@ impl Replication {
         let served = self.inbound_links.replica_requests.served;
         self.attend_inbound_links(now, wall, registry, store, peer_budget);
         for (node, answer) in self.received.answers.drain(..) {
-            self.operations.coordinator.answer(node, &answer, &mut self.operations.outbox);
+            self.operations.take_acceptance(node, answer);
         }
         self.operations.take_proposals(shared, &self.replica, &mut self.received.proposals, peer_budget);
         // Requests of this worker's own coordinator did not wait during the suspension.
@@ -444,6 +445,7 @@ impl Replication {
             self.next_tick_at = now.after(TICK_INTERVAL);
             self.inbound_links.dismiss_late(now);
             self.scans.look_at_all();
+            self.programs.tick(&mut self.operations, now);
             if self.index == 0 {
                 let Programs { transactions, next_look, .. } = &mut self.programs;
                 resolve_overdue(transactions, next_look, shared, now, wall);
@@ -475,8 +477,7 @@ impl Replication {
 
     /// Goes on with the departure of a node that stops. Returns whether the worker may end.
     pub(crate) fn has_departed(&mut self, now: Timestamp) -> bool {
-        let transactions_are_done = self.programs.transactions.are_done();
-        self.departure.advance(&mut self.operations, &mut self.inbound_links, transactions_are_done, now)
+        self.departure.advance(&mut self.operations, &mut self.inbound_links, &mut self.programs, now)
     }
 
     /// Counters of replication.

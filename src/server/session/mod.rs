@@ -16,10 +16,15 @@ pub(crate) mod transaction;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use crate::command::budget::Budget;
 use crate::command::spec::CommandId;
+use crate::command::users::error::Forbidden;
+use crate::command::users::forbidden_of_command;
 use crate::command::users::{DEFAULT_USER, User};
+use crate::config::work::STEPS_OF_PERMISSION;
 use crate::program::rights::{Caller, Origin};
 use crate::protocol::resp::RespVersion;
+use crate::protocol::resp::request::Arguments;
 use crate::server::session::binding::Binding;
 use crate::server::session::last_write::LastWrite;
 use crate::server::session::monitoring::Monitoring;
@@ -252,6 +257,19 @@ impl Session {
     /// The database in which the next command will run. A queued SELECT chooses it for the rest of its transaction.
     pub(crate) fn next_database(&self) -> Space {
         self.transaction.as_ref().and_then(|transaction| transaction.selected).unwrap_or(self.database)
+    }
+
+    /// What its user may not do of a command.
+    pub(crate) fn forbidden(&self, id: CommandId, arguments: &Arguments<'_>) -> Option<Forbidden> {
+        let budget = &mut Budget::new(STEPS_OF_PERMISSION);
+        forbidden_of_command(
+            self.restricted_user()?,
+            id,
+            arguments,
+            self.database,
+            self.context.level,
+            budget,
+        )
     }
 
     /// Where the present command stands.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::program::library::Library;
+use crate::program::time::ChangeTimes;
 use crate::types::Timestamp;
 
 /// Maximum number of lines that scripts log in a second.
@@ -24,6 +25,7 @@ impl RunningScript {
 #[derive(Default)]
 pub(crate) struct Programs {
     pub(crate) library: Library,
+    pub(crate) change_times: ChangeTimes,
     /// Number of locks and of records in the local replica, when they were last counted.
     pub(crate) locks: AtomicU64,
     pub(crate) records: AtomicU64,

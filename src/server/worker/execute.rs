@@ -13,17 +13,19 @@ use crate::command::users::error::{Forbidden, UserError};
 use crate::command::users::{forbidden_of_command, forbidden_of_frame};
 use crate::command::{CommandError, Dialect, refuse, spec};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::config::program::HELD_REPLIES_MAX;
 use crate::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
 use crate::config::work::{CHARGED_AT_ONCE, STEPS_OF_PERMISSION};
 use crate::metrics::ErrorKind;
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
+use crate::seeded_bug::seeded_bug;
 use crate::server::admin::unknown;
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::native;
 use crate::server::execute::pause::Pause;
-use crate::server::net::output::Output;
+use crate::server::net::output::{Mark, Output};
 use crate::server::replication::{Client, Dispatch, Replication, begin_native};
 use crate::server::session::binding::Verdict;
 use crate::server::session::readiness::{Readiness, Until};
@@ -33,6 +35,7 @@ use crate::server::shared::users::refused;
 use crate::server::worker::batch::{Batch, Failure, Kind, Request};
 use crate::server::worker::connection::Connection;
 use crate::server::worker::connections::Connections;
+use crate::server::worker::outlook::outlook;
 use crate::server::worker::{dispatch, transactions};
 use crate::store::{LiveCell, is_long};
 use crate::types::{KeyHash, Level};
@@ -261,7 +264,9 @@ impl Ran<'_> {
         let refused = in_transaction || forbidden.is_some() || barred.is_some();
         let queued = if refused { None } else { self.to_queue(&connection.session, request) };
         // Held messages would never be sent to a client that always has a request under way.
-        let begun = if (refused || connection.session.holds_messages) && self.is_under_way(connection) {
+        let has_many = || connection.pending_replies.as_ref().is_some_and(|it| it.len() > HELD_REPLIES_MAX);
+        let waits = refused || connection.session.holds_messages || queued.is_some() && has_many();
+        let begun = if waits && self.is_under_way(connection) {
             Dispatch::AFTER_ALL
         } else if refused || queued.is_some() {
             Dispatch::Local
@@ -278,11 +283,12 @@ impl Ran<'_> {
             return Err(Later::Replies(until));
         }
         connection.session.begin_command();
-        let mark = output.mark();
-        let pause = if begun == Dispatch::Started {
+        if begun == Dispatch::Started {
             connection.session.end_command();
             return Ok(None);
-        } else if in_transaction && connection.session.is_authenticated() {
+        }
+        let mark = output.mark();
+        let pause = if in_transaction && connection.session.is_authenticated() {
             let arguments = self.arguments(request);
             unknown::refuse_in_transaction(engine, &mut connection.session, output, &arguments);
             None
@@ -305,11 +311,7 @@ impl Ran<'_> {
         if connection.session.stage() == Stage::Replying {
             return Ok(pause.or_else(|| transactions::reply_to_exec(engine, &mut connection.session, output)));
         }
-        if connection.session.end_command() {
-            return Ok(pause);
-        }
-        output.rewind(mark);
-        Ok(pause.and_then(Pause::silenced))
+        Ok(end_command(connection, output, mark, pause))
     }
 
     /// The command of a request, if it becomes a part of a transaction.
@@ -333,7 +335,12 @@ impl Ran<'_> {
         let input = &self.input[request.start..];
         let Connection { session, pending_replies, received_at, .. } = connection;
         let received = *received_at;
-        let mut client = Client { slot: self.slot, session, pending_replies, received, out: output, silent };
+        let outlook = &|| {
+            let requests = &self.batch.requests[self.requests.clone()];
+            outlook(&requests[requests.partition_point(|it| it.start < request.start)..])
+        };
+        let mut client =
+            Client { slot: self.slot, session, pending_replies, received, out: output, silent, outlook };
         let mut dispatcher = replication.dispatcher(engine, &mut client);
         match request.kind {
             Kind::Command(id) => dispatcher.begin(id, &self.arguments(request), hash),
@@ -482,22 +489,31 @@ impl Ran<'_> {
     }
 }
 
+/// Ends a command that has run on this worker, and has written its reply from `mark` on.
+#[inline]
+fn end_command(
+    connection: &mut Connection,
+    output: &mut Output,
+    mark: Mark,
+    pause: Option<Box<Pause>>,
+) -> Option<Box<Pause>> {
+    if !connection.session.end_command() {
+        output.rewind(mark);
+        return pause.and_then(Pause::silenced);
+    }
+    // Only MULTI and the commands that it queues run while earlier requests have no reply.
+    if let Some(pending_replies) = connection.pending_replies.as_mut().filter(|it| !it.is_empty()) {
+        seeded_bug!(QueuedRepliesOvertake => return pause);
+        pending_replies.add_reply(output.split_off(mark).into_bytes());
+    }
+    pause
+}
+
 /// Refuses a request that the mode of its session rules out.
 fn refuse_barred(engine: &mut Engine, session: &mut Session, output: &mut Output, error: &CommandError) {
     session.doom_transaction();
     engine.recorder.error(ErrorKind::Command, None);
     refuse(Dialect::Resp(session.resp), "", error, output.bytes());
-}
-
-/// What the user of a session may not do of a command.
-pub(super) fn forbidden_for(
-    session: &Session,
-    id: CommandId,
-    arguments: &Arguments<'_>,
-) -> Option<Forbidden> {
-    let (space, level, budget) =
-        (session.database(), session.context.level, &mut Budget::new(STEPS_OF_PERMISSION));
-    forbidden_of_command(session.restricted_user()?, id, arguments, space, level, budget)
 }
 
 /// Sends the reason, and closes the connection.

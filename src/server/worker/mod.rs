@@ -22,6 +22,7 @@ mod dispatch;
 mod execute;
 mod housekeeping;
 mod intake;
+mod outlook;
 mod passage;
 mod peers;
 mod primary;

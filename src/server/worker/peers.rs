@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use crate::command::counted::{is_write, operation_name};
-use crate::metrics::{Recorder, Timing};
+use crate::metrics::{ErrorKind, Recorder, Timing};
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::{Event, Registry};
 use crate::server::net::link::LINKS;
-use crate::server::replication::{Finished, Owner, PartReply, Recipient, Replication, ReplyTo};
+use crate::server::replication::{Finished, KeptReply, Owner, PartReply, Recipient, Replication, ReplyTo};
 use crate::server::session::ConnectionId;
 use crate::server::session::readiness::Readiness;
 use crate::server::shared::published_view::PublishedView;
@@ -128,6 +128,9 @@ fn attend_cluster(
         let slot = reply.reply_to.client.slot;
         conclude(engine, connections, reply);
         Connections::note_version(engine, reply);
+        if let Some(KeptReply::Resp(bytes)) = &reply.reply {
+            count_in_reply(&mut engine.recorder, reply.reply_to.operation, bytes);
+        }
         let slow = slow_request(engine, connections, reply);
         let told = deliver(connections, reply, &bytes[reply.short.clone()], engine.limits.output_bytes_max);
         if let (Some((duration_us, arguments)), Some(_)) = (slow, reply.answers) {
@@ -218,6 +221,25 @@ fn count(recorder: &mut Recorder, reply: &Finished) {
     }
     if let Some(Err(kind)) = reply.answers {
         recorder.error(kind, Some(reply.reply_to.operation));
+    }
+}
+
+/// The same for the reply of a program: the strings that a read returns are hits, and its nils are misses.
+fn count_in_reply(recorder: &mut Recorder, operation: u16, mut reply: &[u8]) {
+    if reply.first() == Some(&b'-') {
+        return recorder.error(ErrorKind::State, Some(operation));
+    }
+    if !matches!(operation_name(usize::from(operation)), "get" | "mget") {
+        return;
+    }
+    while let Some(end) = reply.iter().position(|byte| *byte == b'\n') {
+        let digits = reply.get(1..end).and_then(|it| str::from_utf8(it).ok());
+        let length = digits.and_then(|it| it.trim_end().parse::<usize>().ok());
+        let length = length.filter(|_| reply[0] == b'$');
+        if reply[0] != b'*' {
+            recorder.found(length.is_some());
+        }
+        reply = reply.get(end + 1 + length.map_or(0, |length| length + 2)..).unwrap_or_default();
     }
 }
 

@@ -30,7 +30,6 @@ use crate::server::session::{Replies, Session};
 use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch;
-use crate::server::worker::execute::forbidden_for;
 use crate::types::Level;
 
 /// The command of a request, after AT if that stands before it, and whether it is durable.
@@ -70,7 +69,7 @@ pub(super) fn queue(
         transaction.program.setting.durable |= durable;
         check(inner, &arguments)?;
         is_apart =
-            !(is_evaluated(entry(id), &arguments) || engine.standalone && shares_moment(id, transaction));
+            !(is_evaluated(entry(id), &arguments) || shares_moment(id, &arguments, transaction, engine));
         transaction.changes_subscriptions |= entry(id).channel_use().is_some() && !entry(id).publishes();
         Ok(transaction.queue(&arguments, !is_apart, engine.queue_limit())?)
     });
@@ -87,11 +86,18 @@ pub(super) fn queue(
     }
 }
 
-/// Whether a standalone node evaluates a command about the node at the moment of its transaction. A message must not
-/// pass a change of the client's own subscriptions, though.
-fn shares_moment(id: CommandId, transaction: &Transaction) -> bool {
-    matches!(entry(id).subject, Subject::Node(NodeCommand::Time))
-        || entry(id).publishes() && !transaction.changes_subscriptions
+/// Whether a command about the node is evaluated at the moment of its transaction. A message must not pass a change of
+/// the client's own subscriptions, though, and in a ring one that must wait for slow receivers follows the commit.
+fn shares_moment(
+    id: CommandId,
+    arguments: &Arguments<'_>,
+    transaction: &Transaction,
+    engine: &Engine,
+) -> bool {
+    engine.standalone && matches!(entry(id).subject, Subject::Node(NodeCommand::Time))
+        || entry(id).publishes()
+            && !transaction.changes_subscriptions
+            && (engine.standalone || !engine.is_congested(entry(id), arguments))
 }
 
 /// What can be said against a command before it runs.
@@ -176,7 +182,7 @@ fn run_effects(
         databases.get(unsent.commands).into_iter().for_each(|database| session.select(*database));
         unsent.commands += 1;
         // The rules may have changed since the command was queued.
-        if let Some(forbidden) = forbidden_for(session, id, &arguments) {
+        if let Some(forbidden) = session.forbidden(id, &arguments) {
             let (user, error) = (session.user_name().to_owned(), UserError::Forbidden(forbidden.clone()));
             let refused = Refused { user, origin: Origin::Transaction, forbidden, count: 1 };
             log_refusals(engine, Some((session, engine.peer)), &[refused]);

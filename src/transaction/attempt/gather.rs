@@ -1,27 +1,29 @@
 //! The first phase of an attempt: finds out which keys its programs use, locks those that they write, and reads the
 //! others.
 //!
-//! Invariant: a step waits for another attempt only while this one holds no lock, or only locks on lower keys, so no
-//! attempts wait in a circle. Watches are checked before anything is locked, because a lock gives a key a new version
-//! and would fail the watches of others.
+//! Invariant: a step waits for another attempt only while this one holds no lock, or if it outranks the other, so no
+//! attempts wait in a circle. Watches are checked before anything is locked, and keys that are only read are locked
+//! only if they keep changing, because a lock gives a key a new version and would fail the watches of others.
 
 use std::time::Duration;
 
-use super::keys::{Locking, Miss, View};
+use super::keys::{Key, Locking, Miss};
 use super::{Attempt, Member};
 use crate::cells::lock::AttemptId;
-use crate::command::demand::Portion;
 use crate::command::program_error::ProgramError;
+use crate::command::spec::{KeyAccess, Spec};
 use crate::config::program::{
-    ALLOWANCE_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, PASSES_MAX, TIME_PER_KEY, TIME_PER_KIB,
+    CANDIDATES_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, FETCHED_FOR_SERIES_BYTES_MAX, PASSES_MAX,
+    RANK_HUNDREDTHS, RANKS_MAX, TIME_PER_KEY, TIME_PER_KIB,
 };
-use crate::program::Outcome;
-use crate::program::evaluate::{Environment, Evaluator, Unfinished};
-use crate::program::overlay::WriteLimit;
-use crate::transaction::interface::{LocalCells, Surroundings};
+use crate::protocol::resp::request::Arguments;
+use crate::seeded_bug::seeded_bug;
+use crate::space::Space;
+use crate::transaction::homes::Route;
+use crate::transaction::interface::Surroundings;
 use crate::transaction::job::Setback;
 use crate::transaction::sink::Sink;
-use crate::transaction::step::Step;
+use crate::transaction::step::{Step, StepTail, record_key};
 use crate::types::{KeyHash, Stamp};
 
 /// How far an attempt has come.
@@ -29,7 +31,7 @@ pub(super) enum Gathered {
     /// The last evaluation has had all keys at hand.
     All,
     Some,
-    /// Its only program must be evaluated aside, on the values that it has borrowed.
+    /// Its programs must be evaluated aside, on the values that it has borrowed.
     Large,
 }
 
@@ -56,7 +58,7 @@ impl Attempt {
     /// Takes the next steps towards a complete evaluation.
     pub(super) fn gather(&mut self, surroundings: &mut Surroundings<'_>, sink: &mut Sink) -> Gathered {
         if !std::mem::take(&mut self.is_evaluated) {
-            if self.lock_next_ordered(surroundings, sink) {
+            if self.wait_for_contended(surroundings, sink) {
                 return Gathered::Some;
             }
             let has_values = self.borrow_values(surroundings);
@@ -73,15 +75,7 @@ impl Attempt {
         if self.setback.is_some() {
             return Gathered::Some;
         }
-        let lacks =
-            |key: &&super::keys::Key| key.seen.is_none() || key.new.is_some() && key.locking == Locking::No;
-        let (to_lock, to_read): (Vec<_>, Vec<_>) = self
-            .keys
-            .all
-            .iter()
-            .enumerate()
-            .filter(|(_, key)| lacks(key))
-            .partition(|(_, key)| key.new.is_some());
+        let (mut to_lock, to_read) = self.lacking(surroundings, sink);
         if to_lock.is_empty() && to_read.is_empty() {
             return Gathered::All;
         }
@@ -90,74 +84,145 @@ impl Attempt {
             return Gathered::Some;
         }
         // Of two attempts that have watched the same keys, one gets the lowest, and the other has then locked nothing.
-        let is_watched = self.id.is_none() && to_lock.iter().any(|(_, key)| !key.watchers.is_empty());
-        let first =
-            to_lock.iter().min_by_key(|(_, key)| &key.key).filter(|_| is_watched).map(|(place, _)| *place);
-        let to_lock =
-            first.map_or_else(|| to_lock.iter().map(|(place, _)| *place).collect(), |first| vec![first]);
-        for (place, key) in to_read {
-            self.window.add(place, &key.key, &Step::Read { waits: false, wants_value: true });
+        let keys = &self.keys.all;
+        if self.id.is_none() && to_lock.iter().any(|place| !keys[*place].watchers.is_empty()) {
+            to_lock = to_lock.into_iter().min_by_key(|place| &keys[*place].key).into_iter().collect();
         }
         to_lock.into_iter().for_each(|place| self.lock(place, false, surroundings, sink));
+        to_read.into_iter().for_each(|place| self.read(place));
         Gathered::Some
     }
 
-    /// Ends an evaluation, and returns the values that were borrowed for it.
-    fn settle(&mut self) {
-        self.keys.all.iter_mut().for_each(super::keys::Key::settle);
-    }
-
-    /// Makes the evaluation that was too large, in an `environment` without that limit.
-    pub(in crate::transaction) fn evaluate_aside(
-        &mut self,
-        evaluator: &mut Evaluator,
-        environment: &mut dyn Environment,
-        local: &dyn LocalCells,
-    ) {
-        self.is_evaluated = self.evaluate(evaluator, environment, local);
-        self.settle();
-    }
-
-    /// Gives later locks and attempts time for evaluations that take so long.
-    pub(in crate::transaction) fn allow_for(&mut self, evaluation: Duration) {
-        for Member { job, .. } in &mut self.members {
-            job.allowance = job.allowance.max((2 * evaluation).min(ALLOWANCE_MAX));
+    /// The indexes of the keys to lock, and of those to read, after an evaluation.
+    fn lacking(&mut self, surroundings: &Surroundings<'_>, sink: &Sink) -> (Vec<usize>, Vec<usize>) {
+        let Surroundings { placement, local, now, .. } = *surroundings;
+        let any = |holds: &dyn Fn(&Member) -> bool| self.members.iter().any(holds);
+        let (locks_reads, has_met) = (any(&|it| it.job.locks_reads), any(&|it| it.job.conflicts > 0));
+        let is_guess = |key: &Key| key.counts() && key.seen.is_none();
+        let mut is_declared = vec![false; self.keys.all.len()];
+        for Member { job, used, .. } in &self.members {
+            used.iter().for_each(|place| is_declared[*place] |= job.declares(self.keys.all[*place].hash));
         }
+        // A script makes up the names of further keys from what it finds, and a wrong guess would have those locked.
+        let is_doubtful = |(key, is_declared): (&Key, &bool)| {
+            *is_declared
+                && is_guess(key)
+                && (has_met || !placement.is_local(key.hash) || local.is_locked(key.hash, &key.key))
+        };
+        let postpones =
+            is_declared.contains(&false) && self.keys.all.iter().zip(&is_declared).any(is_doubtful);
+        seeded_bug!(GuessedNamesLocked => let postpones = false);
+        let (mut to_lock, mut to_read) = (Vec::new(), Vec::new());
+        for (place, key) in self.keys.all.iter().enumerate() {
+            let is_script = || Space::of(&key.key).0 == Space::SCRIPTS;
+            let is_restless = (locks_reads || sink.restless.get(key.hash, now).is_some()) && !is_script();
+            seeded_bug!(ReadKeysNeverLocked => let is_restless = false);
+            seeded_bug!(ReadKeysLocked => let is_restless = is_restless || has_met);
+            if postpones && !is_declared[place] && !is_script() {
+                continue;
+            }
+            if key.new.is_some() && key.locking == Locking::No || is_guess(key) && is_restless {
+                to_lock.push(place);
+            } else if is_guess(key) {
+                to_read.push(place);
+            }
+        }
+        if self.passes == 1 && to_read.iter().any(|place| !placement.is_local(self.keys.all[*place].hash)) {
+            self.add_written(&mut to_lock, surroundings.hash_seed);
+            to_read.retain(|place| to_lock.binary_search(place).is_err());
+        }
+        (to_lock, to_read)
+    }
+
+    /// Adds the keys that commands of several keys would write. Without a replica to guess from, such a command has
+    /// found its source absent, and has written nothing. One that blocks mostly finds the same.
+    fn add_written(&mut self, to_lock: &mut Vec<usize>, hash_seed: u64) {
+        let is_written = |spec: &Spec, arguments: &Arguments<'_>, number: usize| {
+            spec.writes()
+                && spec.key_places(arguments).len() == 2
+                && spec.accessed_keys(arguments).nth(number).is_some_and(|it| it.0.has(KeyAccess::WRITE))
+        };
+        let programs =
+            self.members.iter().filter(|member| !member.is_stale).map(|member| &member.job.program);
+        for program in programs.filter(|program| program.blocking.is_none()) {
+            program.for_each_key(&mut Vec::new(), is_written, |key| {
+                let place = self.keys.place(KeyHash::of(key, hash_seed), key);
+                to_lock.extend((self.keys.all[place].locking == Locking::No).then_some(place));
+            });
+        }
+        to_lock.sort_unstable();
+        to_lock.dedup();
     }
 
     /// Has all values at hand for a new evaluation. Returns `false` if the local replica lacks one: the attempt then
     /// waits for one more answer, and fetches the value if that has not helped.
     fn borrow_values(&mut self, surroundings: &Surroundings<'_>) -> bool {
-        let mut has_all = true;
+        let (mut has_all, mut to_fetch) = (true, Vec::new());
         for (place, key) in self.keys.all.iter_mut().enumerate() {
             key.new = None;
             let Err(miss) = key.borrow(surroundings.local, self.id, surroundings.wall) else { continue };
             has_all = false;
             match miss {
-                Miss::Overtaken => (key.is_contended, self.setback) = (true, Some(Setback::Conflict)),
+                Miss::Overtaken => {
+                    (key.is_contended, key.is_restless, self.setback) = (true, true, Some(Setback::Conflict));
+                }
                 Miss::Behind if !std::mem::replace(&mut key.has_waited, true) => {
                     self.window.add(place, &key.key, &Step::Read { waits: false, wants_value: true });
                 }
-                Miss::Behind | Miss::Absent => {
-                    self.window.add(place, &key.key, &Step::Fetch { attempt: self.id });
-                }
+                Miss::Behind | Miss::Absent => to_fetch.push(place),
             }
+        }
+        if !to_fetch.is_empty() {
+            self.fetch(&to_fetch, surroundings);
         }
         has_all
     }
 
-    /// Locks the lowest of the contended keys that is not locked yet; returns `false` if there is none.
-    fn lock_next_ordered(&mut self, surroundings: &mut Surroundings<'_>, sink: &mut Sink) -> bool {
-        if self.passes > 0 {
-            return false;
+    /// Fetches the values at these indexes, unless the programs had better go to them.
+    fn fetch(&mut self, places: &[usize], surroundings: &Surroundings<'_>) {
+        let keys = &self.keys.all;
+        let long: Vec<_> = keys.iter().filter_map(|key| Some((key.hash, key.long_bytes()?))).collect();
+        let may_travel = self.members.iter().all(|member| member.job.may_travel(surroundings));
+        seeded_bug!(ValuesTravelToPrograms => let may_travel = false);
+        let bytes: usize = places.iter().filter_map(|place| keys[*place].long_bytes()).sum();
+        if let Some(route) = may_travel.then(|| Route::of_values(&long, surroundings)).flatten() {
+            return self.set_back(Setback::Elsewhere(route));
         }
-        let Self { members, keys, .. } = self;
-        let ordered = members.iter().filter(|member| !member.is_stale).flat_map(|member| &member.job.ordered);
-        let place_of = |key: &'_ [u8]| keys.place(KeyHash::of(key, surroundings.hash_seed), key);
-        let places: Vec<usize> = ordered.map(|key| &**key).map(place_of).collect();
-        let unlocked = places.into_iter().filter(|place| self.keys.all[*place].locking == Locking::No);
-        let next = unlocked.min_by_key(|place| &self.keys.all[*place].key);
-        next.inspect(|place| self.lock(*place, true, surroundings, sink)).is_some()
+        if bytes > FETCHED_FOR_SERIES_BYTES_MAX && self.members.iter().any(|member| member.job.is_divisible())
+        {
+            // Its connection then sends each command to its value.
+            return self.fail(ProgramError::Contended);
+        }
+        for &place in places {
+            self.window.add(place, &keys[place].key, &Step::Fetch { attempt: self.id });
+        }
+    }
+
+    /// Waits for the lowest key on which its programs have met others; returns `false` if there is none, or it has.
+    fn wait_for_contended(&mut self, surroundings: &mut Surroundings<'_>, sink: &mut Sink) -> bool {
+        let waiting = self.members.iter_mut().filter(|member| !member.is_stale);
+        let Some((key, locks)) = waiting.filter_map(|member| member.job.first.take()).min() else {
+            return false;
+        };
+        let hash = KeyHash::of(&key, surroundings.hash_seed);
+        let place = self.keys.place(hash, &key);
+        if locks || sink.restless.get(hash, surroundings.now).is_some() {
+            self.lock(place, true, surroundings, sink);
+        } else {
+            self.read(place);
+        }
+        true
+    }
+
+    fn read(&mut self, place: usize) {
+        let step = Step::Read { waits: self.id.is_none(), wants_value: true };
+        self.add_queueing(place, &step);
+    }
+
+    /// Adds a step that waits for the lock of an attempt with a lower rank.
+    fn add_queueing(&mut self, place: usize, step: &Step<'_>) {
+        let tail = StepTail { queues_as: self.id.filter(|_| self.is_among_equals), ..StepTail::default() };
+        self.window.add_with(place, &self.keys.all[place].key, step, tail);
     }
 
     fn lock(&mut self, place: usize, waits: bool, surroundings: &mut Surroundings<'_>, sink: &mut Sink) {
@@ -165,94 +230,37 @@ impl Attempt {
         let (key, members) = (&mut self.keys.all[place], &self.members);
         let is_watched = key.watchers.iter().any(|(member, _)| !members[*member].is_stale);
         key.locking = Locking::Sent;
-        self.window.add(
-            place,
-            &key.key,
-            &Step::Lock { attempt, waits, watched: key.seen.filter(|_| is_watched) },
-        );
+        let step = Step::Lock { attempt, waits, watched: key.seen.filter(|_| is_watched) };
+        self.add_queueing(place, &step);
     }
 
-    /// Gives the attempt its id. Its deadline counts from the first lock, and grows with its size.
+    /// Gives the attempt its id. Its deadline counts from the first lock, and grows with its size and its conflicts.
     fn new_id(&mut self, surroundings: &mut Surroundings<'_>, sink: &mut Sink) -> AttemptId {
-        let bytes: usize = self.keys.all.iter().map(super::keys::Key::sent_bytes).sum();
+        let bytes: usize = self.keys.all.iter().map(Key::sent_bytes).sum();
         let size = TIME_PER_KEY * self.keys.all.len() as u32 + TIME_PER_KIB * (bytes >> 10) as u32;
-        let (mut allowance, mut doublings) = (Duration::ZERO, 0);
+        let (mut allowance, mut doublings, mut conflicts) = (Duration::ZERO, 0, 0);
         for Member { job, .. } in &mut self.members {
             job.allowance = job.allowance.max(size);
             (allowance, doublings) = (allowance.max(job.allowance), doublings.max(job.doublings));
+            conflicts = conflicts.max(job.conflicts.min(RANKS_MAX));
         }
-        let time =
-            (surroundings.timeout * DEADLINE_TENTHS / 10 + allowance) * (1 << doublings.min(DOUBLINGS_MAX));
-        let number = &mut *surroundings.last_number;
-        number.stamp = Stamp(number.stamp.0 + 1).max(Stamp::at(surroundings.wall));
-        let (deadline, flushed) = (surroundings.wall.after(time), surroundings.flushed);
+        let share = surroundings.timeout * (10 * DEADLINE_TENTHS + RANK_HUNDREDTHS * conflicts) / 100;
+        let deadline = surroundings.wall.after((share + allowance) * (1 << doublings.min(DOUBLINGS_MAX)));
+        let Surroundings { placement, flushed, hash_seed, wall, .. } = *surroundings;
+        let mut id =
+            AttemptId { number: *surroundings.last_number, deadline, flushed, durable: self.durable };
+        // The commit needs no message to another proposer if this node proposes for the record.
+        for _ in 0..CANDIDATES_MAX {
+            id.number.stamp = Stamp(id.number.stamp.0 + 1).max(Stamp::at(wall));
+            let is_here =
+                placement.proposer(KeyHash::of(&record_key(&id), hash_seed)) == Some(placement.own());
+            seeded_bug!(RecordsAnywhere => let is_here = true);
+            if is_here {
+                break;
+            }
+        }
+        *surroundings.last_number = id.number;
         sink.counts.attempts += 1;
-        *self.id.insert(AttemptId { number: *number, deadline, flushed, durable: self.durable })
-    }
-
-    /// Evaluates the programs one after the other, each on the result of those before. Returns `false` if there is
-    /// one, and that is large.
-    fn evaluate(
-        &mut self,
-        evaluator: &mut Evaluator,
-        environment: &mut dyn Environment,
-        local: &dyn LocalCells,
-    ) -> bool {
-        let Self { members, keys, setback, share, .. } = self;
-        *share = Portion::Whole;
-        let (is_alone, mut written_bytes, limit) = (members.len() == 1, 0, environment.begin(0).writes);
-        let keys_max =
-            if let WriteLimit::Record { keys_max, .. } = limit { keys_max } else { usize::MAX / 2 };
-        for (number, member) in members.iter_mut().enumerate() {
-            let (program, mut outcome) = (&member.job.program, Outcome::default());
-            member.used.clear();
-            let is_watcher =
-                |key: &&super::keys::Key| key.watchers.iter().any(|(watcher, _)| *watcher == number);
-            // A key that an earlier program of the attempt has written counts as changed.
-            let is_overtaken = || keys.all.iter().filter(is_watcher).any(|key| key.new.is_some());
-            if member.is_stale || !program.watches.is_empty() && is_overtaken() {
-                member.result = Ok(Outcome::aborted(program.setting.resp));
-                continue;
-            }
-            let view = &mut View { keys, local, now: program.setting.now, used: &mut member.used, keys_max };
-            let result = evaluator.evaluate(program, view, environment, &mut outcome);
-            for written in evaluator.writes.as_slice().iter().filter(|_| result.is_ok()) {
-                let place = keys.place(written.hash(), &written.key);
-                let new = written.new_value().cloned();
-                written_bytes += written.key.len() + new.as_ref().map_or(0, |new| new.edits.held_bytes());
-                keys.all[place].new = Some(new);
-            }
-            *share = evaluator.writes.share().min(*share);
-            evaluator.writes.clear();
-            let is_slow = environment.is_slow();
-            let is_large = limit.exceeded_by(written_bytes, 0).is_some();
-            if !is_alone && (result.is_err() || is_slow || is_large) {
-                *setback = Some(Setback::Crowded);
-                return true;
-            }
-            if matches!(result, Err(Unfinished::Large)) {
-                return false;
-            }
-            member.result = result.map(|()| outcome);
-        }
-        if self.keys.all.len() > keys_max {
-            self.fail(ProgramError::TooManyKeys(keys_max));
-        } else if let [Member { result: Err(Unfinished::Listing(..)), .. }] = self.members[..] {
-            self.setback = Some(Setback::Crowded);
-        } else if let [Member { result: Err(Unfinished::Failed(ProgramError::Killed)), .. }] =
-            self.members[..]
-        {
-            // It must not run again when the keys that it has lacked are at hand.
-            self.fail(ProgramError::Killed);
-        }
-        true
-    }
-
-    /// Ends the attempt, because it has exceeded a limit whatever the keys hold.
-    pub(super) fn fail(&mut self, error: ProgramError) {
-        self.setback = Some(Setback::Crowded);
-        if let [member] = &mut self.members[..] {
-            member.result = Err(Unfinished::Failed(error));
-        }
+        *self.id.insert(id)
     }
 }

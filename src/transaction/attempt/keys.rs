@@ -11,6 +11,7 @@ use crate::cell_size::cell_bytes;
 use crate::cells::lock::AttemptId;
 use crate::command::mutation::{Current, Edited};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::config::program::SENT_VALUE_BYTES_MAX;
 use crate::patch;
 use crate::program::source::{Found, Source};
 use crate::program::watch::Seen;
@@ -72,7 +73,7 @@ pub(super) enum Miss {
 
 pub(super) struct Key {
     pub(super) key: Box<[u8]>,
-    hash: KeyHash,
+    pub(super) hash: KeyHash,
     /// What a linearizable read or the lock has found; `None` while the value is a guess.
     pub(super) seen: Option<Seen>,
     pub(super) value: Option<Present>,
@@ -85,13 +86,28 @@ pub(super) struct Key {
     patch: Option<Vec<u8>>,
     /// Whether the attempt has waited for the local replica to get its value.
     pub(super) has_waited: bool,
-    /// Whether another transaction or a write was in the way.
+    /// Whether the last evaluation has used it.
+    pub(super) is_used: bool,
+    /// The version that a majority holds while it is unchanged, until that was checked.
+    pub(super) version: Option<Version>,
+    /// Whether another transaction or a write was in the way, and whether it has changed after it was only read.
     pub(super) is_contended: bool,
+    pub(super) is_restless: bool,
     /// The programs that watch it, each with the index of its watch.
     pub(super) watchers: Vec<(usize, usize)>,
 }
 
 impl Key {
+    /// Whether the outcome of the attempt depends on it. Any other key was only guessed by an earlier evaluation.
+    pub(super) fn counts(&self) -> bool {
+        self.is_used || !self.watchers.is_empty()
+    }
+
+    /// The length of its value, if that was too long to be sent along with an answer.
+    pub(super) fn long_bytes(&self) -> Option<usize> {
+        self.value.as_ref().map(|value| value.length).filter(|bytes| *bytes > SENT_VALUE_BYTES_MAX)
+    }
+
     /// Bytes of its cell before and after the programs.
     pub(super) fn sizes(&self) -> (usize, usize) {
         let size = |bytes, expiry: Option<WallTime>| cell_bytes(self.key.len(), bytes, expiry.is_some());
@@ -204,7 +220,10 @@ impl Keys {
             new: None,
             patch: None,
             has_waited: false,
+            is_used: false,
+            version: None,
             is_contended: false,
+            is_restless: false,
             watchers: Vec::new(),
         });
         places.insert_unique(hash.0, all.len() - 1, |place| all[*place].hash.0);
@@ -240,6 +259,7 @@ impl Source for View<'_> {
             self.used.dedup();
         }
         self.used.push(place);
+        self.keys.all[place].is_used = true;
         self.keys.all[place].found(self.now)
     }
 

@@ -4,30 +4,35 @@
 //! all locks and reads have been answered, every key is read again, and the programs take effect at a moment just
 //! before that. Once the commit may have been accepted, the attempt is neither repeated nor refused nor unlocked.
 
+mod ending;
+mod evaluation;
 mod gather;
 mod keys;
 
 use crate::cells::lock::AttemptId;
-use crate::command::CommandError;
 use crate::command::demand::Portion;
 use crate::command::program_error::ProgramError;
-use crate::config::program::ORDERED_KEYS;
+use crate::config::program::TIMED_PASSES_MAX;
 use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::program::Outcome;
 use crate::program::evaluate::Unfinished;
+use crate::program::time::ProgramTime;
 use crate::program::watch::Seen;
 use crate::seeded_bug::seeded_bug;
 use crate::transaction::batches::Claim;
 use crate::transaction::interface::{Output, Surroundings};
 use crate::transaction::job::{Job, Setback};
-use crate::transaction::resolution::forget;
 use crate::transaction::room::{Need, Room};
 use crate::transaction::sink::{Progress, Sink};
-use crate::transaction::step::{Answer, Blob, Record, Step, record_key};
+use crate::transaction::step::{Answer, AnswerTail, Blob, Record, Step, StepTail, record_key};
 use crate::transaction::window::Window;
+use crate::types::WriterId;
 use gather::Gathered;
 use keys::{Key, Keys, Locking, Present};
+
+/// The step that validates a key at its proposer.
+const READ_AGAIN: Step<'static> = Step::Read { waits: false, wants_value: false };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -48,6 +53,8 @@ struct Member {
     job: Job,
     /// Whether a key that it watches has changed.
     is_stale: bool,
+    /// Whether it has an outcome that only the node of its client can give, and has therefore had no effect.
+    is_returned: bool,
     /// The result of its last evaluation, and the indexes of the keys that it has used in it.
     result: Result<Outcome, Unfinished>,
     used: Vec<usize>,
@@ -64,6 +71,9 @@ pub(super) struct Attempt {
     phase: Phase,
     /// Number of evaluations.
     passes: usize,
+    /// The time of the latest change of its keys, and that of its last program.
+    changed_at: ProgramTime,
+    time: ProgramTime,
     /// Whether a helper has just made the last one.
     is_evaluated: bool,
     /// The least share of the reserve that any of its programs has had in the last one.
@@ -72,11 +82,20 @@ pub(super) struct Attempt {
     setback: Option<Setback>,
     /// Whether a key may still have the lock after its release.
     leaves_locks: bool,
+    /// Whether no node has a protocol without homes. Such a node waits for locks in the order of their keys, and counts
+    /// keys without regard to locks.
+    is_among_equals: bool,
 }
 
 impl Attempt {
     pub(super) fn new(jobs: Vec<Job>) -> Self {
-        let member = |job| Member { job, is_stale: false, result: Ok(Outcome::default()), used: Vec::new() };
+        let member = |job| Member {
+            job,
+            is_stale: false,
+            is_returned: false,
+            result: Ok(Outcome::default()),
+            used: Vec::new(),
+        };
         Self {
             durable: jobs.iter().any(|job| job.program.setting.durable),
             members: jobs.into_iter().map(member).collect(),
@@ -86,10 +105,13 @@ impl Attempt {
             window: Window::default(),
             phase: Phase::New,
             passes: 0,
+            changed_at: ProgramTime::default(),
+            time: ProgramTime::default(),
             is_evaluated: false,
             share: Portion::Whole,
             setback: None,
             leaves_locks: false,
+            is_among_equals: false,
         }
     }
 
@@ -98,10 +120,16 @@ impl Attempt {
     }
 
     /// Handles the answer to the step for the key at `place`.
-    pub(super) fn answer(&mut self, place: usize, answer: Result<Answer<'_>, Failure>) {
+    pub(super) fn answer(&mut self, place: usize, answer: Result<Answer<'_>, Failure>, tail: AnswerTail) {
         self.window.note_answer();
         match (self.phase, answer) {
-            (Phase::Gathering, answer) => self.note_gathered(place, &answer),
+            (Phase::Gathering, answer) => self.note_gathered(place, &answer, tail),
+            // If the replicas have not confirmed the version, the proposer decides.
+            (Phase::Validating, answer) if self.keys.all[place].version.take().is_some() => {
+                if answer.is_err() {
+                    self.window.add(place, &self.keys.all[place].key, &READ_AGAIN);
+                }
+            }
             (Phase::Validating, Ok(answer)) => self.validate(place, &answer),
             (Phase::Committing, Ok(Answer::Done)) => {}
             (Phase::Committing, Ok(_)) => self.set_back(Setback::Late),
@@ -111,7 +139,7 @@ impl Attempt {
             }
             (Phase::Validating | Phase::Committing, Err(failure)) => self.set_back(failure.into()),
             // The attempt's own lock is no change for its watches.
-            (Phase::Unlocking, Ok(Answer::Released(Some(after)))) => {
+            (Phase::Unlocking, Ok(Answer::Released(Some(after)))) if self.setback.is_some() => {
                 if let Key { seen: Some(before), locking: Locking::Held, .. } = self.keys.all[place] {
                     self.check_watches(place, before, after);
                 }
@@ -123,7 +151,11 @@ impl Attempt {
         }
     }
 
-    fn note_gathered(&mut self, place: usize, answer: &Result<Answer<'_>, Failure>) {
+    fn note_gathered(&mut self, place: usize, answer: &Result<Answer<'_>, Failure>, tail: AnswerTail) {
+        // A script that makes the names of keys from its time would otherwise never find them all.
+        if self.passes < TIMED_PASSES_MAX {
+            self.changed_at = self.changed_at.max(tail.time);
+        }
         let key = &mut self.keys.all[place];
         match *answer {
             // The attempt has waited for the local replica, or has fetched the value.
@@ -136,11 +168,13 @@ impl Attempt {
             Err(failure) if key.locking == Locking::Held => self.set_back(failure.into()),
             Ok(Answer::Found { seen, kept, value }) => {
                 (key.seen, key.value, key.locking) = (Some(kept), Present::of(value), Locking::No);
+                // No writer has made the version of a key without a cell.
+                key.version = Some(kept.version).filter(|version| version.writer != WriterId::default());
                 self.check_watches(place, seen, kept);
             }
             Ok(Answer::Locked { seen, value, room_bytes }) => {
                 (key.seen, key.value, key.locking) = (Some(seen), Present::of(value), Locking::Held);
-                key.room = Room::decode(room_bytes);
+                (key.room, key.version) = (Room::decode(room_bytes), tail.locked_as);
                 self.check_watches(place, seen, seen);
             }
             Ok(Answer::Held(_)) => {
@@ -187,7 +221,7 @@ impl Attempt {
         seeded_bug!(LocksNotValidated => let is_valid = is_valid || key.locking == Locking::Held);
         seeded_bug!(ReadsNotValidated => let is_valid = is_valid || key.locking == Locking::No);
         if !is_valid {
-            key.is_contended = true;
+            (key.is_contended, key.is_restless) = (true, key.locking == Locking::No);
             self.set_back(Setback::Conflict);
         }
     }
@@ -229,9 +263,17 @@ impl Attempt {
                 Phase::Committing => self.release(Phase::Applying),
             };
             assert_invariants(self.first_violation());
+            if self.may_reply_early() {
+                self.conclude(surroundings, sink);
+            }
         }
         self.end(surroundings, sink);
         Progress::Ended
+    }
+
+    /// Whether only the answers to its last steps are missing. Later steps of its keys queue up behind those.
+    pub(super) fn has_sent_all(&self) -> bool {
+        self.members.is_empty() && self.window.has_sent_all()
     }
 
     /// Returns the first invariant that is violated when a phase begins. The work is linear in the keys, as is that of
@@ -242,11 +284,13 @@ impl Attempt {
         let has_gathered = commits || self.phase == Phase::Validating;
         first_violation!([
             (!self.members.is_empty(), "an attempt has a program"),
+            (self.members.len() == 1 || !self.members.iter().any(|it| it.job.is_watch()), "WATCH is alone"),
             (self.id.is_some() || all(|key| key.locking == Locking::No), "a lock names its attempt"),
             (!commits || self.id.is_some(), "a record names its attempt"),
             (!has_gathered || self.setback.is_none(), "an attempt that was set back does not go on"),
             (
-                !has_gathered || all(|key| key.seen.is_some() && key.locking != Locking::Sent),
+                !has_gathered
+                    || all(|key| (key.seen.is_some() || !key.counts()) && key.locking != Locking::Sent),
                 "every key has answered before the validation",
             ),
             (
@@ -257,6 +301,7 @@ impl Attempt {
     }
 
     fn start(&mut self, surroundings: &Surroundings<'_>) -> Phase {
+        self.is_among_equals = surroundings.placement.has_homes();
         // They have waited for other attempts of this worker.
         if self.members.iter().any(|member| member.job.is_overdue(surroundings)) {
             self.set_back(Setback::Conflict);
@@ -271,8 +316,11 @@ impl Attempt {
     }
 
     fn read_all_again(&mut self) -> Phase {
-        for (place, key) in self.keys.all.iter().enumerate() {
-            self.window.add(place, &key.key, &Step::Read { waits: false, wants_value: false });
+        for (place, key) in self.keys.all.iter().enumerate().filter(|(_, key)| key.counts()) {
+            match key.version {
+                Some(version) => self.window.add_check(place, &key.key, version),
+                None => self.window.add(place, &key.key, &READ_AGAIN),
+            }
         }
         Phase::Validating
     }
@@ -311,66 +359,9 @@ impl Attempt {
         let Some(attempt) = self.id else { return phase };
         for (place, key) in self.keys.all.iter().enumerate().filter(|(_, key)| key.locking != Locking::No) {
             let new = (phase == Phase::Applying).then(|| key.new_value()).flatten();
-            self.window.add(place, &key.key, &Step::Release { attempt, new });
+            let tail = StepTail { time: new.map(|_| self.time).unwrap_or_default(), queues_as: None };
+            self.window.add_with(place, &key.key, &Step::Release { attempt, new }, tail);
         }
         phase
-    }
-
-    /// Replies to the clients, or has their programs tried again.
-    fn end(&mut self, surroundings: &Surroundings<'_>, sink: &mut Sink) {
-        let leaves_locks = self.leaves_locks;
-        seeded_bug!(RecordRemovedEarly => let leaves_locks = false);
-        if self.phase == Phase::Applying {
-            sink.counts.attempts_committed += 1;
-            sink.outputs.extend(self.id.as_ref().filter(|_| !leaves_locks).map(forget));
-        }
-        // After the deadline others remove its locks, which then looks like a conflict.
-        if self.setback == Some(Setback::Conflict)
-            && self.id.is_some_and(|id| surroundings.wall > id.deadline)
-        {
-            self.setback = Some(Setback::Late);
-        }
-        let is_conflict = matches!(self.setback, Some(Setback::Conflict | Setback::Late));
-        sink.counts.attempts_conflicting += u64::from(is_conflict && self.id.is_some());
-        let was_alone = self.members.len() == 1;
-        for Member { mut job, is_stale, result, used } in std::mem::take(&mut self.members) {
-            let result = match (self.phase, self.setback, result) {
-                _ if is_stale => Ok(Outcome::aborted(job.program.setting.resp)),
-                (Phase::InDoubt(doubt), ..) => Err(Failure::Unknown(doubt).into()),
-                (_, None, _) if job.is_watch() => {
-                    let watched = std::mem::take(&mut job.program.watches);
-                    Ok(Outcome { reply: b"+OK\r\n".to_vec(), watched, ..Outcome::default() })
-                }
-                (_, None, Ok(outcome)) => Ok(outcome),
-                (_, None, Err(Unfinished::Failed(error))) => Err(CommandError::from(error)),
-                (_, Some(Setback::Crowded), Err(Unfinished::Failed(error))) if was_alone => Err(error.into()),
-                (.., Err(Unfinished::Listing(name, scan))) => {
-                    sink.listings.push((job, name, scan));
-                    continue;
-                }
-                (_, None, Err(Unfinished::Large)) => unreachable!("a helper has evaluated it"),
-                (_, Some(setback), _) => {
-                    self.note_contended(&mut job, used);
-                    job.retry(setback, was_alone, surroundings, sink);
-                    continue;
-                }
-            };
-            sink.reply(&job, result);
-        }
-    }
-
-    /// If a program has `used` a contended key, its next attempt locks that key and its lowest keys first, in order.
-    fn note_contended(&self, job: &mut Job, mut used: Vec<usize>) {
-        let keys = &self.keys.all;
-        let is_watched = |key: &Key| job.program.watches.iter().any(|watch| watch.key == key.key);
-        used.extend((0..keys.len()).filter(|place| keys[*place].is_contended && is_watched(&keys[*place])));
-        if !used.iter().any(|place| keys[*place].is_contended) {
-            return;
-        }
-        used.sort_unstable_by_key(|place| &keys[*place].key);
-        used.dedup();
-        let contended = used.iter().filter(|place| keys[**place].is_contended).take(ORDERED_KEYS);
-        job.ordered
-            .extend(contended.chain(used.iter().take(ORDERED_KEYS)).map(|place| keys[*place].key.clone()));
     }
 }

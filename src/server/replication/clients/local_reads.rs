@@ -6,10 +6,12 @@
 //! were sent. If the cell of a read is not confirmed, this read and the later ones go to their proposers.
 
 use crate::cluster::coordinator::{Action, Ask};
+use crate::command::Read;
 use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_REPLY_BYTES_MAX};
 use crate::message::peer::{Cell, Rank};
 use crate::program::Outcome;
 use crate::seeded_bug::seeded_bug;
+use crate::server::replication::clients::key_operation::KeyOperation;
 use crate::server::replication::clients::reply_to::KeptReply;
 use crate::server::replication::clients::series::{CommandSeries, FEW_ALIKE, SeriesCommand};
 use crate::server::replication::coordinating::operations::Operations;
@@ -98,7 +100,7 @@ impl CommandSeries {
             if place > 0 && (bytes > SERIES_REPLY_BYTES_MAX || is_late()) {
                 return;
             }
-            let confirmed = self.commands.front().filter(|_| place < self.local_reads.confirmed);
+            let confirmed = self.commands.front_mut().filter(|_| place < self.local_reads.confirmed);
             let Some(reply) = confirmed.and_then(|command| evaluate(command, operations, store)) else {
                 self.unconfirmed = running - place;
                 return;
@@ -111,10 +113,17 @@ impl CommandSeries {
 }
 
 /// The reply to a read, unless the local cell has changed or the read is large.
-fn evaluate(command: &SeriesCommand, operations: &mut Operations, store: &Store) -> Option<Vec<u8>> {
-    let ((key, hash), wall) = (command.read_key()?, WallTime(operations.outbox.turn.wall_ms));
+fn evaluate(command: &mut SeriesCommand, operations: &mut Operations, store: &Store) -> Option<Vec<u8>> {
+    let (setting, wall) = (&mut command.program.setting, WallTime(operations.outbox.turn.wall_ms));
+    // It may have waited long, behind a write with a later time.
+    setting.now = setting.now.max(wall);
+    let (key, hash) = command.read_key()?;
+    if operations.cache.is_on() && store.shows_read_of_majority(hash, key) {
+        let (context, read) = (RequestContext::at(Level::Quorum), KeyOperation::Read(Read::Exists));
+        operations.begin_or_postpone(store, Waiting::Nobody, key, hash, context, &read);
+    }
     let (evaluator, mut node) = operations.outbox.evaluation.parts();
-    store.inspect(hash, key, |cell| {
+    store.inspect_as_use(hash, key, |cell| {
         let rank: Option<Rank> = cell.as_ref().map(Cell::rank);
         seeded_bug!(ChangedCellEvaluated => let rank = command.rank);
         if rank != command.rank || cell.is_some_and(|cell| !cell.content.kind().needs_no_round(wall)) {

@@ -13,7 +13,7 @@ use crate::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use crate::message::RequestId;
 use crate::metrics::ErrorKind;
 use crate::protocol::client::BatchWriter;
-use crate::protocol::resp::reply;
+use crate::protocol::resp::{RespVersion, reply};
 use crate::server::net::output::Output;
 use crate::server::replication::clients::multi_key::KeptRequest;
 use crate::server::replication::clients::reply_to::{KeptReply, OperationResult};
@@ -46,6 +46,8 @@ pub(crate) struct PendingReplies {
     about: VecDeque<u8>,
     /// Whether all requests belong to a series, which further ones may join.
     pub(crate) is_series: bool,
+    /// Number of the next requests that join the series even if they could run by themselves.
+    pub(crate) expected: u32,
 }
 
 /// How the replies of a request's parts are combined.
@@ -173,6 +175,16 @@ impl PendingReplies {
             about_bytes: 0,
         });
         self.first + self.awaited.len() as u64 - 1
+    }
+
+    /// Adds the reply to a request that has run at once, behind those in progress.
+    pub(crate) fn add_reply(&mut self, reply: Vec<u8>) {
+        let is_series = self.is_series;
+        self.add(&[], Combine::One, 0, false);
+        let (last, reply) = (self.awaited.back_mut().expect("it was added"), KeptReply::Resp(reply));
+        last.reply_bytes = size_of::<PendingReply>() + reply.held_bytes();
+        last.parts.push(Some((Dialect::Resp(RespVersion::Two), reply)));
+        (self.is_series, self.reply_bytes) = (is_series, self.reply_bytes + last.reply_bytes);
     }
 
     /// The sequence number of the next request.
@@ -405,7 +417,6 @@ mod tests {
     use super::*;
     use crate::command::Reply;
     use crate::message::failure::{Cause, Doubt, Failure};
-    use crate::protocol::resp::RespVersion;
     use crate::types::{Stamp, Version, WriterId};
 
     const RESP: Dialect = Dialect::Resp(RespVersion::Two);

@@ -1,6 +1,6 @@
 //! Starts clients' programs in a cluster, and carries out what their transactions ask for.
 //!
-//! Invariant: a program begins when all earlier requests of its connection are answered, and later ones wait for it.
+//! Invariant: a program begins when all earlier requests of its connection are answered, or joins their series.
 //! [`Transactions`] decides; this file connects it with the coordinator, the scans and the replies.
 
 use std::time::Duration;
@@ -11,16 +11,16 @@ use crate::cells::lock::Lock;
 use crate::cluster::coordinator::{Action, Ask};
 use crate::command::codec::encode;
 use crate::command::mutation::Current;
-use crate::command::spec::{CommandId, Flags, ProgramCommand, Spec, Subject, entry, find};
+use crate::command::spec::{CommandId, Flags, ProgramCommand, Subject, entry, find};
 use crate::command::update::SetReply;
 use crate::command::words::{Commands, Words};
 use crate::command::{CommandError, Dialect, Update};
 use crate::config::program::{
     EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, LOADED_SCRIPTS_MAX,
-    SERIES_BYTES_MAX,
 };
 use crate::message::failure::{Cause, Failure};
-use crate::message::{Condition, ExpiryChange};
+use crate::message::peer::{ProposalOutcome, ReplicaResult};
+use crate::message::{Condition, ExpiryChange, Refusal};
 use crate::program::evaluate::Environment;
 use crate::program::scripts::{compile, concerns_cells, key_of};
 use crate::program::watch::Watch;
@@ -28,7 +28,6 @@ use crate::program::{Outcome, Program};
 use crate::protocol::resp::RespVersion;
 use crate::protocol::resp::request::Arguments;
 use crate::script::Sha;
-use crate::seeded_bug::seeded_bug;
 use crate::server::execute::programs::{keys_to_watch, obstacle, prepare};
 use crate::server::machine::clock::Clock;
 use crate::server::net::output::Output;
@@ -38,11 +37,13 @@ use crate::server::replication::clients::reply_to::{Finished, KeptReply, Recipie
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::clients::series::{AllSeries, SeriesCommand};
+use crate::server::replication::clients::visitors::Visitors;
 use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::Waiting;
+use crate::server::session::readiness::Until;
 use crate::server::session::transaction::Stage;
 use crate::server::shared::Shared;
-use crate::space::{PREFIX_BYTES, Space};
+use crate::space::Space;
 use crate::store::Store;
 use crate::transaction::{self, LocalCells, LocalValue, ProgramTag, Surroundings, Transactions};
 use crate::types::{KeyHash, Level, RequestContext, Timestamp, Version, WallTime, WriterId};
@@ -58,6 +59,7 @@ enum Form {
     InSeries,
     /// Between MULTI and EXEC.
     Block,
+    BlockInSeries,
 }
 
 /// The result of a try, with the session and the `since` of its waiter.
@@ -73,6 +75,7 @@ pub(crate) struct Tried {
 pub(crate) struct Programs {
     pub(crate) transactions: Transactions,
     clients: Slab<ReplyTo>,
+    pub(crate) visitors: Visitors,
     /// The results of tries that the worker has not taken yet.
     pub(super) tried: Vec<Tried>,
     /// The number of the last attempt; `None` until the worker knows its writer.
@@ -80,7 +83,7 @@ pub(crate) struct Programs {
     /// Number of scans in progress for programs.
     listings: usize,
     offered: Offered,
-    series: AllSeries,
+    pub(super) series: AllSeries,
     /// When the locks of the local replica may be looked at again.
     pub(crate) next_look: Timestamp,
 }
@@ -96,32 +99,39 @@ impl Dispatcher<'_, '_> {
         match command {
             ProgramCommand::Eval { .. } => self.begin_in_series(arguments, given),
             ProgramCommand::Script if concerns_cells(arguments) => self.begin_alone(arguments, given),
+            ProgramCommand::Multi if self.is_in_series() && !given.explicit => Dispatch::Local,
+            ProgramCommand::Exec if obstacle(self.client.session).is_ok() && self.block_may_join() => {
+                let obstacle = self.obstacle_to_series();
+                obstacle.map_or_else(|| self.begin_exec(given, Form::BlockInSeries), Dispatch::Deferred)
+            }
             _ if self.waits_for_all() => Dispatch::AFTER_ALL,
-            ProgramCommand::Exec if obstacle(self.client.session).is_ok() => self.begin_exec(given),
+            ProgramCommand::Exec if obstacle(self.client.session).is_ok() => {
+                self.begin_exec(given, Form::Block)
+            }
             ProgramCommand::Watch => self.begin_watch(arguments, given),
             _ => Dispatch::Local,
         }
     }
 
     /// Starts one command as a program.
-    pub(super) fn begin_alone(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
-        let waits = self.waits_for_all();
-        self.begin_unless(waits, Form::Command, arguments, given)
+    fn begin_alone(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
+        self.begin_unless(self.waits_for_all().then_some(Until::Empty), Form::Command, arguments, given)
     }
 
-    /// Starts a script, or a command of a collection or of several keys, which need not wait here for its like.
+    /// Starts one command in the series of its connection.
     pub(super) fn begin_in_series(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
-        let pending = self.client.pending_replies.as_ref();
-        let joins = pending.is_some_and(|it| it.is_series && it.request_bytes() < SERIES_BYTES_MAX)
-            && self.programs.series.has_room(self.client.session.id);
-        let waits = !joins && self.waits_for_all();
-        self.begin_unless(waits, Form::InSeries, arguments, given)
+        self.begin_unless(self.obstacle_to_series(), Form::InSeries, arguments, given)
     }
 
-    fn begin_unless(&mut self, waits: bool, form: Form, arguments: &Arguments<'_>, given: Given) -> Dispatch {
-        seeded_bug!(ProgramsOvertakeWrites => let waits = false);
-        if waits {
-            return Dispatch::AFTER_ALL;
+    fn begin_unless(
+        &mut self,
+        waits: Option<Until>,
+        form: Form,
+        arguments: &Arguments<'_>,
+        given: Given,
+    ) -> Dispatch {
+        if let Some(until) = waits {
+            return Dispatch::Deferred(until);
         }
         let program = Program { commands: Commands::of(arguments), ..Program::default() };
         let started = self.start(program, given, form, self.client.silent);
@@ -145,10 +155,15 @@ impl Dispatcher<'_, '_> {
         self.refuse(given, &error)
     }
 
-    fn begin_exec(&mut self, given: Given) -> Dispatch {
+    fn begin_exec(&mut self, given: Given, form: Form) -> Dispatch {
+        let durable = self.client.session.transaction.as_ref().is_some_and(|it| it.program.setting.durable);
+        // A refusal must wait for earlier replies, and the commands must still be queued then.
+        if self.waits_for_all() && self.check_open(given.context.with(None, durable)).is_err() {
+            return Dispatch::AFTER_ALL;
+        }
         let transaction = self.client.session.transaction.get_or_insert_default();
         let (program, has_own) = (transaction.take_program(), !transaction.own_commands.is_empty());
-        let started = self.start(program, given, Form::Block, self.client.silent || has_own);
+        let started = self.start(program, given, form, self.client.silent || has_own);
         if started.is_ok() && has_own {
             // The reply is written when EXEC runs again.
             self.client.session.set_stage(Stage::Running);
@@ -165,25 +180,26 @@ impl Dispatcher<'_, '_> {
         form: Form,
         silent: bool,
     ) -> Result<(), CommandError> {
+        let is_block = matches!(form, Form::Block | Form::BlockInSeries);
+        let is_series = matches!(form, Form::InSeries | Form::BlockInSeries);
         program.setting.durable |= given.context.durable;
-        prepare(&mut program, self.engine, self.client.session, form == Form::Block);
+        prepare(&mut program, self.engine, self.client.session, is_block);
         program.setting.level = given.context.level;
-        self.check(given.context.with(None, program.setting.durable))?;
-        if self.programs.last_number.is_none() || self.operations.view.ring.replicas() == 0 {
-            return Err(Failure::Refused(Cause::NotOpen).into());
-        }
+        self.check_open(given.context.with(None, program.setting.durable))?;
         let first = program.commands.get(0).and_then(|command| command.get(1)).unwrap_or_default();
         let mut reply_to = self.add_exclusive(given, first, program.commands.bytes(), silent);
         reply_to.level = Some(Level::Linearizable);
-        self.client.pending_replies.get_or_insert_default().is_series = form == Form::InSeries;
-        let shared = &self.engine.shared;
-        let spec = entry(CommandId(given.operation));
-        let is_script = matches!(spec.subject, Subject::Program(ProgramCommand::Eval { .. }));
-        if is_script || form == Form::Block {
+        let pending = self.client.pending_replies.get_or_insert_default();
+        (pending.is_series, pending.expected) = (is_series, pending.expected.saturating_sub(1));
+        let (shared, spec) = (&self.engine.shared, entry(CommandId(given.operation)));
+        let runs_script =
+            |command: Arguments<'_>| command.get(0).and_then(find).is_some_and(|id| entry(id).runs_script());
+        let is_script = spec.runs_script() || is_block && program.commands.iter().any(runs_script);
+        if is_script {
             self.programs.offered.spread_scripts(&program, self.operations, shared);
         }
-        if form == Form::InSeries {
-            let key = only_key(spec, &program).map(|key| (shared.store.hash(&key), key));
+        if is_series {
+            let key = only_key(&program).map(|key| (shared.store.hash(&key), key));
             key.iter().for_each(|(hash, _)| shared.store.prefetch_slot(*hash));
             let reads = spec.flags.has(Flags::READONLY) && !is_script;
             self.programs.series.add(SeriesCommand { program, reply_to, key, reads, is_script, rank: None });
@@ -192,17 +208,22 @@ impl Dispatcher<'_, '_> {
         }
         Ok(())
     }
+
+    /// Checks that the cluster can carry out a program in this `context`.
+    fn check_open(&self, context: RequestContext) -> Result<(), CommandError> {
+        self.check(context)?;
+        let is_open = self.programs.last_number.is_some() && self.operations.view.ring.replicas() > 0;
+        if is_open { Ok(()) } else { Err(Failure::Refused(Cause::NotOpen).into()) }
+    }
 }
 
-/// The stored key of a program of one command, if that names exactly one.
-fn only_key(spec: &Spec, program: &Program) -> Option<Vec<u8>> {
-    let command = program.commands.get(0)?;
-    let mut places = spec.key_places(&command);
-    let name = command.get(places.next().filter(|_| places.len() == 0)?)?;
-    let mut key = Vec::with_capacity(PREFIX_BYTES + name.len());
-    program.setting.space.put_prefix(&mut key);
-    key.extend_from_slice(name);
-    Some(key)
+/// The stored key of a program, if that names exactly one.
+fn only_key(program: &Program) -> Option<Vec<u8>> {
+    let (mut first, mut is_only) = (None::<Vec<u8>>, true);
+    program.for_each_declared(&mut Vec::new(), |key| {
+        is_only &= first.get_or_insert_with(|| key.to_vec()) == key;
+    });
+    first.filter(|_| is_only)
 }
 
 /// The bytes of scripts that a worker has offered to other nodes. They are not evicted, so they are bounded.
@@ -285,6 +306,10 @@ impl LocalCells for Store {
             Some(LocalValue { version, locked_by, bytes, expires_at, value_type })
         })
     }
+
+    fn is_locked(&self, hash: KeyHash, key: &[u8]) -> bool {
+        self.unlocked(hash, key).is_none()
+    }
 }
 
 impl Programs {
@@ -297,6 +322,7 @@ impl Programs {
     #[inline]
     pub(crate) fn is_ready(&self, operations: &Operations, now: Timestamp) -> bool {
         !operations.outbox.step_answers.is_empty()
+            || !operations.outbox.visits.is_empty()
             || !operations.outbox.compared.is_empty()
             || self.series.is_due()
             || self.transactions.is_ready(now)
@@ -315,7 +341,7 @@ impl Programs {
         act: impl FnOnce(&mut Transactions, &mut Surroundings<'_>),
     ) {
         let (now, wall, store) = (operations.turn_at, operations.coordinator.latest(), &shared.store);
-        let timeout = Duration::from_millis(operations.coordinator.timeout_ms().into());
+        let timeout = operations.coordinator.timeout_of_waiting();
         let (flushed, local) = (operations.view.flushed, store as &Store);
         // Without a writer it only resolves the attempts of others.
         let mut unused = Version::default();
@@ -334,6 +360,7 @@ impl Programs {
             evaluator,
             environment,
             local,
+            placement: &operations.coordinator,
         };
         act(&mut self.transactions, surroundings);
     }
@@ -351,6 +378,32 @@ impl Programs {
         });
     }
 
+    /// Begins the programs for which this worker is the home. Without a writer it can make no attempts.
+    fn take_visits(&mut self, operations: &mut Operations, shared: &Shared) {
+        for (sender, change, remaining_ms) in std::mem::take(&mut operations.outbox.visits) {
+            if self.last_number.is_none() || !self.visitors.have_room() {
+                let refused = ReplicaResult::Proposal(ProposalOutcome::Refused(Refusal::Unavailable));
+                operations.outbox.conclude(sender, &refused);
+                continue;
+            }
+            let tag = self.visitors.add(
+                (sender, change.len()),
+                remaining_ms,
+                operations.turn_at,
+                &mut operations.outbox,
+            );
+            self.with(operations, shared, |transactions, surroundings| {
+                transactions.visit(tag, &change, surroundings);
+            });
+        }
+    }
+
+    /// Does what is due a few times a second.
+    pub(crate) fn tick(&mut self, operations: &mut Operations, now: Timestamp) {
+        self.visitors.tick(now, &mut operations.outbox);
+        self.transactions.tick(now);
+    }
+
     /// Passes the answers of this turn to the transactions, and carries out their next steps.
     pub(crate) fn attend(
         &mut self,
@@ -365,6 +418,7 @@ impl Programs {
             self.transactions.answer(ticket, outcome);
         }
         self.take_listings(operations);
+        self.take_visits(operations, shared);
         let until = clock.now().after(TURN_MAX);
         for (program, reply_to) in self.series.begin_due(operations, &shared.store, || clock.now() > until) {
             self.begin(program, reply_to, operations, shared);
@@ -375,12 +429,27 @@ impl Programs {
         for attempt in self.transactions.take_large() {
             operations.outbox.evaluation.put_attempt_aside(attempt, clock);
         }
+        self.carry_out(operations, scans, shared);
+    }
+
+    /// Does what the transactions have asked for.
+    fn carry_out(&mut self, operations: &mut Operations, scans: &mut ClusterScans, shared: &Shared) {
         let (store, begun) = (&shared.store, operations.turn_at);
         for output in self.transactions.take_outputs() {
             match output {
                 transaction::Output::Change { ticket, key, change, durable, adds } => {
                     let waiting = ticket.map_or(Waiting::Nobody, Waiting::Step);
                     propose(operations, store, waiting, &key, change, durable, adds);
+                }
+                transaction::Output::Check { ticket, key, version, durable } => {
+                    let client = operations.outbox.expect(Waiting::Step(ticket));
+                    let (hash, context) =
+                        (store.hash(&key), RequestContext { level: Level::Linearizable, durable });
+                    let ask = Ask { client, key: &key, hash, context, action: Action::Get };
+                    operations.coordinator.check(begun, &ask, version, &mut operations.outbox);
+                }
+                transaction::Output::Answer { tag, answer } => {
+                    self.visitors.answer(tag, answer.as_deref(), &mut operations.outbox);
                 }
                 transaction::Output::MakeRoom { bytes } => operations.want_room(bytes),
                 transaction::Output::Repair { key } => {
@@ -448,10 +517,11 @@ impl Programs {
     }
 
     /// The counters, with their names in reports.
-    pub(crate) fn counters(&self) -> [(&'static str, u64); 5] {
+    pub(crate) fn counters(&self) -> [(&'static str, u64); 6] {
         let counts = self.transactions.counts();
         [
             ("programs_at_proposer", counts.programs_at_proposer),
+            ("programs_at_home", counts.programs_at_home),
             ("transaction_attempts", counts.attempts),
             ("transaction_commits", counts.attempts_committed),
             ("transaction_conflicts", counts.attempts_conflicting),

@@ -12,12 +12,14 @@ use crate::command::words::Words;
 use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
 use crate::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
 use crate::protocol::resp::request::Arguments;
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::reads::read_one;
 use crate::server::net::output::Output;
 use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
+use crate::server::replication::clients::lane::Outlook;
 use crate::server::replication::clients::multi_key::{KeptParts, KeptRequest, KeyParts, Unstarted};
 use crate::server::replication::clients::pending_replies::{Combine, PendingReplies};
 use crate::server::replication::clients::programs::Programs;
@@ -57,6 +59,8 @@ pub(crate) struct Client<'w> {
     pub(crate) out: &'w mut Output,
     /// Whether the client wants no reply.
     pub(crate) silent: bool,
+    /// Looks at the requests that follow.
+    pub(crate) outlook: &'w dyn Fn() -> Outlook,
 }
 
 /// The state that is needed to start a request.
@@ -120,6 +124,7 @@ impl Dispatcher<'_, '_> {
                 given.hash = self.engine.first_hash(spec, &arguments);
                 parse(parser, &arguments, &self.engine.bounds(space))
             }
+            Subject::Node(_) if spec.publishes() => return self.begin_publish(spec, arguments, given),
             Subject::Node(_) | Subject::AtLevel => return self.begin_other(),
         };
         let started = parsed.and_then(|command| match command {
@@ -127,16 +132,21 @@ impl Dispatcher<'_, '_> {
             Command::Read { read, .. } if read.looks_into_collections() => {
                 Ok(self.begin_in_series(arguments, given))
             }
-            Command::PerKey { .. }
-                if given.explicit
-                    && given.context.level == Level::Linearizable
-                    && spec.is_atomic_if_linearizable(arguments) =>
-            {
-                Ok(self.begin_alone(arguments, given))
+            Command::PerKey { keys, .. } if self.is_atomic(spec, arguments, keys, given) => {
+                Ok(self.begin_in_series(arguments, given))
             }
-            command => self.run(command, &given),
+            command => self.begin_plain(command, arguments, given),
         });
         started.unwrap_or_else(|error| self.refuse(given, &error))
+    }
+
+    /// Whether a command that does the same with each of its `keys` is a transaction. With too many for one, it is
+    /// refused after AT, and otherwise works key by key.
+    fn is_atomic(&self, spec: &Spec, arguments: &Arguments<'_>, keys: usize, given: Given) -> bool {
+        seeded_bug!(LinearizableKeyByKey => return false);
+        given.context.level == Level::Linearizable
+            && spec.is_atomic_if_linearizable(arguments)
+            && (given.explicit || keys <= self.engine.shared.settings.program_keys_max())
     }
 
     /// Replies with an error, after all earlier requests are answered.

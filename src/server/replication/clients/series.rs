@@ -1,4 +1,4 @@
-//! The scripts and the commands of collections that a connection has pipelined: they take effect in their order, and
+//! The commands, scripts and blocks that have joined the lane of a connection: they take effect in their order, and
 //! share programs.
 //!
 //! Invariant: a connection has one such program in progress. It is made of the next commands, and each of them gets its
@@ -6,17 +6,21 @@
 //! because of another. Reads need no program at a proposer if the local replica is up to date (`local_reads`).
 //!
 //! In a shared program, a command without words separates two commands. The evaluation reports the offset of each
-//! separator in the reply as an [`Effect::Command`], on whichever node it runs, and the reply is divided there.
+//! separator in the reply as an [`Effect::Command`], on whichever node it runs, and the reply is divided there. The
+//! commands of a block have no separator between them, and their replies then get the head of an array.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::CommandError;
-use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_COMMANDS_MAX, SERIES_SCRIPTS_MAX};
+use crate::config::program::{
+    SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN, SERIES_COMMANDS_MAX, SERIES_SCRIPTS_MAX,
+};
 use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
 use crate::program::{Effect, Microseconds, Outcome, Program, Setting};
+use crate::protocol::resp::reply::array_head;
 use crate::seeded_bug::seeded_bug;
 use crate::server::replication::clients::local_reads::LocalReads;
 use crate::server::replication::clients::reply_to::ReplyTo;
@@ -66,8 +70,13 @@ pub(super) struct CommandSeries {
 
 impl CommandSeries {
     /// Begins the next commands, and returns their program with the destination of the first reply. Its time is `now`,
-    /// because they may have waited long.
-    fn begin_next(&mut self, now: WallTime, microseconds: &mut Microseconds) -> Option<(Program, ReplyTo)> {
+    /// because they may have waited long. They are a transaction if that saves at least `runs_min` programs.
+    fn begin_next(
+        &mut self,
+        runs_min: usize,
+        now: WallTime,
+        microseconds: &mut Microseconds,
+    ) -> Option<(Program, ReplyTo)> {
         assert_invariants(first_violation!([(
             self.running == 0,
             "a connection has one program in progress"
@@ -76,11 +85,14 @@ impl CommandSeries {
         seeded_bug!(ScriptKeepsEarlyTime => let now = first.setting.now);
         // Those without exactly one key are transactions anyway.
         let alike = self.commands.iter().take_while(|other| other.key == *key);
-        // A transaction takes several rounds for each key, and pays only if it saves many round trips.
-        let wanted = match alike.count() {
-            _ if self.alone > 0 => 1,
-            ..FEW_ALIKE if self.commands.len() >= SERIES_ACROSS_KEYS_MIN => self.commands.len(),
-            count => count,
+        let next = || self.commands.iter().take(SERIES_COMMANDS_MAX);
+        let mut changes_of_key = next().zip(next().skip(1)).filter(|(one, other)| one.key != other.key);
+        let wanted = match self.alone {
+            0 if self.commands.len() >= runs_min && changes_of_key.nth(runs_min - 2).is_some() => {
+                SERIES_COMMANDS_MAX
+            }
+            0 => alike.take(SERIES_COMMANDS_MAX).count(),
+            _ => 1,
         };
         // A program is judged by one revision of the user's rules, at one level.
         let (judged, mut scripts) = ((&first.user, first.setting.level), 0);
@@ -106,8 +118,8 @@ impl CommandSeries {
                 all.commands.push([]);
             }
             program.commands.iter().for_each(|command| all.commands.push(command.iter_from(0, 1)));
-            all.setting =
-                Setting { durable: all.setting.durable || program.setting.durable, ..program.setting };
+            let durable = all.setting.durable || program.setting.durable;
+            all.setting = Setting { durable, is_block: false, ..program.setting };
         }
         microseconds.stamp(&mut all.setting, now, scripts as u16);
         Some((all, reply_to))
@@ -120,7 +132,16 @@ impl CommandSeries {
             (running > 0, "a result belongs to commands in progress"),
             (running <= self.commands.len(), "a command stays in its series until it has its reply"),
         ]));
-        let mut reply_to_next = |result| self.commands.pop_front().map(|it| reply(it.reply_to, result));
+        let mut reply_to_next = |mut result: Ran| {
+            let SeriesCommand { program, reply_to, .. } = self.commands.pop_front()?;
+            if let (Ok(outcome), true) = (&mut result, program.setting.is_block) {
+                let mut head = Vec::new();
+                array_head(&mut head, program.commands.len());
+                outcome.reply.splice(..0, head);
+            }
+            reply(reply_to, result);
+            Some(())
+        };
         match result {
             _ if running == 1 => _ = reply_to_next(result),
             Err(error) if error.kind() == ErrorKind::Unknown => {
@@ -156,9 +177,10 @@ pub(super) struct AllSeries {
 }
 
 impl AllSeries {
-    /// Whether a connection may add another command.
-    pub(super) fn has_room(&self, session: u64) -> bool {
-        self.series.get(&session).is_none_or(|series| series.commands.len() < SERIES_COMMANDS_MAX)
+    /// Whether the last command of a connection has not begun, and has the key with this hash.
+    pub(super) fn takes_along(&self, session: u64, hash: KeyHash) -> bool {
+        let waiting = self.series.get(&session).filter(|series| series.commands.len() > series.running);
+        waiting.and_then(|series| series.commands.back()?.key.as_ref()).is_some_and(|key| key.0 == hash)
     }
 
     /// Adds a command.
@@ -192,15 +214,15 @@ impl AllSeries {
             }
         }
         operations.outbox.compared = compared;
-        let mut programs = Vec::new();
+        let (mut programs, now) = (Vec::new(), WallTime(operations.outbox.turn.wall_ms));
+        // A transaction saves round trips, but takes three times the work. The busier the worker, the more it must save.
+        let runs_min = self.series.len().clamp(SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN);
         for session in self.due.drain(..) {
             let series = self.series.get_mut(&session).expect("a series is due once");
             if series.commands.is_empty() {
                 self.series.remove(&session);
             } else if !series.begin_local_reads(session, operations, store) {
-                programs.extend(
-                    series.begin_next(WallTime(operations.outbox.turn.wall_ms), &mut self.microseconds),
-                );
+                programs.extend(series.begin_next(runs_min, now, &mut self.microseconds));
             }
         }
         programs

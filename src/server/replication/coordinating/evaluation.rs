@@ -40,7 +40,7 @@ pub(crate) struct Evaluation {
     epochs: (Epoch, Epoch),
     /// Wake-ups for blocked clients, until the worker sends them.
     pub(crate) notices: Notices,
-    worker: usize,
+    pub(super) worker: usize,
     /// What helpers evaluate for this worker.
     aside: Vec<Aside<Returned>>,
 }

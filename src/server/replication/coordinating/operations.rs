@@ -13,7 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
-use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal};
+use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal, split_worker};
+use crate::cluster::link::Long;
 use crate::cluster::replica::{Replica, ReplicaRole};
 use crate::cluster::view::RoutingView;
 use crate::command::budget::Budget;
@@ -24,6 +25,7 @@ use crate::message::peer::{
 };
 use crate::protocol::FrameLimits;
 use crate::protocol::peer::PeerMessage;
+use crate::seeded_bug::seeded_bug;
 use crate::server::replication::clients::combining::CombinedWrites;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::multi_key::Unstarted;
@@ -39,6 +41,7 @@ use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::until_saved::UntilSaved;
 use crate::store::{Store, is_long};
+use crate::transaction::step::Step;
 use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 /// The operations of one worker.
@@ -127,6 +130,7 @@ impl Operations {
     pub(crate) fn owes_outcomes(&self) -> bool {
         self.outbox.waiting.iter().any(|(_, waiting)| matches!(waiting, Waiting::Requester(_)))
             || !self.outbox.answers.is_empty()
+            || !self.outbox.visits.is_empty()
             || self.forwarding.under_way() > 0
             || self.forwarding.has_unsent()
     }
@@ -266,6 +270,9 @@ impl Operations {
         context: RequestContext,
         key_operation: &KeyOperation<'_>,
     ) {
+        if let KeyOperation::Change { .. } = key_operation {
+            self.coordinator.note_change(hash);
+        }
         let action = match key_operation {
             KeyOperation::Read(_) => Action::Get,
             KeyOperation::Write(action) => *action,
@@ -356,19 +363,19 @@ impl Operations {
         if owner == self.index {
             return self.propose(waiting, hash, proposal);
         }
-        self.forwarding.propose(self.turn_at, owner, waiting, proposal);
+        let requester = waiting.node();
+        seeded_bug!(OtherWorkersAcceptLast => let requester = None);
+        self.forwarding.propose_for(requester, self.turn_at, owner, waiting, proposal);
     }
 
     fn propose(&mut self, waiting: Waiting, hash: KeyHash, proposal: &Proposal<'_>) {
-        let requester = match waiting {
-            Waiting::Requester(ProposalRequester {
-                destination: Destination::InboundLink { node, .. },
-                ..
-            }) => Some(node),
-            _ => None,
-        };
+        if let Proposed::Change(change) = proposal.proposed
+            && Step::is_visit(change)
+        {
+            return self.outbox.visits.push((waiting, change.to_vec(), proposal.remaining_ms));
+        }
         let client = self.outbox.expect(waiting);
-        self.coordinator.propose(client, requester, hash, proposal, &mut self.outbox);
+        self.coordinator.propose(client, waiting.node(), hash, proposal, &mut self.outbox);
     }
 
     /// Sends messages to other workers, as far as their mailboxes have room.
@@ -385,7 +392,11 @@ impl Operations {
     pub(crate) fn handle_forwarded(&mut self, now: Timestamp, forwarded: &Forwarded, store: &Store) {
         match forwarded {
             Forwarded::Proposal(forwarded) => {
-                let destination = Destination::Worker { index: forwarded.from, ticket: forwarded.ticket };
+                let destination = Destination::Worker {
+                    index: forwarded.from,
+                    ticket: forwarded.ticket,
+                    node: forwarded.requester,
+                };
                 let waiting =
                     Waiting::Requester(ProposalRequester { destination, operation: forwarded.operation() });
                 match forwarded.at(now) {
@@ -396,8 +407,12 @@ impl Operations {
                     }
                 }
             }
-            Forwarded::Outcome { ticket, answer, value } => {
-                let Some(answer) = self.decode_answer(answer, value) else { return };
+            Forwarded::Told { ticket } => self.forwarding.forget(*ticket),
+            Forwarded::Accepted(node, answer) => self.coordinator.answer(*node, answer, &mut self.outbox),
+            Forwarded::Outcome { ticket, answer: frame, value } => {
+                let Some(answer) = self.decode_answer(frame, value) else {
+                    return self.pass_acceptance(*ticket, frame);
+                };
                 let extended =
                     matches!(answer.result, ReplicaResult::Proposal(ProposalOutcome::Extended { .. }));
                 match self.forwarding.handle_answer(*ticket, &answer.result) {
@@ -413,6 +428,32 @@ impl Operations {
                         self.outbox.conclude(waiting, &answer.result);
                     }
                     _ => {}
+                }
+            }
+        }
+    }
+
+    /// Passes the last acceptance of another worker's proposer to the node that has forwarded the change.
+    fn pass_acceptance(&mut self, ticket: usize, frame: &[u8]) {
+        if let Some(Waiting::Requester(ProposalRequester { destination, operation })) =
+            self.forwarding.waiting(ticket)
+        {
+            self.outbox
+                .answers
+                .push((destination, Long { operation, frame: frame.into(), value: Bytes::new() }));
+        }
+    }
+
+    /// Handles the answer of another node to a last acceptance, or passes it to the worker of its proposer.
+    pub(crate) fn take_acceptance(&mut self, node: NodeNumber, answer: ReplicaResponse<'static>) {
+        match split_worker(answer.operation) {
+            None => self.coordinator.answer(node, &answer, &mut self.outbox),
+            Some((worker, operation)) => {
+                let answer = ReplicaResponse { operation, ..answer };
+                if worker == self.index {
+                    self.coordinator.answer(node, &answer, &mut self.outbox);
+                } else if worker < self.coordinator.share().workers as usize {
+                    self.forwarding.push(worker, Forwarded::Accepted(node, Box::new(answer)));
                 }
             }
         }
@@ -479,11 +520,15 @@ impl Operations {
                 Destination::InboundLink { slot, serial, .. } => {
                     inbound_links.send_outcome(slot, serial, answer);
                 }
-                Destination::Worker { index, ticket } => {
+                Destination::Worker { index, ticket, .. } => {
                     self.forwarding.send_answer(index, ticket, answer.frame.into(), answer.value);
                 }
             }
         }
+        self.outbox
+            .told
+            .drain(..)
+            .for_each(|(index, ticket)| self.forwarding.push(index, Forwarded::Told { ticket }));
         inbound_links.send_answers(now);
         self.send_forwarded(shared);
     }

@@ -6,16 +6,19 @@
 use bytes::Bytes;
 use slab::Slab;
 
-use crate::cluster::coordinator::{CellAction, ChangeInput, ClientTag, Effect, Effects, Evaluated};
+use crate::cluster::coordinator::{CellAction, ChangeInput, ClientTag, Effect, Effects, Evaluated, KeyReply};
+use crate::cluster::forwarding::with_worker;
 use crate::cluster::link::Long;
-use crate::command::codec::{ChangeReply, Unknown, replies};
+use crate::command::codec::{ChangeReply, Unknown, replies, updates};
 use crate::command::decide::decide;
-use crate::command::{CommandError, Reply};
+use crate::command::{CommandError, Reply, Update};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::program::STEPS_ON_WORKER_MAX;
 use crate::config::work::BYTES_PER_STEP;
 use crate::message::failure::{Doubt, Failure};
-use crate::message::peer::{OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult, Summary};
+use crate::message::peer::{
+    LastAcceptance, OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult, Summary,
+};
 use crate::protocol::peer::{encode_answer, encode_last_acceptance};
 use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::server::replication::coordinating::evaluation::Evaluation;
@@ -44,12 +47,16 @@ pub(crate) struct Outbox {
     pub(crate) combined: Slab<(ReplyTo, Vec<ReplyTo>)>,
     /// Answers to proposals of other nodes and workers. Only one with a long value has that outside its frame.
     pub(crate) answers: Vec<(Destination, Long)>,
+    /// The workers and tickets of proposals that need no answer.
+    pub(crate) told: Vec<(usize, usize)>,
     /// Maximum length of a value.
     value_bytes_max: usize,
     /// Ended operations of the worker itself, and whether each has removed its key; `None` if it has failed.
     pub(crate) ended: Vec<(OwnOperation, Option<bool>)>,
     /// The outcomes of the steps that programs of this worker have made.
     pub(crate) step_answers: Vec<(Ticket, Result<Bytes, Failure>)>,
+    /// The programs that have come to this worker as their home, each with the milliseconds that its sender waits.
+    pub(crate) visits: Vec<(Waiting, Vec<u8>, u16)>,
     /// The outcomes of comparisons: the session, the place in its series, and whether the replicas agree.
     pub(crate) compared: Vec<(u64, usize, bool)>,
     pub(crate) evaluation: Evaluation,
@@ -76,9 +83,11 @@ impl Outbox {
     /// Whether there is something to send.
     pub(crate) fn has_more(&self) -> bool {
         !self.answers.is_empty()
+            || !self.told.is_empty()
             || !self.replies.finished.is_empty()
             || !self.ended.is_empty()
             || !self.step_answers.is_empty()
+            || !self.visits.is_empty()
             || !self.compared.is_empty()
             || self.messages.has_more()
     }
@@ -154,6 +163,17 @@ impl Outbox {
         }
     }
 
+    /// Leaves the last acceptance of a change to the node that has forwarded it.
+    fn leave(&mut self, client: ClientTag, mut acceptance: LastAcceptance<'_>) {
+        let Some(Waiting::Requester(requester)) = self.waiting.get(client.0 as usize) else { return };
+        if let Destination::Worker { .. } = requester.destination {
+            acceptance.round = with_worker(acceptance.round, self.evaluation.worker);
+        }
+        let (operation, mut frame) = (requester.operation, Vec::with_capacity(FRAME_BYTES));
+        encode_last_acceptance(operation, &acceptance, &mut frame);
+        self.answers.push((requester.destination, Long { operation, frame, value: Bytes::new() }));
+    }
+
     /// The waiting requests.
     fn take_waiters(&mut self, waiting: Waiting) -> impl Iterator<Item = ReplyTo> + use<> {
         let (first, others) = match waiting {
@@ -223,17 +243,13 @@ impl Effects for Outbox {
                     self.messages.staged[usize::from(to.0)].patient(self.turn.now),
                 );
             }
-            Effect::Leave { client, acceptance } => {
-                if let Some(Waiting::Requester(requester)) = self.waiting.get(client.0 as usize) {
-                    let (operation, mut frame) = (requester.operation, Vec::with_capacity(FRAME_BYTES));
-                    encode_last_acceptance(operation, &acceptance, &mut frame);
-                    self.answers
-                        .push((requester.destination, Long { operation, frame, value: Bytes::new() }));
-                }
-                return;
-            }
+            Effect::Leave { client, acceptance } => return self.leave(client, acceptance),
             Effect::Forget { client } => {
-                self.waiting.remove(client.0 as usize);
+                if let Waiting::Requester(requester) = self.waiting.remove(client.0 as usize)
+                    && let Destination::Worker { index, ticket, .. } = requester.destination
+                {
+                    self.told.push((index, ticket));
+                }
                 return;
             }
             Effect::ChangeDone { client, .. } | Effect::Reply { client, .. } => client,
@@ -262,6 +278,7 @@ impl Effects for Outbox {
             (Waiting::Step(ticket), effect) => {
                 let outcome = match effect {
                     Effect::ChangeDone { reply, .. } => Ok(self.turn.share(reply)),
+                    Effect::Reply { outcome: Ok(KeyReply::Same), .. } => Ok(Bytes::new()),
                     Effect::Reply { outcome: Err(failure), .. } => Err(*failure),
                     _ => Err(Failure::Unknown(Doubt::Untold)),
                 };
@@ -314,6 +331,20 @@ impl Effects for Outbox {
 
     fn local_value(&mut self, hash: KeyHash, key: &[u8], version: Version) -> Option<Bytes> {
         self.evaluation.store()?.value_of_version(hash, key, version)
+    }
+
+    fn local_bytes(&self, hash: KeyHash, key: &[u8]) -> usize {
+        let bytes_of = |store: &Store| store.inspect(hash, key, |cell| Some(cell?.value().len()));
+        self.evaluation.store().and_then(bytes_of).unwrap_or(0)
+    }
+
+    fn is_promised(&self, hash: KeyHash, key: &[u8]) -> bool {
+        self.evaluation.store().is_some_and(|store| store.is_promised(hash, key))
+    }
+
+    fn stores(&self, change: &[u8]) -> bool {
+        let adds = |update| matches!(update, Ok((_, Update::Add { .. } | Update::Append { .. })));
+        if Step::is_one(change) { Step::stores(change) } else { updates(change).next().is_some_and(adds) }
     }
 
     #[inline]

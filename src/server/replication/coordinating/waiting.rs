@@ -23,8 +23,8 @@ pub(crate) struct ProposalRequester {
 pub(crate) enum Destination {
     /// An inbound link in this slot, if its serial number is still the same.
     InboundLink { node: NodeNumber, slot: usize, serial: u64 },
-    /// Another worker, which identifies the proposal by this ticket.
-    Worker { index: usize, ticket: usize },
+    /// Another worker, which identifies the proposal by this ticket, and may have got it from another `node`.
+    Worker { index: usize, ticket: usize, node: Option<NodeNumber> },
     /// This worker's own coordinator.
     Own,
 }
@@ -67,6 +67,16 @@ pub(crate) struct OwnAnswer {
 }
 
 impl Waiting {
+    /// The other node that waits, if it is one.
+    pub(crate) const fn node(self) -> Option<NodeNumber> {
+        let Self::Requester(ProposalRequester { destination, .. }) = self else { return None };
+        match destination {
+            Destination::InboundLink { node, .. } => Some(node),
+            Destination::Worker { node, .. } => node,
+            Destination::Own => None,
+        }
+    }
+
     /// The same for an operation that begins later than was planned.
     pub(crate) const fn begun_at(self, begun: Timestamp) -> Self {
         match self {

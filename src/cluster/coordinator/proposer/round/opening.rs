@@ -21,7 +21,7 @@ use crate::config::coordinator::{PROMISE_IS_FRESH_FOR, PROMISED_BALLOT_AGE_MAX};
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
-use crate::types::Stamp;
+use crate::types::{Stamp, Version};
 
 /// Where the promises of a round come from. `own` is the place of the local replica, if no other is asked.
 #[derive(Clone, Copy, Default)]
@@ -149,8 +149,13 @@ impl Proposer {
     /// anyway: if it is likely to keep the cell, if they are likely to refuse, or if the local replica would have to
     /// wait for their disks before its own.
     fn new_opening<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Opening {
-        let is_promising = self.queue.front().is_some_and(|front| {
-            matches!(front.proposed, Proposed::Change(_)) && (front.report.is_some() || env.mostly_stores())
+        let is_promising = self.queue.front().is_some_and(|front| match front.proposed {
+            Proposed::Change(_) => {
+                front.report.is_some() || env.mostly_stores() || env.out.stores(&front.bytes)
+            }
+            // A write with copies at the replicas would meet those.
+            Proposed::Write { above, .. } => above == Version::default(),
+            Proposed::Confirm => false,
         });
         let has_partner = self.has_pairs() && self.replicas.reachable(env.view).len() > 1;
         let is_cheap = self.durable == 0 && env.now >= *env.prepares_until;

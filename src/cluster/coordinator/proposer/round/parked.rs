@@ -34,6 +34,7 @@ impl Proposer {
         }
         (self.phase, self.prepared_for) = (Phase::Idle, 0);
         let Some(front) = self.queue.pop_front() else { return };
+        let first = self.parked.len();
         env.counts.requests_parked += u64::from(!front.has_waited);
         self.parked.push(Change { locks, has_waited: true, ..front });
         for _ in 0..self.queue.len() {
@@ -41,6 +42,14 @@ impl Proposer {
             match next.proposed {
                 Proposed::Change(_) => self.queue.push_back(next),
                 Proposed::Confirm | Proposed::Write { .. } => self.parked.push(next),
+            }
+        }
+        // Where replicas answer slowly, the holder of the lock has more time too.
+        let time = env.config.timeout_of_waiting();
+        for parked in self.parked[first..].iter_mut().filter(|_| time > env.config.timeout) {
+            if parked.deadline < env.now.after(time) && parked.deadline < parked.latest {
+                parked.deadline = env.now.after(2 * time).min(parked.latest);
+                env.out.extend(parked.client, parked.remaining_ms(env.now));
             }
         }
     }

@@ -1,0 +1,87 @@
+//! Checks that a key still has a version, with one request to each replica and without its proposer.
+//!
+//! Invariant: a check succeeds only if a majority has reported that version as its newest one after the check began, so
+//! it is a linearizable read. It repairs nothing, and a refusal says nothing about the key.
+
+use crate::cluster::coordinator::Coordinator;
+use crate::cluster::coordinator::ask::Ask;
+use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
+use crate::cluster::coordinator::effects::{Effects, KeyReply};
+use crate::cluster::coordinator::env::Env;
+use crate::cluster::coordinator::replicas::Set;
+use crate::message::failure::Cause;
+use crate::message::peer::{Kind, Rank, ReplicaResult, ReplicaTask};
+use crate::seeded_bug::seeded_bug;
+use crate::types::{Timestamp, Version};
+
+pub(super) struct Check {
+    version: Version,
+    holders: Set,
+    /// Whether a replica has answered with anything else.
+    is_denied: bool,
+}
+
+impl Coordinator {
+    /// Begins a read whose reply is [`KeyReply::Same`] if the key has this version, and a refusal otherwise.
+    pub fn check<O: Effects>(&mut self, now: Timestamp, ask: &Ask<'_>, version: Version, out: &mut O) {
+        self.common.now = now;
+        let check = Check { version, holders: Set::default(), is_denied: false };
+        self.begin_operation(now, ask, Some(State::Check(check)), out);
+    }
+}
+
+impl Check {
+    pub(super) fn start<O: Effects>(&mut self, context: &mut OperationContext, env: &mut Env<'_, O>) -> Step {
+        context.new_round(env);
+        (self.holders, self.is_denied) = (Set::default(), false);
+        for place in context.replicas.reachable(env.view).iter() {
+            context.send(place, env, |_| ReplicaTask::ReadVersion);
+        }
+        self.judge(context, env)
+    }
+
+    pub(super) fn answer<O: Effects>(
+        &mut self,
+        place: usize,
+        result: &ReplicaResult<'_>,
+        context: &OperationContext,
+        env: &mut Env<'_, O>,
+    ) -> Step {
+        if let ReplicaResult::Summary(Some(cell)) = *result
+            && cell.rank == (Rank { version: self.version, expired: false })
+            && (cell.kind == Kind::Tombstone || cell.kind.is_live(env.clock.wall()))
+        {
+            self.holders.insert(place);
+        } else {
+            self.is_denied = true;
+        }
+        self.judge(context, env)
+    }
+
+    pub(super) fn no_answer<O: Effects>(
+        &self,
+        cause: NoAnswer,
+        context: &OperationContext,
+        env: &mut Env<'_, O>,
+    ) -> Step {
+        match cause {
+            NoAnswer::Lost => self.judge(context, env),
+            NoAnswer::Late if !self.is_denied => Step::Wait,
+            NoAnswer::Late | NoAnswer::Expired => context.refuse(env, Cause::TooFewAnswered),
+        }
+    }
+
+    fn judge<O: Effects>(&self, context: &OperationContext, env: &mut Env<'_, O>) -> Step {
+        let counting = context.replicas.counting(self.holders, self.version, env.view);
+        let is_confirmed = context.quorum.is_met(counting);
+        seeded_bug!(CheckedAtOneReplica => let is_confirmed = !counting.is_empty());
+        if is_confirmed {
+            context.reply(env, Ok(KeyReply::Same));
+            Step::End
+        } else if context.quorum.is_met(counting.union(context.pending)) {
+            Step::Wait
+        } else {
+            context.refuse(env, Cause::TooFewAgreed)
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Evaluates the programs of an attempt, each on the result of those before.
+//!
+//! Invariant: a worker evaluates only for a moment, and leaves the rest to a helper. A program that fails, or that takes
+//! long, makes the others leave the attempt, so that none fails or waits because of another.
+
+use std::time::Duration;
+
+use super::keys::{Key, View};
+use super::{Attempt, Member};
+use crate::command::demand::Portion;
+use crate::command::program_error::ProgramError;
+use crate::config::program::{ALLOWANCE_MAX, BATCH_TIME_MAX, BATCH_TIME_ON_WORKER_MAX};
+use crate::program::Outcome;
+use crate::program::evaluate::{Environment, Evaluator, Unfinished};
+use crate::program::overlay::WriteLimit;
+use crate::transaction::interface::LocalCells;
+use crate::transaction::job::Setback;
+
+impl Attempt {
+    /// Ends an evaluation, and returns the values that were borrowed for it.
+    pub(super) fn settle(&mut self) {
+        self.keys.all.iter_mut().for_each(Key::settle);
+    }
+
+    /// Makes the evaluation that was too large, in an `environment` without that limit.
+    pub(in crate::transaction) fn evaluate_aside(
+        &mut self,
+        evaluator: &mut Evaluator,
+        environment: &mut dyn Environment,
+        local: &dyn LocalCells,
+    ) {
+        self.is_evaluated = self.evaluate(evaluator, environment, local);
+        self.settle();
+    }
+
+    /// Gives later locks and attempts time for evaluations that take so long.
+    pub(in crate::transaction) fn allow_for(&mut self, evaluation: Duration) {
+        for Member { job, .. } in &mut self.members {
+            job.allowance = job.allowance.max((2 * evaluation).min(ALLOWANCE_MAX));
+        }
+    }
+
+    /// Evaluates the programs. Returns `false` if they are too large for this thread.
+    pub(super) fn evaluate(
+        &mut self,
+        evaluator: &mut Evaluator,
+        environment: &mut dyn Environment,
+        local: &dyn LocalCells,
+    ) -> bool {
+        let Self { members, keys, setback, share, time, .. } = self;
+        (*share, *time) = (Portion::Whole, self.changed_at);
+        keys.all.iter_mut().for_each(|key| (key.new, key.is_used) = (None, false));
+        let (is_alone, limits) = (members.len() == 1, environment.begin(0));
+        let (mut written_bytes, mut elapsed) = (0, Duration::ZERO);
+        let keys_max =
+            if let WriteLimit::Record { keys_max, .. } = limits.writes { keys_max } else { usize::MAX / 2 };
+        for (number, member) in members.iter_mut().enumerate() {
+            if limits.steps_max.is_some() && elapsed > BATCH_TIME_ON_WORKER_MAX {
+                return false;
+            }
+            *time = member.job.program.follow(*time);
+            let (program, mut outcome) = (&member.job.program, Outcome::default());
+            member.used.clear();
+            let is_watcher = |key: &&Key| key.watchers.iter().any(|(watcher, _)| *watcher == number);
+            // A key that an earlier program of the attempt has written counts as changed.
+            let is_overtaken = || keys.all.iter().filter(is_watcher).any(|key| key.new.is_some());
+            if member.is_stale || !program.watches.is_empty() && is_overtaken() {
+                member.result = Ok(Outcome::aborted(program.setting.resp));
+                continue;
+            }
+            let view = &mut View { keys, local, now: program.setting.now, used: &mut member.used, keys_max };
+            let result = evaluator.evaluate(program, view, environment, &mut outcome);
+            member.is_returned = member.job.is_visitor() && outcome.is_local();
+            for written in
+                evaluator.writes.as_slice().iter().filter(|_| result.is_ok() && !member.is_returned)
+            {
+                let place = keys.place(written.hash(), &written.key);
+                let new = written.new_value().cloned();
+                written_bytes += written.key.len() + new.as_ref().map_or(0, |new| new.edits.held_bytes());
+                (keys.all[place].new, keys.all[place].is_used) = (Some(new), true);
+            }
+            *share = evaluator.writes.share().min(*share);
+            evaluator.writes.clear();
+            match result {
+                // A long script would hold up the others.
+                Err(Unfinished::Large) if !is_alone && member.job.script().is_some() => {
+                    (member.job.is_alone, *setback) = (true, Some(Setback::Regrouped));
+                    return true;
+                }
+                Err(Unfinished::Large) => return false,
+                // It must not run again, not even when the keys that it has lacked are at hand.
+                Err(killed @ Unfinished::Failed(ProgramError::Killed)) => {
+                    (member.result, *setback) = (Err(killed), Some(Setback::Regrouped));
+                    return true;
+                }
+                _ => {}
+            }
+            elapsed += environment.elapsed();
+            let is_much = elapsed > BATCH_TIME_MAX || limits.writes.exceeded_by(written_bytes, 0).is_some();
+            if !is_alone && (result.is_err() || is_much) {
+                *setback = Some(Setback::Crowded);
+                return true;
+            }
+            member.result = result.map(|()| outcome);
+        }
+        self.check_outcome(keys_max);
+        true
+    }
+
+    /// Ends the attempt if further keys would not help its evaluation.
+    fn check_outcome(&mut self, keys_max: usize) {
+        match self.members[..] {
+            _ if self.keys.all.len() > keys_max => self.fail(ProgramError::TooManyKeys(keys_max)),
+            [Member { result: Err(Unfinished::Listing(..)), .. }] => self.setback = Some(Setback::Crowded),
+            _ => {}
+        }
+    }
+
+    /// Ends the attempt, because it has exceeded a limit whatever the keys hold.
+    pub(super) fn fail(&mut self, error: ProgramError) {
+        self.setback = Some(Setback::Crowded);
+        if let [member] = &mut self.members[..] {
+            member.result = Err(Unfinished::Failed(error));
+        }
+    }
+}
