@@ -43,6 +43,8 @@ pub(crate) struct Layout {
     pub(crate) replicas: u8,
     /// Without anti-entropy, replicas keep what a scenario has made them miss.
     pub(crate) has_anti_entropy: bool,
+    /// With room for few promises, some are evicted from their table. Rounds then fail if many keys have one at once.
+    pub(crate) has_few_promises: bool,
     pub(crate) durability: Durability,
     pub(crate) memory_bytes_max: Option<u64>,
     pub(crate) dead_bytes_max: Option<u64>,
@@ -59,6 +61,7 @@ impl Default for Layout {
             workers: 1,
             replicas: 3,
             has_anti_entropy: true,
+            has_few_promises: true,
             durability: Durability::None,
             memory_bytes_max: None,
             dead_bytes_max: None,
@@ -333,9 +336,8 @@ impl Cluster {
             settings,
             users: UserTable::default(),
             chosen: Vec::new(),
-            // With few promises, some are evicted from their table.
             coordinator: CoordinatorConfig {
-                promised_ballots_max: 1 << fastrand::u8(1..8),
+                promised_ballots_max: 1 << if self.layout.has_few_promises { fastrand::u8(1..8) } else { 14 },
                 ..CoordinatorConfig::default()
             },
         };

@@ -23,11 +23,14 @@ pub(crate) enum Asks {
     Read,
     Lock,
     Release,
-    Commit,
+    /// A program on its way to a home.
+    Visit,
     /// Any other request to a proposer.
     Proposal,
     /// A proposer's request to accept a cell.
     Accept,
+    /// A request for the version of a cell, as in the validation of a transaction.
+    Check,
     Other,
 }
 
@@ -45,6 +48,11 @@ impl Sent<'_> {
     pub(crate) fn concerns_record(&self) -> bool {
         Space::of(self.key).0 == Space::RECORDS
     }
+
+    /// Whether it asks a replica to accept a record.
+    pub(crate) fn commits(&self) -> bool {
+        self.asks == Asks::Accept && self.concerns_record()
+    }
 }
 
 /// The kind and the key of each message in the bytes of a write. Bytes that are no messages count as one.
@@ -59,17 +67,20 @@ fn messages(mut bytes: &[u8]) -> Vec<(Asks, &[u8])> {
                     Proposed::Change([2, 1, ..]) => Asks::Read,
                     Proposed::Change([2, 2, ..]) => Asks::Lock,
                     Proposed::Change([2, 3, ..]) => Asks::Release,
-                    Proposed::Change([2, 4, ..]) => Asks::Commit,
+                    Proposed::Change([2, 9, ..]) => Asks::Visit,
                     _ => Asks::Proposal,
                 };
                 (asks, proposal.key)
             }
             Ok(PeerMessage::ReplicaRequest(request)) => {
-                let accepts = matches!(
-                    request.task,
-                    ReplicaTask::Accept { .. } | ReplicaTask::AcceptOver { .. } | ReplicaTask::Patch { .. }
-                );
-                (if accepts { Asks::Accept } else { Asks::Other }, request.key)
+                let asks = match request.task {
+                    ReplicaTask::Accept { .. }
+                    | ReplicaTask::AcceptOver { .. }
+                    | ReplicaTask::Patch { .. } => Asks::Accept,
+                    ReplicaTask::ReadVersion => Asks::Check,
+                    _ => Asks::Other,
+                };
+                (asks, request.key)
             }
             _ => (Asks::Other, &[][..]),
         });

@@ -301,7 +301,8 @@ fn pipeline_scans_and_a_lock(cluster: &Rc<Cluster>) -> Verdict {
     let slow = key_at(cluster, 2)?;
     let trap = Trap::set(cluster, |sent| held_if((sent.from, sent.to) == (0, 2)));
     let lock = ["EVAL", "return redis.call('set', KEYS[1], 'x', 'PX', 100)", "1", "lock"];
-    let client = post(cluster, 0, &[&["HSET", &slow, "field", "v"], &lock, &["GET", "lock"]])?;
+    let client =
+        post(cluster, 0, &[&["HSET", &slow, "field", "v"], &lock, &["AT", "QUORUM", "GET", "lock"]])?;
     cluster.sleep_ms(150);
     drop(trap);
     let got = replies(client, 3)?;

@@ -13,6 +13,7 @@ use annulus::config::{Durability, Eviction};
 use annulus::history::serializability::{Ending, KeyStep, ObservedTransaction};
 use annulus::history::{ClientId, Key};
 use support::harness::Reply;
+use support::workload::Wire;
 
 use super::clients::is_refusal;
 use super::cluster::{Cluster, Verdict};
@@ -83,7 +84,8 @@ impl Transactions {
     /// Sends a random request. Returns whether the connection may be used again.
     pub(crate) fn send_any(&self, client: ClientId, open: &mut Connection) -> bool {
         let mut sender = Sender { all: self, client, open };
-        match fastrand::u8(..16) {
+        match fastrand::u8(..17) {
+            16 => sender.series(),
             0..3 => sender.block(
                 self.now(),
                 Vec::new(),
@@ -237,6 +239,32 @@ impl Sender<'_> {
         commands.push(self.all.at("QUORUM", words("EXEC")));
         let reply = pipeline(self.open, &commands);
         self.record(began, steps, plan, reply.as_ref())
+    }
+
+    /// Sends several blocks at once, and single commands at the level of a linearizable connection between them.
+    fn series(&mut self) -> bool {
+        let (began, mut commands, mut sent) =
+            (self.all.now(), vec![words("CONSISTENCY linearizable")], Vec::new());
+        for _ in 0..fastrand::usize(2..=8) {
+            let mut plan = self.all.planner.program(&draw_keys(fastrand::usize(1..=2)));
+            let is_block = self.all.are_durable || fastrand::bool();
+            plan.drain(..if is_block { 0 } else { plan.len() - 1 });
+            commands.extend(is_block.then(|| words("MULTI")));
+            commands.extend(plan.iter().map(command_of));
+            commands.extend(is_block.then(|| self.all.at("LINEARIZABLE", words("EXEC"))));
+            sent.push((plan, is_block));
+        }
+        commands.push(words("CONSISTENCY quorum"));
+        let (mut is_open, mut is_served) =
+            (Wire::send(self.open, &commands) && self.open.reply().is_ok(), true);
+        for (plan, is_block) in sent {
+            let replies = if is_block { plan.len() + 2 } else { 1 };
+            let reply = (0..replies).try_fold(Reply::Null, |_, _| is_open.then(|| self.open.reply().ok())?);
+            is_open &= reply.is_some();
+            let reply = if is_block { reply } else { reply.map(as_list) };
+            is_served &= self.record(began, Vec::new(), &plan, reply.as_ref());
+        }
+        is_served && self.open.reply().is_ok()
     }
 
     /// Sends a script that declares all of its keys, one, or none.

@@ -46,12 +46,16 @@ fn a_lock_that_arrives_after_its_transaction_changes_nothing() {
     Scenario(Layout::default(), deliver_a_lock_late).holds().finds(SeededBug::LockSentAgain, NOT_ONCE);
 }
 
-/// A lock and the commit are slow, neither so much that its proposer counts as hanging. Together they pass the
-/// deadline, and the locks are removed before the commit arrives.
+/// A lock and the answer to its validation are slow, neither so much that its proposer counts as hanging. Together they
+/// pass the deadline, and the first lock is removed before the commit.
 fn commit_after_the_locks_are_gone(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
     let stopped = pair.stop(INCREMENT_BOTH, || {
-        |sent: &Sent<'_>| held_if((sent.to, sent.asks) == (2, Asks::Lock) || sent.asks == Asks::Commit)
+        let mut is_checked = false;
+        move |sent: &Sent<'_>| {
+            is_checked |= sent.asks == Asks::Check;
+            held_if((sent.to, sent.asks) == (2, Asks::Lock) || is_checked && sent.from == 2)
+        }
     })?;
     cluster.sleep_ms(220);
     stopped.trap.release();
@@ -73,7 +77,7 @@ fn lose_the_answer_to_the_commit(cluster: &Rc<Cluster>) -> Verdict {
         let mut is_sent = false;
         move |sent: &Sent<'_>| {
             let is_held = is_sent && (sent.from == 0 || sent.to == 0);
-            is_sent |= sent.asks == Asks::Commit;
+            is_sent |= sent.commits();
             held_if(is_held)
         }
     })?;
@@ -106,10 +110,9 @@ fn a_value_that_is_applied_again_undoes_no_later_change() {
 fn resolve_beside_a_commit_at_one_replica(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
     let stopped = pair.stop(INCREMENT_BOTH, || {
-        let (mut is_cut_off, mut is_forwarded) = (false, false);
+        let mut is_cut_off = false;
         move |sent: &Sent<'_>| {
-            is_forwarded |= matches!(sent.asks, Asks::Commit | Asks::Release);
-            is_cut_off |= !is_forwarded && sent.asks == Asks::Accept && sent.concerns_record();
+            is_cut_off |= sent.commits();
             held_if(is_cut_off && (sent.from == 0 || sent.to == 0))
         }
     })?;
@@ -120,10 +123,13 @@ fn resolve_beside_a_commit_at_one_replica(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn no_commit_succeeds_after_its_locks_were_given_up() {
-    // Operations then have a minute, and attempts 18 seconds.
-    Scenario(Layout { has_anti_entropy: false, ..Layout::default() }, resolve_beside_a_commit_at_one_replica)
-        .holds()
-        .finds(SeededBug::RecordOnlyRead, NOT_ONCE);
+    // Operations then have a minute, and attempts 18 seconds. The local replica accepts a durable commit at once.
+    Scenario(
+        Layout { has_anti_entropy: false, ..saving(Durability::Interval) },
+        resolve_beside_a_commit_at_one_replica,
+    )
+    .holds()
+    .finds(SeededBug::RecordOnlyRead, NOT_ONCE);
 }
 
 /// The message that applies the value of the second key is lost.
@@ -146,13 +152,7 @@ fn a_record_stays_while_one_of_its_keys_is_locked() {
 /// The disk of the second key hangs after the commit, whose record is on another disk. Then all nodes lose power.
 fn lose_power_after_the_commit(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
-    let stopped = pair.stop(INCREMENT_BOTH, || {
-        let mut has_record = false;
-        move |sent: &Sent<'_>| {
-            has_record |= (sent.to, sent.asks) == (2, Asks::Commit);
-            held_if(!has_record && (sent.to, sent.asks) == (2, Asks::Release))
-        }
-    })?;
+    let stopped = pair.stop_before(INCREMENT_BOTH, Asks::Release)?;
     cluster
         .machine(2, |it| (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log"));
     stopped.trap.release();
@@ -178,7 +178,7 @@ fn a_loss_of_power_does_not_tear_a_durable_transaction() {
 fn die_with_locks(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
     for (asks, is_killed) in
-        [Asks::Read, Asks::Release].into_iter().flat_map(|asks| [false, false, true].map(|it| (asks, it)))
+        [Asks::Check, Asks::Release].into_iter().flat_map(|asks| [false, false, true].map(|it| (asks, it)))
     {
         let stopped = pair
             .stop(INCREMENT_BOTH, || move |sent: &Sent<'_>| held_if(sent.from == 0 && sent.asks == asks))?;

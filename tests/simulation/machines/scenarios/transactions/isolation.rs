@@ -7,6 +7,7 @@ use support::harness::Reply;
 
 use super::{INCREMENT_BOTH, Pair, one_replica, post};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::connection::Connection;
 use crate::machines::scenarios::{Scenario, ensure};
 use crate::machines::system::Fate;
 use crate::machines::traps::{Asks, Sent, Trap, held_if};
@@ -123,7 +124,7 @@ fn list_a_locked_key(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
     cluster.served(1, &["DEL", &pair.second])?;
     let is_listed = || cluster.served(1, &["KEYS", &pair.second]).map(|keys| keys != Reply::List(Vec::new()));
-    let stopped = pair.stop_before(INCREMENT_BOTH, Asks::Read)?;
+    let stopped = pair.stop_before(INCREMENT_BOTH, Asks::Check)?;
     cluster.kill(0);
     drop(stopped);
     ensure(!is_listed()?, "a key is listed that has never existed")?;
@@ -157,4 +158,48 @@ fn expire_within_an_attempt(cluster: &Rc<Cluster>) -> Verdict {
 #[test]
 fn no_value_expires_between_the_scripts_of_one_attempt() {
     Scenario(one_replica(), expire_within_an_attempt).holds();
+}
+
+/// A transaction removes a key and is acknowledged, while the key still has its lock.
+fn count_a_locked_key(cluster: &Rc<Cluster>) -> Verdict {
+    let pair = Pair::on(cluster)?;
+    let mut stopped = pair.stop_before("return redis.call('DEL', KEYS[1], KEYS[2])", Asks::Release)?;
+    ensure(stopped.client.reply().ok() == Some(Reply::Integer(2)), "the reply waits for the locks")?;
+    stopped.client.post(&[&["DBSIZE"]]).map_err(|error| error.to_string())?;
+    let mut other = Connection::resp(&cluster.system, 1).map_err(|error| error.to_string())?;
+    other.post(&[&["DBSIZE"]]).map_err(|error| error.to_string())?;
+    cluster.sleep_ms(5);
+    let counts = [stopped.finish(), other.reply().ok()];
+    ensure(
+        counts == [0, 0].map(|it| Some(Reply::Integer(it))),
+        &format!("a removed key is counted: {counts:?}"),
+    )
+}
+
+#[test]
+fn the_count_of_keys_waits_for_a_lock() {
+    Scenario(one_replica(), count_a_locked_key).holds().finds(SeededBug::CountPassesLocks, "is counted");
+}
+
+/// Node 0 misses the writes of two keys, between the reads of a script that only reads them.
+fn write_past_the_local_replica(cluster: &Rc<Cluster>) -> Verdict {
+    let pair = Pair::on(cluster)?;
+    let stopped = pair.stop("return redis.call('MGET', KEYS[1], KEYS[2])", || {
+        let first = pair.first.clone();
+        move |sent: &Sent<'_>| {
+            held_if((sent.to, sent.asks) == (2, Asks::Read) || sent.to == 0 && sent.key == first.as_bytes())
+        }
+    })?;
+    cluster.sleep_ms(5);
+    pair.keys().into_iter().try_for_each(|key| cluster.served(1, &["INCR", key]).map(drop))?;
+    stopped.trap.release_from(|node| node == 0);
+    cluster.sleep_ms(5);
+    ensure(stopped.finish() == Some(Reply::List(vec![Reply::bulk("1"); 2])), TORN)
+}
+
+#[test]
+fn one_replica_does_not_validate_a_read() {
+    Scenario(Layout::default(), write_past_the_local_replica)
+        .holds()
+        .finds(SeededBug::CheckedAtOneReplica, TORN);
 }

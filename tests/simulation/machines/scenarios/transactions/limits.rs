@@ -75,7 +75,7 @@ fn resolve_without_room_for_tombstones(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(0, &["AT", "ALL", "DEL", &last])?;
     let _stopped = pair.stop(INCREMENT_BOTH, || {
         |sent: &Sent<'_>| match (sent.from, sent.asks) {
-            (0, Asks::Read | Asks::Release) => Fate::Lost,
+            (0, Asks::Check | Asks::Read | Asks::Release) => Fate::Lost,
             _ => Fate::Passes,
         }
     })?;

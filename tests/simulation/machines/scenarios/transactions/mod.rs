@@ -6,6 +6,7 @@ mod contention;
 mod isolation;
 mod limits;
 mod long_values;
+mod meetings;
 
 use std::cell::Cell;
 use std::rc::Rc;

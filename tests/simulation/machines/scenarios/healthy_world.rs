@@ -1,0 +1,162 @@
+//! The world of healthy rings: random distances, disks and sizes, hot keys with all kinds of commands, and sometimes a
+//! node that restarts, joins or leaves.
+//!
+//! Invariant: no client gets an error, nothing is taken twice, and nothing is lost.
+
+use std::rc::Rc;
+
+use annulus::config::Durability;
+use annulus::seeded_bug::SeededBug;
+use support::harness::Reply;
+
+use super::exchanges::{
+    ADD_JOB, ERROR, Exchange, are_balanced, are_different, exchange, exchange_beside, line_of, pass_token,
+    slow_down, transfer,
+};
+use super::{Scenario, ensure};
+use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::system::OUTSIDE;
+use crate::machines::{operator, simulate};
+use crate::seeds::{Total, fixed_and_fresh, hold, many, number_in_environment};
+
+/// Commands on single keys. Few keys take all of them.
+const HOT: [&str; 18] = [
+    "INCR counter",
+    "GET counter",
+    "GETDEL token",
+    "SET string #",
+    "SET string # EX 100",
+    "GET string",
+    "GET string",
+    "INCR string",
+    "EXPIRE string 100",
+    "GETSET string #",
+    "DEL string",
+    "LPUSH list #",
+    "RPOP list",
+    "LLEN list",
+    "HINCRBY hash f 1",
+    "HGETALL hash",
+    "AT linearizable GET string",
+    "EVAL return(redis.call('INCR',KEYS[1])) 1 string",
+];
+
+/// Requests on several keys.
+const ACROSS_KEYS: [&str; 12] = [
+    ADD_JOB,
+    "LMOVE list taken LEFT RIGHT",
+    "MULTI; HINCRBY hash g 1; LPUSH list #; EXEC",
+    "MULTI; GET string; GET account:0; LLEN list; EXEC",
+    "MULTI; INCR string; SADD set #; EXEC",
+    "WATCH account:1; GET account:1; MULTI; INCR account:1; DECR account:2; EXEC",
+    "AT linearizable MGET account:0 account:1 string",
+    "MSET string # other #",
+    "DEL string other",
+    "SUNIONSTORE union set none",
+    "BLPOP none taken never not 0.01",
+    "HSET session:# f v; EXPIRE session:# 100; PUBLISH news #",
+];
+
+const ACCOUNTS: usize = 4;
+
+fn random_request(number: usize) -> String {
+    let any = |lines: &[&str]| lines[fastrand::usize(..lines.len())].replace('#', &number.to_string());
+    match fastrand::u8(..32) {
+        0 => line_of(12, |it| format!("SET page:{it} {number}; GET page:{it}; HINCRBY hash h 1")),
+        1..5 => transfer(ACCOUNTS),
+        5..14 => any(&ACROSS_KEYS),
+        _ => any(&HOT),
+    }
+}
+
+fn random_layout() -> Layout {
+    let nodes = fastrand::usize(3..=OUTSIDE);
+    Layout {
+        nodes,
+        replicas: if nodes >= 5 && fastrand::u8(..4) == 0 { 5 } else { 3 },
+        workers: fastrand::usize(1..=3),
+        has_few_promises: false,
+        durability: [Durability::Always, Durability::Interval, Durability::None][fastrand::usize(..3)],
+        ..Layout::default()
+    }
+}
+
+/// Restarts another node than the first, has it leave, or has a new one join.
+fn change_a_node(cluster: &Cluster) -> Verdict {
+    let (Layout { nodes, replicas, .. }, node) =
+        (cluster.layout.clone(), fastrand::usize(1..cluster.layout.nodes));
+    match fastrand::u8(..3) {
+        0 if nodes < OUTSIDE => cluster.start(nodes),
+        1 if nodes > replicas.into() => operator::retire(cluster, node, "LEAVE")?,
+        _ => {
+            cluster.stop(node)?;
+            cluster.start(node);
+        }
+    }
+    cluster.wait_until_healthy()
+}
+
+fn use_hot_keys(cluster: &Rc<Cluster>) -> Verdict<Requests> {
+    slow_down(cluster, fastrand::u64(1..=[4, 40][fastrand::usize(..2)]), fastrand::u64(..=30));
+    let request = |cluster: &Cluster, client, number| match client {
+        0 => pass_token(cluster, client, number),
+        _ => random_request(number),
+    };
+    let exchanges = match fastrand::u8(..8) {
+        0 => exchange_beside(cluster, change_a_node, |_, number| random_request(number))?,
+        _ => exchange(cluster, (fastrand::usize(4..=24), 20), request)?,
+    };
+    judge(cluster, &exchanges).map(|()| Requests(exchanges.len()))
+}
+
+fn judge(cluster: &Cluster, exchanges: &[Exchange]) -> Verdict {
+    ["INCR counter", "GETDEL token", "RPOP list", "LMOVE", "HINCRBY hash f", ADD_JOB]
+        .iter()
+        .try_for_each(|it| are_different(exchanges, it))?;
+    for (request, key) in [("INCR counter", "counter"), (ADD_JOB, "ids")] {
+        let counted = Reply::Integer(exchanges.iter().filter(|(line, _)| line == request).count() as i64);
+        ensure(cluster.served(0, &["INCRBY", key, "0"])? == counted, "an increment is lost")?;
+    }
+    are_balanced(cluster, ACCOUNTS)
+}
+
+#[test]
+fn programs_have_more_time_where_replicas_answer_slowly() {
+    let contend = |cluster: &Rc<Cluster>| {
+        slow_down(cluster, 60, 40);
+        let request = |_: &_, client, _| if client < 9 { ADD_JOB } else { "GET ids" }.into();
+        exchange(cluster, (12, 5), request).map(drop)
+    };
+    Scenario(Layout { nodes: 6, durability: Durability::Always, ..Layout::default() }, contend)
+        .holds()
+        .finds(SeededBug::WaitsHaveFixedTime, ERROR)
+        .finds(SeededBug::VisitsNotExtended, ERROR);
+}
+
+#[derive(Default)]
+struct Requests(usize);
+
+impl Total for Requests {
+    fn add(&mut self, other: &Self) {
+        self.0 += other.0;
+    }
+}
+
+fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
+    let (seeds, Requests(requests)) =
+        hold("HEALTHY", seeds, |seed| match simulate(seed, false, random_layout, use_hot_keys) {
+            Ok(requests) => (requests, None),
+            Err(why) => (Requests::default(), Some(why)),
+        });
+    println!("{seeds} seeds of healthy rings: {requests} requests, and no error");
+}
+
+#[test]
+fn hot_keys_of_a_healthy_ring_give_no_error() {
+    match number_in_environment("HEALTHY_SEED") {
+        Some(seed) => {
+            _ = simulate(seed, true, random_layout, use_hot_keys).unwrap_or_else(|why| panic!("{why}"));
+        }
+        None => many("HEALTHY").map_or_else(|| run_and_tell(fixed_and_fresh(10)), run_and_tell),
+    }
+}

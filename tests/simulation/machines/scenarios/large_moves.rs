@@ -1,0 +1,126 @@
+//! A long list that never rests gets new replicas, over links that need several timeouts for a copy of it.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use annulus::seeded_bug::SeededBug;
+use support::harness::Reply;
+
+use super::exchanges::{connect, send_all};
+use super::transactions::key_at;
+use super::{Scenario, ensure};
+use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::faults::set_cut;
+use crate::machines::operator::retire;
+use crate::machines::system::Fate;
+
+const LIST_BYTES: usize = 300_000;
+
+/// Makes the list, of bytes that nothing else has many of, and then lets a link carry 100 KB a second.
+fn fill(cluster: &Cluster, key: &str) -> Verdict {
+    let push = format!("RPUSH {key} {}", vec!["#".repeat(1_000); LIST_BYTES / 1_000].join(" "));
+    send_all(&mut connect(cluster, 0)?, &push)?;
+    cluster.sleep_ms(500);
+    let slow = (Duration::from_millis(2), 200);
+    cluster.system.with_network(|network, _| (network.distance, network.window_bytes) = slow);
+    Ok(())
+}
+
+/// Pushes to the list during a `change`. Fails if a push waits half as long as a copy takes. Returns the copies.
+fn push_during(cluster: &Rc<Cluster>, key: &str, change: fn(&Cluster) -> Verdict) -> Verdict<f64> {
+    let (sent, stops) = (Rc::new(Cell::new(0)), Cell::new(false));
+    let (counts, push) = (Rc::clone(&sent), format!("RPUSH {key} job"));
+    cluster.system.state.borrow_mut().network.filter = Some(Box::new(move |_, _, bytes: &[u8]| {
+        counts.set(counts.get() + bytes.windows(4).filter(|it| it == b"####").count());
+        Fate::Passes
+    }));
+    let verdicts = cluster.at_once(2, move |cluster, client| {
+        if client == 0 {
+            let verdict = change(cluster).and_then(|()| cluster.wait_until_healthy());
+            cluster.sleep_ms(4_000);
+            stops.set(true);
+            return verdict;
+        }
+        let mut open = connect(cluster, 0)?;
+        while !stops.get() {
+            let began = cluster.system.elapsed();
+            send_all(&mut open, &push)?;
+            ensure(
+                cluster.system.elapsed() < began + Duration::from_millis(1_500),
+                "the list is unavailable",
+            )?;
+            cluster.sleep_ms(20);
+        }
+        Ok(())
+    });
+    verdicts.into_iter().collect::<Verdict>()?;
+    Ok(sent.get() as f64 / LIST_BYTES as f64)
+}
+
+fn at_most(most: f64, copies: f64) -> Verdict {
+    ensure(copies.round() <= most, &format!("the list is sent {copies:.1} times"))
+}
+
+fn join(cluster: &Rc<Cluster>) -> Verdict<f64> {
+    fill(cluster, "queue")?;
+    push_during(cluster, "queue", |cluster| {
+        cluster.start(3);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_node_that_joins_gets_a_busy_list_once() {
+    Scenario(Layout::default(), |cluster| at_most(1.0, join(cluster)?))
+        .holds()
+        .finds(SeededBug::BusyValuesFromAllSources, "times")
+        .finds(SeededBug::FutureOwnersGetWholeCells, "times");
+}
+
+fn join_and_leave(cluster: &Rc<Cluster>) -> Verdict {
+    at_most(2.0, join(cluster)?)?;
+    at_most(2.0, push_during(cluster, "queue", |cluster| retire(cluster, 1, "LEAVE"))?)
+}
+
+#[test]
+fn a_busy_list_is_sent_at_most_twice_to_a_new_replica_and_stays_available() {
+    Scenario(Layout::default(), join_and_leave)
+        .holds()
+        .finds(SeededBug::ProposesBeforeCaughtUp, "")
+        .finds(SeededBug::PatchesEndWithTheEpoch, "");
+}
+
+/// A replica has missed the whole list, because it was cut off when that was made.
+fn catch_up_slowly(cluster: &Rc<Cluster>) -> Verdict {
+    let key = key_at(cluster, 1)?;
+    set_cut(cluster, true, |from, to| from != to && (from == 2 || to == 2));
+    cluster.wait_until("the node is taken for unreachable", || cluster.info(0, "links_lost") > Some(0))?;
+    fill(cluster, &key)?;
+    let copies = push_during(cluster, &key, |cluster| {
+        cluster.system.state.borrow_mut().network.reset_some(2, 1.0);
+        set_cut(cluster, false, |from, to| from != to && (from == 2 || to == 2));
+        cluster.sleep_ms(5_000);
+        Ok(())
+    })?;
+    at_most(1.0, copies)
+}
+
+#[test]
+fn a_slow_transfer_to_a_replica_is_not_repeated() {
+    Scenario(Layout::default(), catch_up_slowly).holds().finds(SeededBug::SlowTransferRepeated, "");
+}
+
+#[test]
+fn a_new_replica_gets_a_long_value_that_has_only_just_come_to_rest() {
+    let leave = |cluster: &Rc<Cluster>| {
+        fill(cluster, "queue")?;
+        retire(cluster, 1, "LEAVE")?;
+        let has_it =
+            |node| cluster.call(node, &["AT", "ONE", "TYPE", "queue"]) == Some(Reply::Simple("list".into()));
+        ensure([0, 2, 3].into_iter().all(has_it), "a replica lacks the list")
+    };
+    Scenario(Layout { nodes: 4, has_anti_entropy: false, ..Layout::default() }, leave)
+        .holds()
+        .finds(SeededBug::BusyValueLeftOut, "lacks");
+}
