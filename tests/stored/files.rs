@@ -208,8 +208,15 @@ fn the_files_of_protocol_19_open() {
 }
 
 #[test]
-fn the_mirrors_of_protocols_18_and_19_open_whole() {
-    ["protocol-18/mirror", "protocol-19/mirror"].into_iter().for_each(mirror_opens_whole);
+fn the_files_of_protocol_20_open() {
+    opens("protocol-20", 20, Stores::Collections);
+}
+
+#[test]
+fn the_mirrors_of_protocols_18_to_20_open_whole() {
+    ["protocol-18/mirror", "protocol-19/mirror", "protocol-20/mirror"]
+        .into_iter()
+        .for_each(mirror_opens_whole);
 }
 
 fn mirror_opens_whole(name: &str) {
