@@ -53,6 +53,8 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "CPU time of three nodes for the shapes of requests that are hardest for a cluster"),
         Scenario::new("main-rows", VALKEY, Procedure(headline::main_rows),
             "CPU time, latency and memory for the most common requests, with what is required and what is wanted"),
+        Scenario::new("rings", VALKEY, Rows(headline::rings),
+            "CPU time of rings of three and of six nodes for pipelined requests"),
         Scenario::new("mirror", VALKEY, Procedure(super::mirror::costs),
             "CPU time of a mirror of three for the most common requests, and the time of one connection's write"),
         Scenario::new("sweep", VALKEY, Procedure(sweep::on_one_node),

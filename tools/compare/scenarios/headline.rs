@@ -28,7 +28,7 @@ fn row(run: &Run<'_>, name: &str, command: &str, (connections, pipeline): (u32, 
     let load = |options: &str, command, requests| {
         Load::Benchmark(Benchmark::new(format!("-r {keys} {options}"), command, requests))
     };
-    let making = load("--sequential -c 50 -P 16", if command == INCR { INCR } else { SET }, keys);
+    let making = load("--sequential -c 50 -P 16", if command.contains("key:") { SET } else { command }, keys);
     let load = load(&format!("-c {connections} -P {pipeline}"), command, run.scaled(requests));
     let name = format!("{name}, connections {connections}, pipeline {pipeline}");
     Row { prepare: vec![making], ..Row::new(name, THREE, load) }
@@ -65,6 +65,20 @@ pub(super) fn cliffs(run: &Run<'_>) -> Vec<Row> {
         row("INCR", INCR, (1, 1), 10_000, 2.0),
         locks,
     ]
+}
+
+/// Pipelined requests through one node of three, and through one of six, which is often no replica.
+pub(super) fn rings(run: &Run<'_>) -> Vec<Row> {
+    const HSET: &str = "HSET hash:__rand_int__ field __data__";
+    let requests = [("SET", SET, 0.55), ("GET", GET, 1.3), ("INCR", INCR, 1.6), ("HSET", HSET, 2.5)];
+    let of_ring = |nodes| {
+        requests.map(|(name, command, goal)| Row {
+            servers: Deployment { nodes, ..THREE },
+            goal: (nodes == THREE.nodes).then_some(goal),
+            ..row(run, &format!("{nodes} nodes, {name}"), command, (50, 16), 200_000)
+        })
+    };
+    [3, 6].into_iter().flat_map(of_ring).collect()
 }
 
 fn of_a_cluster(run: &Run<'_>) -> Vec<Row> {

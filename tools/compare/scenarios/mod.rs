@@ -224,6 +224,8 @@ impl<'o> Run<'o> {
     fn start(&mut self, count: usize, adjust: impl Fn(Setup) -> Setup) -> Fallible<Vec<Started>> {
         let mut started = Vec::new();
         for peer in &self.subjects {
+            // A ring of any size has three copies of a key, as has a primary with two replicas.
+            let count = if peer.software == Software::Annulus { count } else { count.min(3) };
             let setup = adjust(peer.setup(count));
             if !peer.is_configurable() && (count > 1 || setup.durability.is_some()) {
                 let name = &peer.name;

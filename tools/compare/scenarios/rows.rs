@@ -18,7 +18,7 @@ pub(super) const CPU: &str = "us of CPU";
 /// The servers of a row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Deployment {
-    /// One server; or so many nodes, beside a primary with its asynchronous replicas.
+    /// One server; or so many nodes, beside a primary with two asynchronous replicas.
     pub(super) nodes: usize,
     pub(super) durability: Option<Durability>,
     pub(super) layout: ClusterLayout,
