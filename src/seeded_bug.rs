@@ -553,8 +553,6 @@ pub enum SeededBug {
     FutureOwnersGetWholeCells,
     /// A proposer sends a cell again while the last transfer is still on its way.
     SlowTransferRepeated,
-    /// A node owns a long and busy value before it has the patches that were made during the transfer.
-    ProposesBeforeCaughtUp,
     /// A replica that has refused a patch for its epoch or its ballot does not get it later.
     PatchesEndWithTheEpoch,
     /// A home that stops goes on taking programs, and says goodbye before it has answered them.

@@ -19,7 +19,3 @@ pub const TURNS_PER_TIMEOUT: u32 = 4;
 pub const BUSY_VALUE_BYTES_MIN: usize = 256 << 10;
 /// See [`BUSY_VALUE_BYTES_MIN`].
 pub const BUSY_FOR: Duration = Duration::from_secs(5);
-/// A node that has received such a value waits so long for its next patch before it owns its new keys, …
-pub const SETTLING_WAIT_MAX: Duration = Duration::from_secs(1);
-/// … unless the value has not changed for so long, the time of its transfer included.
-pub const SETTLED_AFTER: Duration = Duration::from_secs(60);

@@ -13,7 +13,6 @@ use crate::cluster::replica::ReplicaRole;
 use crate::config::CLOCK_AHEAD_MAX;
 use crate::config::control::WAIT_LOG_INTERVAL;
 use crate::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
-use crate::config::streaming::{BUSY_VALUE_BYTES_MIN, SETTLED_AFTER, SETTLING_WAIT_MAX};
 use crate::message::topology::ProtocolVersions;
 use crate::protocol::page::{Page, encode_fetch, encode_fetch_beside};
 use crate::seeded_bug::seeded_bug;
@@ -27,7 +26,7 @@ use crate::server::shared::messages::{ToControl, Whole};
 use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::saving::Doubt;
 use crate::store::{Shareable, Store};
-use crate::types::{Epoch, NodeNumber, Timestamp, Token, Version, WallTime};
+use crate::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
 
 use doubted::{Doubted, Verdict};
 
@@ -43,8 +42,6 @@ pub(crate) struct Recovering {
     wait_logged_at: Timestamp,
     /// The rebalance is paused: no further pages are requested.
     paused: bool,
-    /// The last long value that it has received, and until when it waits for the patches that this has missed.
-    settling: Option<(Token, Version, Timestamp)>,
     since: Timestamp,
     cells: u64,
     limited_log: LimitedLog,
@@ -140,12 +137,6 @@ impl Recovering {
                 return self.limited_log.warn(now, &line);
             }
             self.cells += 1;
-            if cell.value().len() >= BUSY_VALUE_BYTES_MIN
-                && wall < cell.version.stamp.wall().after(SETTLED_AFTER)
-            {
-                let settling = (store.hash(key).token(), cell.version, now.after(SETTLING_WAIT_MAX));
-                self.settling = self.receiving.map(|_| settling);
-            }
         }
         // The source may have determined its latest time before it stored the last of these cells.
         let Page { operation, next, .. } = *page;
@@ -219,7 +210,6 @@ impl Recoveries {
                     .map(|doubt| Doubted::new(doubt, &operations.view, wall)),
                 wait_logged_at: now,
                 paused: false,
-                settling: None,
                 since: now,
                 cells: 0,
                 limited_log: LimitedLog::default(),
@@ -264,14 +254,9 @@ impl Recoveries {
     ) {
         if self.present.as_ref().is_some_and(|recovering| recovering.is_due(now)) {
             let begins = self.present.as_ref().is_some_and(|recovering| recovering.leftovers.is_some());
-            let is_unchanged = |(token, version, until): &mut (Token, Version, Timestamp)| {
-                now < *until && store.version_at(*token) == Some(*version)
-            };
-            let has_settled =
-                self.as_mut().and_then(|it| it.settling.take_if(|it| !is_unchanged(it))).is_some();
             self.fetch(now, operations, cluster, store);
             // Without other replicas, nothing is missing from the beginning.
-            if begins || has_settled {
+            if begins {
                 self.report_if_whole(operations, cluster, store);
             }
         }
@@ -337,12 +322,7 @@ impl Recoveries {
     }
 
     fn report_if_whole(&mut self, operations: &Operations, cluster: &ClusterHandle, store: &Store) {
-        // If this node became the proposer of a value that is behind, it would have to fetch all of it again.
-        let has_settled = |recovering: &Recovering| {
-            seeded_bug!(ProposesBeforeCaughtUp => return true);
-            recovering.settling.is_none()
-        };
-        let recovering = self.present.as_mut().filter(|it| it.leftovers.is_none() && has_settled(it));
+        let recovering = self.present.as_mut().filter(|recovering| recovering.leftovers.is_none());
         let Some(Recovering { machine, receiving, cells, doubted, .. }) = recovering else { return };
         let (view, wall) = (&operations.view, WallTime(operations.outbox.turn.wall_ms));
         machine.report(machine.is_recovered(view), |machine| {
