@@ -172,8 +172,8 @@ pub enum Setting {
 }
 
 /// What `annulus cluster settings --help` says about the rows.
-pub(crate) const ARGUMENT_HELP: &str = "The setting to change: replication-factor, durability, default-level, value-max, \
-    drift-max-ms or operation-timeout-ms";
+pub(crate) const ARGUMENT_HELP: &str = "The setting to change: replication-factor, durability, default-level, \
+    value-max, drift-max-ms or operation-timeout-ms";
 
 impl ClusterRow {
     pub(crate) fn named(name: &str) -> Option<&'static Self> {

@@ -2,7 +2,7 @@
 
 use crate::command::program_error::ProgramError;
 use crate::command::{CommandError, Scan};
-use crate::metrics::ErrorKind;
+use crate::message::failure::Failure;
 use crate::program::Outcome;
 use crate::seeded_bug::seeded_bug;
 use crate::transaction::homes::{Notes, Route};
@@ -32,7 +32,7 @@ impl Sink {
         }
         match result {
             Ok(outcome) => self.answer(job, &Answer::of(outcome)),
-            Err(error) if error.kind() == ErrorKind::Unknown => {
+            Err(CommandError::Replicas(Failure::Unknown(_))) => {
                 seeded_bug!(DoubtfulVisitRepeated => return self.answer(job, &Answer::NeedsMore));
                 self.outputs.push(Output::Answer { tag: job.tag, answer: None });
             }

@@ -3,6 +3,7 @@
 //! Invariant: as long as nodes have the same view, each key has one proposing worker, and it gets each change once.
 //! Rounds are in `proposer`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::coordinator::Coordinator;
@@ -16,7 +17,7 @@ use crate::cluster::coordinator::replicas::Replicas;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposal, Proposed, Report};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Version};
+use crate::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version};
 
 impl Wanted<'_> {
     /// Whether it is a plain write for which the majority of consensus is not enough.
@@ -134,8 +135,20 @@ impl Coordinator {
         // Each proposer sets its own slot and deadline.
         let mut env = common.env(0, true, 0, out);
         act(proposers, &mut env);
-        if !self.common.handover.passed_on.is_empty() {
+        if !self.proposers.passed_on.is_empty() {
             self.forward_passed_on(out);
+        }
+    }
+
+    /// Prepares for the view of another epoch, in which other nodes may have proposed for its keys until `now`.
+    pub(crate) fn expect_handover(&mut self, now: Timestamp) {
+        self.common.handover.before = Some((Arc::clone(&self.common.view), now));
+    }
+
+    #[cold]
+    fn forward_passed_on(&mut self, out: &mut impl Effects) {
+        for passed in std::mem::take(&mut self.proposers.passed_on) {
+            self.agree(&passed.wanted(), out);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The keys that clients of a worker have lately changed by consensus. Replicas may have promised their next ballots, and
-//! would then send a plain write on to the proposer.
+//! The keys that clients of a worker have lately changed by consensus. Replicas may have promised their next ballots,
+//! and would then send a plain write on to the proposer.
 //!
 //! Invariant: this only saves round trips. A key is forgotten when another one takes its place.
 

@@ -3,34 +3,20 @@
 //! Invariant: a check succeeds only if a majority has reported that version as its newest one after the check began, so
 //! it is a linearizable read. It repairs nothing, and a refusal says nothing about the key.
 
-use crate::cluster::coordinator::Coordinator;
-use crate::cluster::coordinator::ask::Ask;
-use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
+use crate::cluster::coordinator::context::{Check, NoAnswer, OperationContext, Step};
 use crate::cluster::coordinator::effects::{Effects, KeyReply};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::message::failure::Cause;
 use crate::message::peer::{Kind, Rank, ReplicaResult, ReplicaTask};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Timestamp, Version};
-
-pub(super) struct Check {
-    version: Version,
-    holders: Set,
-    /// Whether a replica has answered with anything else.
-    is_denied: bool,
-}
-
-impl Coordinator {
-    /// Begins a read whose reply is [`KeyReply::Same`] if the key has this version, and a refusal otherwise.
-    pub fn check<O: Effects>(&mut self, now: Timestamp, ask: &Ask<'_>, version: Version, out: &mut O) {
-        self.common.now = now;
-        let check = Check { version, holders: Set::default(), is_denied: false };
-        self.begin_operation(now, ask, Some(State::Check(check)), out);
-    }
-}
+use crate::types::Version;
 
 impl Check {
+    pub(super) fn new(version: Version) -> Self {
+        Self { version, holders: Set::default(), is_denied: false }
+    }
+
     pub(super) fn start<O: Effects>(&mut self, context: &mut OperationContext, env: &mut Env<'_, O>) -> Step {
         context.new_round(env);
         (self.holders, self.is_denied) = (Set::default(), false);

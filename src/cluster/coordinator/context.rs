@@ -6,7 +6,6 @@
 use bytes::Bytes;
 
 use crate::cluster::coordinator::ask::ClientTag;
-use crate::cluster::coordinator::check::Check;
 use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
@@ -43,6 +42,14 @@ pub(super) enum State {
     BackgroundRepair(BackgroundRepair),
     Forward(Forward),
     Check(Check),
+}
+
+/// The question whether a key still has a version.
+pub(super) struct Check {
+    pub(super) version: Version,
+    pub(super) holders: Set,
+    /// Whether a replica has answered with anything else.
+    pub(super) is_denied: bool,
 }
 
 /// Why an operation continues without an answer.

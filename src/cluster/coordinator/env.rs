@@ -58,7 +58,7 @@ pub(super) struct Env<'a, O> {
     pub(super) prepares_until: &'a mut Timestamp,
     pub(super) evicted_bytes_max: Option<usize>,
     pub(super) keeps: &'a mut u8,
-    pub(super) handover: &'a mut Handover,
+    pub(super) handover: &'a Handover,
     /// Whether this worker proposes for the operation's key.
     pub(super) proposes: bool,
     /// Remaining time of the operation.

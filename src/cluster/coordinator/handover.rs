@@ -6,9 +6,6 @@
 
 use std::sync::Arc;
 
-use crate::cluster::coordinator::Coordinator;
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::proposer::PassedOn;
 use crate::cluster::coordinator::replicas::Replicas;
 use crate::cluster::view::RoutingView;
 use crate::config::coordinator::{HANDOVER_LASTS, HANDOVER_PAUSE};
@@ -18,8 +15,7 @@ use crate::types::{KeyHash, Timestamp};
 #[derive(Default)]
 pub(super) struct Handover {
     /// The view of the epoch before, and when that ended.
-    before: Option<(Arc<RoutingView>, Timestamp)>,
-    pub(super) passed_on: Vec<PassedOn>,
+    pub(super) before: Option<(Arc<RoutingView>, Timestamp)>,
 }
 
 impl Handover {
@@ -37,20 +33,5 @@ impl Handover {
             now < since.after(HANDOVER_PAUSE)
                 && former.is_none_or(|node| node != view.own && view.is_reachable(node))
         })
-    }
-}
-
-impl Coordinator {
-    /// Prepares for the view of another epoch, in which other nodes may have proposed for its keys until `now`.
-    pub(crate) fn expect_handover(&mut self, now: Timestamp) {
-        self.common.handover.before = Some((Arc::clone(&self.common.view), now));
-    }
-
-    /// Forwards what the proposers have passed on.
-    #[cold]
-    pub(super) fn forward_passed_on(&mut self, out: &mut impl Effects) {
-        for passed in std::mem::take(&mut self.common.handover.passed_on) {
-            self.agree(&passed.wanted(), out);
-        }
     }
 }

@@ -61,7 +61,7 @@ use crate::message::peer::{
     LastAcceptance, OperationId, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
 };
 use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, Level, NodeNumber, Timestamp, WallTime, WriterId};
+use crate::types::{KeyHash, Level, NodeNumber, Timestamp, Version, WallTime, WriterId};
 
 pub use ask::{Action, Ask, ClientTag};
 pub use counts::Counts;
@@ -69,7 +69,7 @@ pub use effects::{CellAction, ChangeInput, Effect, Effects, Evaluated, Evaluated
 pub use share::Share;
 
 use claims::is_credible;
-use context::State;
+use context::{Check, State};
 use env::{Common, Env};
 use operation::{Ended, Operation, Progress};
 use paired_reads::PairedRead;
@@ -287,6 +287,12 @@ impl Coordinator {
         {
             self.unsent_reads.add(ask.hash, slot, generation);
         }
+    }
+
+    /// Begins a read whose reply is [`KeyReply::Same`] if the key has this version, and a refusal otherwise.
+    pub fn check<O: Effects>(&mut self, now: Timestamp, ask: &Ask<'_>, version: Version, out: &mut O) {
+        self.common.now = now;
+        self.begin_operation(now, ask, Some(State::Check(Check::new(version))), out);
     }
 
     /// Makes an operation whose time counts from `begun` on, in the state `read` if that is given. Returns its slot and

@@ -1,7 +1,7 @@
 //! Evaluates the programs of an attempt, each on the result of those before.
 //!
-//! Invariant: a worker evaluates only for a moment, and leaves the rest to a helper. A program that fails, or that takes
-//! long, makes the others leave the attempt, so that none fails or waits because of another.
+//! Invariant: a worker evaluates only for a moment, and leaves the rest to a helper. A program that fails, or that
+//! takes long, makes the others leave the attempt, so that none fails or waits because of another.
 
 use std::time::Duration;
 

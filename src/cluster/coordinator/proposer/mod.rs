@@ -124,6 +124,7 @@ pub(super) struct Proposers {
     bytes: usize,
     /// Bytes of the patches that are kept for replicas that have missed them.
     history_bytes: usize,
+    pub(super) passed_on: Vec<PassedOn>,
 }
 
 impl Proposers {
@@ -283,6 +284,9 @@ impl Proposers {
         env.slot = slot;
         env.remaining_ms = proposer.remaining_ms(env.now);
         let result = act(proposer, env);
+        if !proposer.passed_on.is_empty() {
+            self.passed_on.append(&mut proposer.passed_on);
+        }
         self.count = self.count + proposer.waiting() - waiting;
         self.bytes = self.bytes + proposer.waiting_bytes() - waiting_bytes;
         self.history_bytes = self.history_bytes + proposer.history_bytes() - history_bytes;

@@ -53,10 +53,9 @@ use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
 use acceptances::Acceptances;
 use history::PatchHistory;
-use lag::Lag;
+use lag::{Lag, Succession};
 use opening::Opening;
 use promises::Promises;
-use succession::Succession;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
@@ -162,6 +161,8 @@ pub(super) struct Proposer {
     history: PatchHistory,
     lags: Vec<Lag>,
     succession: Succession,
+    /// What is to go to the next proposer.
+    pub(super) passed_on: Vec<super::PassedOn>,
     /// All versions that replicas were asked to accept for the present change.
     attempts: Vec<AcceptAttempt>,
     /// Number of failed rounds for it.
@@ -206,6 +207,7 @@ impl Proposer {
             history: PatchHistory::default(),
             lags: Vec::new(),
             succession: Succession::default(),
+            passed_on: Vec::new(),
             attempts: Vec::new(),
             failures: 0,
             competes_until: Timestamp::default(),

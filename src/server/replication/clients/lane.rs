@@ -1,8 +1,8 @@
 //! Decides which requests of a connection join its series: its one lane for all that must keep its order.
 //!
-//! Invariant: a request joins only if all earlier ones that have no reply are in the series, so the requests take effect
-//! in their order. Scripts, commands of collections and `MULTI` blocks always join. A command of a string or a message
-//! joins at `linearizable`, and otherwise only where it would often have to wait: by itself it costs far less.
+//! Invariant: a request joins only if all earlier ones that have no reply are in the series, so the requests take
+//! effect in their order. Scripts, commands of collections and `MULTI` blocks always join. A command of a string or a
+//! message joins at `linearizable`, and otherwise only where it would often have to wait: by itself it costs far less.
 
 use crate::command::blocking::Shape;
 use crate::command::spec::{Spec, entry, find};

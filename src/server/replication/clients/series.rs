@@ -215,7 +215,7 @@ impl AllSeries {
         }
         operations.outbox.compared = compared;
         let (mut programs, now) = (Vec::new(), WallTime(operations.outbox.turn.wall_ms));
-        // A transaction saves round trips, but takes three times the work. The busier the worker, the more it must save.
+        // A transaction saves round trips, but takes three times the work. On a busy worker it must save more.
         let runs_min = self.series.len().clamp(SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN);
         for session in self.due.drain(..) {
             let series = self.series.get_mut(&session).expect("a series is due once");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::config::coordinator::{CATCH_UP_PAUSE, CATCH_UP_PAUSE_DOUBLINGS_MAX};
 use crate::message::peer::{Kind, ReplicaRefusal, ReplicaResult, Summary};
-use crate::types::{Timestamp, Version};
+use crate::types::{NodeNumber, Timestamp, Version};
 
 /// A message that brings a replica up to date.
 #[derive(Clone, Copy)]
@@ -39,6 +39,15 @@ pub(super) struct Lag {
 /// Whether a round began before another one. Their numbers wrap around.
 const fn is_before(round: u32, other: u32) -> bool {
     round.wrapping_sub(other).cast_signed() < 0
+}
+
+/// What the replicas must get even if another node proposes next.
+#[derive(Default)]
+pub(super) struct Succession {
+    /// The last cell that a majority was known to hold, in any epoch. It counts only with the patches in the history.
+    pub(super) chosen: Option<Summary>,
+    /// The replicas that have refused a patch although they had its base, each with the base of that patch.
+    pub(super) owed: Vec<(NodeNumber, Version)>,
 }
 
 impl Lag {

@@ -11,22 +11,14 @@ use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::config::coordinator::RESTS_FOR_PATCHES_MAX;
 use crate::config::streaming::BUSY_VALUE_BYTES_MIN;
-use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask, Summary};
+use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Stamp, Version};
-
-#[derive(Default)]
-pub(super) struct Succession {
-    /// The last cell that a majority was known to hold, in any epoch. It counts only with the patches in the history.
-    pub(super) chosen: Option<Summary>,
-    /// The replicas that have refused a patch although they had its base, each with the base of that patch.
-    owed: Vec<(NodeNumber, Version)>,
-}
+use crate::types::{NodeNumber, Stamp};
 
 impl Proposer {
     /// Passes on all that waits, if another node has become the proposer. No round may be in progress.
     #[cold]
-    pub(super) fn pass_on<O>(&mut self, env: &mut Env<'_, O>) {
+    pub(super) fn pass_on<O>(&mut self, env: &Env<'_, O>) {
         seeded_bug!(FormerProposerCompetes => return);
         if self.replicas.proposer(env.view).is_none_or(|node| node == env.view.own) {
             return;
@@ -38,7 +30,7 @@ impl Proposer {
             if change.proposed.above() > Stamp::default() {
                 place += 1;
             } else if let Some(change) = self.take(place) {
-                env.handover.passed_on.push(PassedOn { key: self.key[..].into(), hash: self.hash, change });
+                self.passed_on.push(PassedOn { key: self.key[..].into(), hash: self.hash, change });
             }
         }
     }
