@@ -54,7 +54,7 @@ impl Placement for Empty {
     }
 
     fn has_homes(&self) -> bool {
-        false
+        true
     }
 }
 
