@@ -27,7 +27,7 @@ impl Proposer {
         let mut place = 0;
         while let Some(change) = self.queue.get(place) {
             // Only this proposer knows whether it has built on a copy of such a write.
-            if change.proposed.above() > Stamp::default() {
+            if change.traces.touched || change.proposed.above() > Stamp::default() {
                 place += 1;
             } else if let Some(change) = self.take(place) {
                 self.passed_on.push(PassedOn { key: self.key[..].into(), hash: self.hash, change });
