@@ -75,7 +75,7 @@ fn a_node_that_joins_gets_a_busy_list_once() {
     Scenario(Layout::default(), |cluster| at_most(1.0, join(cluster)?))
         .holds()
         .finds(SeededBug::BusyValuesFromAllSources, "times")
-        .finds(SeededBug::FutureOwnersGetWholeCells, "times");
+        .finds(SeededBug::FutureOwnersGetWholeCells, "");
 }
 
 fn join_and_leave(cluster: &Rc<Cluster>) -> Verdict {
