@@ -7,7 +7,7 @@ use std::time::Duration;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::exchanges::{connect, send_all};
+use super::exchanges::{ERROR, connect, send_all};
 use super::transactions::key_at;
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
@@ -75,7 +75,7 @@ fn a_node_that_joins_gets_a_busy_list_once() {
     Scenario(Layout::default(), |cluster| at_most(1.0, join(cluster)?))
         .holds()
         .finds(SeededBug::BusyValuesFromAllSources, "times")
-        .finds(SeededBug::FutureOwnersGetWholeCells, "");
+        .finds(SeededBug::FutureOwnersGetWholeCells, ERROR);
 }
 
 fn join_and_leave(cluster: &Rc<Cluster>) -> Verdict {
