@@ -25,7 +25,6 @@ mod layers;
 mod libraries;
 mod merge;
 mod rdb;
-pub(crate) mod rdb_values;
 mod restore;
 mod saved_key;
 mod store;

@@ -11,7 +11,7 @@ use bytesize::ByteSize;
 use clap::Args;
 use serde_json::json;
 
-use crate::backup::rdb_values::{RdbFormat, put_number, put_string, put_value};
+use crate::command::rdb::encode::{RdbFormat, put_number, put_string, put_value};
 use crate::backup::{FileDraft, FileEntry, SavedKey, directory_of};
 use crate::cli::backup::{Destination, KeySource, Progress, temporary_backup};
 use crate::cli::clock::wall_time;

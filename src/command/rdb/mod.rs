@@ -7,6 +7,8 @@
 //! Source: the files of Redis 2 to 8.8 and Valkey 7 to 9.1. The templates of hashes follow descriptions of Redis 8.10.
 
 mod crc64;
+#[cfg(feature = "cli")]
+pub(crate) mod encode;
 mod input;
 pub(crate) mod libraries;
 mod packed;
