@@ -4,10 +4,14 @@
 
 use std::time::Duration;
 
+use crate::config::KEY_BYTES_MAX;
 use crate::config::link::{HEARTBEAT_INTERVAL, SILENCE_MAX};
 
 /// Maximum length of a channel's name.
 pub const NAME_BYTES_MAX: usize = 4 << 10;
+
+/// The same for the channel on which the events of a key are published.
+pub const ANNOUNCING_NAME_BYTES_MAX: usize = KEY_BYTES_MAX + "__keyspace@15__:".len();
 
 /// Maximum length of a pattern for channels.
 pub const PATTERN_BYTES_MAX: usize = 512;

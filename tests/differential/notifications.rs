@@ -53,8 +53,6 @@ fn differs(program: &[Command], is_ring: bool) -> bool {
         has("msetex") && (has("exat") || has("pxat") || has("keepttl"))
             // Valkey announces BITFIELD by its single writes, and Annulus by the value that they leave.
             || has("bitfield")
-            // No channel has a name above 4,096 bytes, so such a key is announced only on `__keyevent`.
-            || command.get(1).is_some_and(|key| key.len() > 4096 - "__keyspace@15__:".len())
             // Valkey announces another key if that of HSETEX is named like a condition.
             || has("hsetex") && ["nx", "xx", "fnx", "fxx"].into_iter().any(has_key)
             // A ring writes a key once that MSET names twice.

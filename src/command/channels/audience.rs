@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::command::budget::Budget;
 use crate::command::glob::{Pattern, Search};
-use crate::config::channels::NAME_BYTES_MAX;
+use crate::config::channels::ANNOUNCING_NAME_BYTES_MAX;
 use crate::config::work::STEPS_PER_PATTERN;
 use crate::message::peer::Subscription;
 
@@ -35,7 +35,7 @@ impl<L: Ord + Copy> Audience<L> {
     pub(crate) fn set(&mut self, kind: Subscription, name: &Bytes, listener: L, subscribers: u32) -> u32 {
         let entries = &mut self.0[kind as usize];
         if subscribers > 0 {
-            let compile = || Box::new(Pattern::new(name, NAME_BYTES_MAX));
+            let compile = || Box::new(Pattern::new(name, ANNOUNCING_NAME_BYTES_MAX));
             let new = || Entry {
                 listeners: Listeners::new(),
                 pattern: (kind == Subscription::Pattern).then(compile),

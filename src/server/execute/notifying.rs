@@ -4,9 +4,10 @@
 //! any later message or subscription. They wait for all changes so far to be saved. In a ring, the worker that proposes
 //! for a key publishes its events, so they share one stream to each node.
 
-use crate::command::budget::Budget;
+use crate::config::channels::NAME_BYTES_MAX;
 use crate::message::notification::{EventList, KeyEvent};
 use crate::message::peer::Publication;
+use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::publishing::Publishing;
@@ -49,9 +50,11 @@ impl Publishing {
             for part in [&prefix[..], digits.format(space.number()).as_bytes(), b"__:", subject] {
                 self.channel.extend_from_slice(part);
             }
-            let mut route = shared.channels.route(&self.channel, false, &mut Budget::unlimited());
+            let mut route = shared.channels.route_event(&self.channel);
             // Another node would close a link that carries a longer message.
-            if content.len() > shared.settings.value_bytes_max() {
+            let is_new =
+                self.channel.len() > NAME_BYTES_MAX && shared.programs.protocol.get() < ProtocolVersions::V22;
+            if is_new || content.len() > shared.settings.value_bytes_max() {
                 route.nodes.clear();
             }
             if !route.has_receivers() {

@@ -186,6 +186,11 @@ impl Channels {
         }
     }
 
+    /// The same for the event of a key, whose channel may have a longer name.
+    pub(crate) fn route_event(&self, channel: &[u8]) -> Route {
+        self.read().route(channel, false, &mut Budget::unlimited())
+    }
+
     /// Keeps the other workers from posting their clients' messages meanwhile. On a standalone node it has the latest
     /// moment at which a message was published.
     pub(crate) fn in_order(&self) -> MutexGuard<'_, Moment> {
