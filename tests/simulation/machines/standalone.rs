@@ -86,7 +86,7 @@ fn work(cluster: &Rc<Cluster>, workload: &Rc<Workload>, crashes: bool) -> Verdic
 
 /// Records a history from an empty database on, and judges it.
 fn judge_a_history(cluster: &Rc<Cluster>) -> Verdict<Tally> {
-    let workload = Rc::new(Workload::new(if fastrand::bool() { Mix::Lasting } else { Mix::Expiring }));
+    let workload = Rc::new(Workload::new(if fastrand::bool() { Mix::Lasting } else { Mix::ExpiringField }));
     let crashes = cluster.layout.durability != Durability::None && fastrand::u8(..3) > 0;
     cluster.served(0, &["FLUSHALL"])?;
     let (mut subscribers, complete) = (Vec::new(), Rc::new(RefCell::new(Vec::new())));
@@ -146,7 +146,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         done > 400 * seeds && unknown > 0 && tally.of("aborted") > 0 && tally.of("refused") == 0,
         "{tally:?}"
     );
-    assert_eq!(tally.lacks(Mix::Expiring), [""; 0]);
+    assert_eq!(tally.lacks(Mix::ExpiringField), [""; 0]);
 }
 
 #[test]

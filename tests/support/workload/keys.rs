@@ -8,7 +8,7 @@ use annulus::history::Key;
 /// The strings that any client reads and writes.
 pub(super) const STRINGS: [&str; 4] = ["string:0", "string:1", "string:2", "string:3"];
 
-/// The only key that expires. Nothing is appended to it, because that would keep its expiry time.
+/// The only key that expires as a whole. Nothing is appended to it, because that would keep its expiry time.
 pub(super) const EXPIRING: &str = "expiring";
 
 /// The collections that have fields. `places` is a geospatial index, and `sketch` a HyperLogLog.

@@ -127,7 +127,9 @@ impl<'m> Meaning<'m> {
             ["APPEND", name, value] => self.count(whole(&[name]), usize::from(number(reply)? > value.len())),
             ["RPUSH", name, _] => self.count(whole(&[name]), usize::from(number(reply)? > 1)),
             ["DEL" | "UNLINK" | "EXISTS" | "TOUCH", ref names @ ..] => {
-                self.count(whole(names), number(reply)?)
+                let (sure, count): (Vec<_>, _) =
+                    (names.iter().filter(|name| !self.may_linger(name)).collect(), number(reply)?);
+                self.count_within(whole(&sure), count.saturating_sub(names.len() - sure.len()), count)
             }
             ["HSET", name, ref pairs @ ..] => {
                 self.count_new(name, &pairs.iter().copied().step_by(2).collect::<Vec<_>>(), reply)
@@ -154,10 +156,14 @@ impl<'m> Meaning<'m> {
                 self.list(&FIELDS, each(name, &FIELDS), reply)
             }
             ["KEYS", _] => self.list(self.names, whole(self.names), reply),
-            ["DBSIZE"] if self.mix == Mix::Expiring => {
-                let lasting = self.names.iter().filter(|name| *name != EXPIRING);
-                let size = number(reply)?;
-                self.count_within(whole(&lasting.collect::<Vec<_>>()), size.saturating_sub(1), size)
+            ["DBSIZE"] if matches!(self.mix, Mix::Expiring | Mix::ExpiringField) => {
+                let lasting = self.names.iter().filter(|name| *name != EXPIRING && !self.may_linger(name));
+                let (lasting, size) = (lasting.collect::<Vec<_>>(), number(reply)?);
+                self.count_within(
+                    whole(&lasting),
+                    size.saturating_sub(1 + usize::from(self.may_linger("hash"))),
+                    size,
+                )
             }
             ["DBSIZE"] => self.count(whole(self.names), number(reply)?),
             ["TIME"] => {
@@ -270,7 +276,15 @@ impl<'m> Meaning<'m> {
         let exist: Vec<usize> =
             names.iter().map(|name| usize::from(listed.contains(&name.as_ref()))).collect();
         (exist.iter().sum::<usize>() == listed.len()).then_some(())?;
-        things.into_iter().zip(exist).try_for_each(|(thing, exists)| self.count(vec![thing], exists))
+        things.into_iter().zip(exist).zip(names).try_for_each(|((thing, exists), name)| {
+            let least = if self.may_linger(name.as_ref()) { 0 } else { exists };
+            self.count_within(vec![thing], least, exists)
+        })
+    }
+
+    /// Whether a key may exist without a part. As in Valkey, a hash stays until its expired fields are removed.
+    fn may_linger(&self, name: &str) -> bool {
+        self.mix == Mix::ExpiringField && name == "hash"
     }
 
     /// Adds a reply that says how many of these fields did not exist.

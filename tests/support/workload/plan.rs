@@ -75,6 +75,8 @@ const OF_EXPIRY: &[Row] = &[
     (4, "MGET $s expiring"),
 ];
 
+const OF_FIELD_EXPIRY: &[Row] = &[(2, "HSETEX hash PX 2 FIELDS 1 g #,")];
+
 /// What makes sense only outside of transactions and scripts. What a move to the client's own key has found shows in
 /// the next reply.
 const OUTSIDE_PROGRAMS: &[Row] = &[
@@ -117,6 +119,8 @@ pub enum Mix {
     Lasting,
     /// The same with a key that expires. `DBSIZE` may count it after that, as in Redis, and is judged less strictly.
     Expiring,
+    /// The same with a field that expires too. Only the simulator's histories are short enough for that search.
+    ExpiringField,
     /// Commands of hashes, sets, sorted sets and streams, one request at a time. A ring orders these too.
     Collections,
 }
@@ -126,6 +130,7 @@ impl Mix {
         match self {
             Self::Lasting => vec![OF_STRINGS, OF_COLLECTIONS, OF_LISTS, special],
             Self::Expiring => vec![OF_STRINGS, OF_COLLECTIONS, OF_LISTS, OF_EXPIRY, special],
+            Self::ExpiringField => [Self::Expiring.tables(special), vec![OF_FIELD_EXPIRY]].concat(),
             Self::Collections => vec![OF_COLLECTIONS],
         }
     }

@@ -32,8 +32,9 @@ pub(super) struct Histories {
 
 impl Default for Histories {
     fn default() -> Self {
-        let new =
-            |_| (Workload::new(if fastrand::bool() { Mix::Lasting } else { Mix::Expiring }), Cell::new(0));
+        let new = |_| {
+            (Workload::new(if fastrand::bool() { Mix::Lasting } else { Mix::ExpiringField }), Cell::new(0))
+        };
         Self { workloads: std::array::from_fn(new), pipelines: Cell::new(0) }
     }
 }

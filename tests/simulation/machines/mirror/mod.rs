@@ -176,7 +176,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         let names = Hit::all().into_iter().map(|hit| hit.to_string());
         let mut events = names.chain(["copies", "rewinds", "evicted"].map(String::from));
         assert_eq!(events.find(|what| count.of(what) == 0), None);
-        assert_eq!(count.requests.lacks(Mix::Expiring), [""; 0]);
+        assert_eq!(count.requests.lacks(Mix::ExpiringField), [""; 0]);
     }
 }
 
