@@ -1,5 +1,7 @@
 //! Where replies may differ, and why. Whatever is not listed here must be the same to the byte.
 
+use annulus::config::work::QUOTED_OPTION_BYTES_MAX;
+
 use crate::differential::servers::bulks;
 use crate::differential::tree::Tree;
 
@@ -187,10 +189,17 @@ pub(crate) fn judge(command: &[Vec<u8>], expected: &[u8], actual: &[u8]) -> Resu
         _ if expected == actual => Ok(()),
         // The errors of streams quote arguments as UTF-8 here.
         _ if quotes_argument(expected) && String::from_utf8_lossy(expected).as_bytes() == actual => Ok(()),
+        _ if is_cut_quotation(expected, actual) => Ok(()),
         Some(exception) => (exception.agree)(expected, actual),
         None if has_scores(command) && unsigned_zeros(expected) == unsigned_zeros(actual) => Ok(()),
         None => Err(differ(expected, actual)),
     }
+}
+
+/// Whether both are one error, in which Annulus quotes only the first 4,096 bytes of a wrong word.
+fn is_cut_quotation(expected: &[u8], actual: &[u8]) -> bool {
+    let quoted = actual.strip_suffix(b"\r\n").filter(|text| text.len() > QUOTED_OPTION_BYTES_MAX);
+    actual.starts_with(b"-ERR ") && quoted.is_some_and(|text| expected.starts_with(text))
 }
 
 fn quotes_argument(reply: &[u8]) -> bool {

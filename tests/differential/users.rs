@@ -112,8 +112,8 @@ fn words(parts: &[&str]) -> Vec<Vec<u8>> {
 
 /// Whether a command with movable keys is malformed. It fails whatever a server takes for its keys.
 fn has_no_certain_keys(connection: &mut Connection, command: &[Vec<u8>]) -> bool {
-    let movable = ["xread", "xreadgroup", "zdiffstore", "zinterstore", "zunionstore"];
-    movable.iter().any(|name| is(&command[0], name)) && connection.ask(command).starts_with(b"-ERR ")
+    let info = connection.ask(&[b"COMMAND".to_vec(), b"INFO".to_vec(), command[0].clone()]);
+    String::from_utf8_lossy(&info).contains("movablekeys") && connection.ask(command).starts_with(b"-ERR ")
 }
 
 #[test]

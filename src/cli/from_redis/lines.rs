@@ -13,7 +13,7 @@ use crate::protocol::resp::inline::next_word;
 const DEPTH_MAX: usize = 8;
 const LINES_MAX: usize = 100_000;
 
-/// Linux allows no longer name of a file.
+/// The maximum length of a file's name on Linux.
 const NAME_BYTES_MAX: usize = 255;
 
 /// A line that is no comment. Its name is in small letters.
