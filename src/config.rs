@@ -7,6 +7,7 @@ pub mod anti_entropy;
 pub mod background;
 pub mod blocking;
 pub mod cache;
+pub mod capture;
 pub mod channels;
 pub mod client;
 pub mod control;
@@ -393,6 +394,12 @@ pub mod store {
     /// Number of memory domains. Threads in different domains allocate and count cells without contention; further
     /// threads share domains.
     pub const DOMAINS: usize = 16;
+
+    /// From this size on, the store notes where its largest keys are.
+    pub const LARGE_BYTES_MIN: usize = 1 << 10;
+
+    /// A search for them ends after so many cells.
+    pub const LARGEST_WALKED_MAX: usize = 200_000;
 
     /// Number of parts in which the cells of the whole store are counted, so that workers rarely write the same one.
     pub const COUNTED_STRIPES: usize = 32;

@@ -76,3 +76,12 @@ pub const FILLED_SHARE_MAX: f64 = 0.95;
 
 /// The disk space that received keys need, as a multiple of their memory: they are logged, and then in a snapshot.
 pub const RECEIVED_DISK_FACTOR: u64 = 2;
+
+/// Number of the largest keys, and of the awaited ones, that a node names in a survey.
+pub const CULPRITS_SHOWN: usize = 5;
+
+/// A search for the awaited keys looks at so many keys.
+pub const AWAITED_COMPARED_MAX: usize = 10_000;
+
+/// A lock is named when it has outlived the deadline of its transaction by so many milliseconds.
+pub const LOCK_STAYS_MS: u64 = 1000;

@@ -32,7 +32,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[inline]
     pub(super) fn find(table: &'t Table, shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
         if table.journal.minds_reads() {
-            table.note_access(hash, key);
+            table.note_entry(&shard, hash, key);
         }
         let bucket = shard.find(hash.0, |(cell, _)| cell.has_key(key));
         Self { table, shard, index, hash, bucket }
@@ -119,6 +119,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         self.note_expiry(&cell);
         self.table.notes.spaces.exchange(self.index, present, &cell);
         self.table.count_if_timed(&cell, 1);
+        self.table.notes.note_size(self.index, cell.charged_bytes());
         if let Some(present) = self.cell_mut() {
             return (Some(mem::replace(present, cell)), 0);
         }
@@ -164,6 +165,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
             self.note_expiry(cell);
             self.note_fields(cell.value_type(), cell.value());
             self.table.count_if_timed(cell, 1);
+            self.table.notes.note_size(self.index, cell.charged_bytes());
         }
         self.count_use();
         self.cell().into_iter().for_each(|cell| self.record_patched(cell, base, patch));

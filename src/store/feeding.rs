@@ -1,5 +1,6 @@
 //! Adds the changes of the table to the feed while that is followed, and hands the feed to the workers. The
-//! [claims](super::claims) learn of each change at the same place, and so does the count of timed hashes.
+//! [claims](super::claims) and [captures](super::capture) learn of each change at the same place, and so does the
+//! count of timed hashes.
 
 use std::cell::Cell as ThreadCell;
 
@@ -27,9 +28,12 @@ impl Table {
     #[inline]
     pub(super) fn feed_stored(&self, cell: &Cell) {
         self.tell_claims_of_change(cell.key());
+        let has_expired = || cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone);
+        if self.journal.has_captures() && !has_expired() {
+            self.tell_captures_of_change(cell.key());
+        }
         if self.journal.is_followed() {
-            let has_expired = cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone);
-            self.feed.add(cell.key(), (!has_expired).then(|| cell.version()), AUTHOR.get());
+            self.feed.add(cell.key(), (!has_expired()).then(|| cell.version()), AUTHOR.get());
         }
     }
 
@@ -37,6 +41,9 @@ impl Table {
     #[inline]
     pub(super) fn feed_removed(&self, cell: &Cell) {
         self.tell_claims_of_change(cell.key());
+        if self.journal.has_captures() {
+            self.tell_captures_of_change(cell.key());
+        }
         if self.journal.is_followed() {
             self.feed.add(cell.key(), None, AUTHOR.get());
         }
@@ -46,6 +53,9 @@ impl Table {
     #[inline]
     pub(super) fn feed_lost(&self, cell: &Cell) {
         self.tell_claims_of_change(cell.key());
+        if self.journal.has_captures() {
+            self.tell_captures_of_loss(cell);
+        }
         if self.journal.is_followed() {
             self.feed.add(cell.key(), None, None);
         }

@@ -111,6 +111,20 @@ impl Records {
         self.short.len() + self.long_bytes
     }
 
+    /// The same without the long values, which are shared.
+    pub(super) const fn copied_bytes(&self) -> usize {
+        self.short.len()
+    }
+
+    /// The parts that they consist of.
+    pub fn into_parts(self) -> impl Iterator<Item = Bytes> {
+        let (mut short, mut taken, mut parts) = (Bytes::from(self.short), 0, Vec::new());
+        for (at, value) in self.long {
+            parts.extend([short.split_to(at - mem::replace(&mut taken, at)), value]);
+        }
+        parts.into_iter().chain([short]).filter(|part| !part.is_empty())
+    }
+
     /// Appends the parts that they consist of to `parts`.
     pub fn add_parts<'a>(&'a self, parts: &mut Vec<&'a [u8]>) {
         let mut from = 0;
@@ -163,12 +177,13 @@ struct Domain {
     records: Records,
 }
 
-/// The commit log, the feed of changes for clients that cache, the counts of uses in cache mode, and the claims of
-/// large programs.
+/// The commit log, the feed of changes for clients that cache, the counts of uses in cache mode, the claims of large
+/// programs, and the captures of backups.
 const LOG: u8 = 1;
 const FEED: u8 = 2;
 const USES: u8 = 4;
 const CLAIMS: u8 = 8;
+const CAPTURES: u8 = 16;
 
 /// The disk of this node, and those of followers without which a mirror's primary has no majority.
 const OWN_DISK: u8 = 1;
@@ -177,8 +192,8 @@ const NEEDED_DISKS: u8 = 2;
 /// The journal of a store.
 #[derive(Default)]
 pub struct Journal {
-    /// Who is told of changes: any of [`LOG`], [`FEED`], [`USES`] and [`CLAIMS`]. One test tells a write that nobody
-    /// is.
+    /// Who is told of changes: any of [`LOG`], [`FEED`], [`USES`], [`CLAIMS`] and [`CAPTURES`]. One test tells a write
+    /// that nobody is.
     listeners: AtomicU8,
     /// The files lack what was stored before it began to record.
     is_partial: AtomicBool,
@@ -309,10 +324,10 @@ impl Journal {
         self.listeners.load(Ordering::Relaxed) & USES != 0
     }
 
-    /// Whether a read must be counted or told to claims, or may have to wait until a change is saved.
+    /// Whether a read must be counted, or told to claims or captures, or may have to wait until a change is saved.
     #[inline]
     pub(super) fn minds_reads(&self) -> bool {
-        self.listeners.load(Ordering::Relaxed) & (LOG | USES | CLAIMS) != 0
+        self.listeners.load(Ordering::Relaxed) & (LOG | USES | CLAIMS | CAPTURES) != 0
     }
 
     /// Whether any program has a claim.
@@ -328,6 +343,19 @@ impl Journal {
         };
     }
 
+    /// Whether a backup has a capture.
+    #[inline]
+    pub(super) fn has_captures(&self) -> bool {
+        self.listeners.load(Ordering::Relaxed) & CAPTURES != 0
+    }
+
+    pub(super) fn set_has_captures(&self, has_captures: bool) {
+        match has_captures {
+            true => self.listeners.fetch_or(CAPTURES, Ordering::SeqCst),
+            false => self.listeners.fetch_and(!CAPTURES, Ordering::SeqCst),
+        };
+    }
+
     pub(super) fn set_counts_uses(&self, counts_uses: bool) {
         match counts_uses {
             true => self.listeners.fetch_or(USES, Ordering::Relaxed),
@@ -335,7 +363,7 @@ impl Journal {
         };
     }
 
-    /// Whether changes are recorded, followed, counted or claimed.
+    /// Whether changes are recorded, followed, counted, claimed or captured.
     #[inline]
     pub(super) fn has_listeners(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) != 0

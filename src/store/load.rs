@@ -83,6 +83,12 @@ impl<'s> Loader<'s> {
         self.position
     }
 
+    /// The highest stamp that it has met.
+    #[must_use]
+    pub const fn latest(&self) -> Stamp {
+        self.latest
+    }
+
     /// Divides the shards among `count` loaders. Each must get all groups, and all must be finished after the last.
     pub fn divide(self, count: usize) -> impl Iterator<Item = Self> {
         let memory_bytes_max = self.limit_afterwards();

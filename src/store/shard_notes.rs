@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
 
+use crate::config::store::LARGE_BYTES_MIN;
 use crate::store::space_counts::SpaceCounts;
 use crate::store::timed_hashes::TimedHashes;
 use crate::types::{Stamp, WallTime};
@@ -59,6 +60,8 @@ pub(super) struct ShardNotes {
     highest: Box<[AtomicU64]>,
     /// Whether any cell has changed since a snapshot asked. Stored cells count only while the journal records them.
     changed: Box<[AtomicBool]>,
+    /// No large cell of the shard has more bytes.
+    largest: Box<[AtomicU32]>,
 }
 
 impl ShardNotes {
@@ -80,6 +83,7 @@ impl ShardNotes {
             written: flags(),
             highest: numbers(),
             changed: flags(),
+            largest: counts(),
         }
     }
 
@@ -189,6 +193,23 @@ impl ShardNotes {
     /// Whether a cell has changed since the last call.
     pub(super) fn take_changed(&self, shard: usize) -> bool {
         self.changed[shard].swap(false, Ordering::Relaxed)
+    }
+
+    /// Records the size of a stored cell.
+    #[inline]
+    pub(super) fn note_size(&self, shard: usize, bytes: usize) {
+        if bytes >= LARGE_BYTES_MIN && bytes > self.largest(shard) {
+            self.set_largest(shard, bytes);
+        }
+    }
+
+    /// An upper bound of the sizes of a shard's large cells.
+    pub(super) fn largest(&self, shard: usize) -> usize {
+        self.largest[shard].load(Ordering::Relaxed) as usize
+    }
+
+    pub(super) fn set_largest(&self, shard: usize, bytes: usize) {
+        self.largest[shard].store(bytes as u32, Ordering::Relaxed);
     }
 
     /// Records that a replica has stored a cell. Mostly the flag is set already, and is only read.

@@ -10,6 +10,7 @@ use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, 
 use crate::message::peer::{Cell as PeerCell, HeldSpan};
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
+use crate::space::Space;
 use crate::store::cell::Cell;
 use crate::store::compare::hash_of;
 use crate::store::memory::hollow_bytes;
@@ -55,6 +56,18 @@ impl Store {
         let span =
             |shard| TokenSpan { first: self.table.first_token(shard), last: self.table.last_token(shard) };
         shards.map(span).for_each(changed);
+    }
+
+    /// The values of a space that never expire, and whose keys are `wanted`.
+    pub fn lasting_values(&self, space: Space, wanted: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
+        let mut values = Vec::new();
+        for shard in (0..self.table.shards()).filter(|shard| !self.table.lacks(*shard, None, space.into())) {
+            self.table.for_each_in(shard, None, space.into(), |cells| {
+                let cells = cells.filter(|(_, cell)| cell.never_expires() && wanted(cell.key()));
+                values.extend(cells.map(|(_, cell)| cell.value().to_vec()));
+            });
+        }
+        values
     }
 
     /// The highest stamp of a cell that was removed without a tombstone.

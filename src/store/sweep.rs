@@ -199,6 +199,12 @@ impl Store {
         Garbage { taken, memory: Arc::clone(&self.memory), reserves: self.memory.reserved_bytes() > 0 }
     }
 
+    /// The same for a client. The commit log tells the time of the flush by its stamp.
+    pub fn flush_at(&self, spaces: Spaces, now: WallTime) -> Garbage {
+        self.table.note_issued(Stamp::last_of(WallTime(now.0.saturating_sub(1))));
+        self.flush(spaces)
+    }
+
     /// The same for a replica, which has no version beyond `latest`. It refuses all versions up to then, so that
     /// the versions of a key still rise. That includes repairs: a replica that was emptied earlier may have taken a
     /// lower version than this one has acknowledged since, and a read must have the key agreed on anew instead of

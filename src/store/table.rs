@@ -28,6 +28,7 @@ use crate::space::Spaces;
 use crate::store::absences::Absences;
 use crate::store::announcements::Announcements;
 use crate::store::arcs::Arcs;
+use crate::store::capture::Captures;
 use crate::store::cell::Cell;
 use crate::store::changes::Feed;
 use crate::store::claims::Claims;
@@ -72,6 +73,7 @@ pub(super) struct Table {
     pub(super) feed: Feed,
     pub(super) announcements: Announcements,
     pub(super) claims: Claims,
+    pub(super) captures: Captures,
     pub(super) uses: CachePadded<Uses>,
     pub(super) absences: Arc<Absences>,
     /// An upper bound of all stamps issued for cells. It is up to a millisecond ahead, so that it is rarely written.
@@ -95,6 +97,7 @@ impl Table {
             feed: Feed::default(),
             announcements: Announcements::default(),
             claims: Claims::default(),
+            captures: Captures::default(),
             uses: CachePadded::default(),
             absences: Arc::default(),
             issued: CachePadded::default(),
@@ -201,9 +204,20 @@ impl Table {
 
     /// Tells the journal and the claims that a command looks at a key, under the lock of its shard.
     #[inline(never)]
-    pub(super) fn note_access(&self, hash: KeyHash, key: &[u8]) {
+    fn note_access(&self, hash: KeyHash, key: &[u8]) {
         self.journal.note_seen(hash);
         self.tell_claims_of_read(hash, key, None);
+    }
+
+    /// The same for a command that may change the key, whose cell the captures may need first.
+    #[inline(never)]
+    pub(super) fn note_entry(&self, shard: &Shard, hash: KeyHash, key: &[u8]) {
+        self.journal.note_seen(hash);
+        self.tell_claims_of_read(hash, key, None);
+        if self.journal.has_captures() {
+            let cell = shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell);
+            self.keep_for_captures(self.shard_of(hash.token()), key, cell);
+        }
     }
 
     /// The slot of the key. The shard is locked exclusively until the entry is dropped.
@@ -458,7 +472,7 @@ impl Table {
 }
 
 /// The cells of a table.
-fn cells_of(table: &Shard) -> impl Iterator<Item = &Cell> {
+pub(super) fn cells_of(table: &Shard) -> impl Iterator<Item = &Cell> {
     // SAFETY: the table is borrowed, and so neither changed nor dropped, as long as the iterator and its cells are.
     unsafe { table.iter().map(|bucket| &bucket.as_ref().0) }
 }

@@ -3,6 +3,7 @@
 //! All tests use `Store`'s public operations. A failing random test prints its seed.
 
 mod cache;
+mod capture;
 mod dead;
 mod expiry;
 mod limit;

@@ -20,7 +20,7 @@ const MOVED_SHARE: usize = 16;
 
 impl Table {
     /// The cells of these spaces in a locked shard.
-    fn counts_in(&self, index: usize, shard: &Shard, spaces: Spaces) -> CellCounts {
+    pub(crate) fn counts_in(&self, index: usize, shard: &Shard, spaces: Spaces) -> CellCounts {
         if !spaces.contains(Space::DEFAULT) {
             return self.notes.spaces.of(index, spaces);
         }
@@ -29,7 +29,7 @@ impl Table {
     }
 
     /// Passes a shard to `read`: under its shared lock, unless it is `held` already.
-    fn with_shard<R>(
+    pub(crate) fn with_shard<R>(
         &self,
         index: usize,
         held: Option<&dyn HeldShards>,
@@ -99,6 +99,7 @@ impl Table {
         }
         spaces.iter().for_each(|space| _ = self.flushes[space.place()].fetch_add(1, Ordering::Release));
         self.feed_flush(spaces);
+        self.keep_flushed(&shards.iter().map(|(_, shard)| &**shard), spaces);
         self.notes.timed.forget(spaces);
         let is_all = !has(spaces.others());
         let mut taken = Vec::new();
