@@ -34,11 +34,8 @@ pub const STEPS_PER_LOOK: usize = 3000;
 /// Cost of each word of a command in a program, in steps.
 pub const STEPS_PER_WORD: usize = 50;
 
-/// Cost of a byte of a value for DUMP, in steps.
-pub const STEPS_PER_DUMPED_BYTE: usize = 1;
-
-/// Cost of a byte of a payload for RESTORE, which checks it and may convert it, in steps.
-pub const STEPS_PER_RESTORED_BYTE: usize = 8;
+/// Cost of a byte of a payload for DUMP and RESTORE, which convert it, in steps.
+pub const STEPS_PER_PAYLOAD_BYTE: usize = 8;
 
 /// Cost of a byte of a library that is checked and compiled, in steps.
 pub const STEPS_PER_COMPILED_BYTE: usize = 30;

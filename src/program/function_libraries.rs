@@ -16,7 +16,7 @@ use crate::command::functions::{
 };
 use crate::command::mutation::{Mutation, NewValue};
 use crate::config::script::{FUNCTION_NAME_BYTES_MAX, LOADING_TIME_MAX};
-use crate::config::work::{STEPS_PER_COMPILED_BYTE, STEPS_PER_KEY, STEPS_PER_LOOK, STEPS_PER_RESTORED_BYTE};
+use crate::config::work::{STEPS_PER_COMPILED_BYTE, STEPS_PER_KEY, STEPS_PER_LOOK, STEPS_PER_PAYLOAD_BYTE};
 use crate::program::evaluate::Run;
 use crate::program::function_calls::FunctionCell;
 use crate::protocol::resp::request::Arguments;
@@ -100,7 +100,7 @@ impl Run<'_> {
     fn catalog(&mut self) -> Result<Catalog, CommandError> {
         let key = catalog_key();
         let bytes = self.cells.read(&key, |cell| cell.map_or(0, |cell| cell.value.len()));
-        self.cells.spend(bytes * STEPS_PER_RESTORED_BYTE)?;
+        self.cells.spend(bytes * STEPS_PER_PAYLOAD_BYTE)?;
         let stored = self.cells.read(&key, |cell| cell.map(|cell| Catalog::decode(cell.value)));
         stored.unwrap_or(Some(Catalog::default())).ok_or(CommandError::Damaged)
     }
@@ -113,7 +113,7 @@ impl Run<'_> {
         let mut sources = Vec::new();
         // None is skipped after a missing one, so that cells that fetch their keys learn of all at once.
         for (name, library) in libraries {
-            self.cells.spend(STEPS_PER_KEY + library.source_bytes * STEPS_PER_RESTORED_BYTE)?;
+            self.cells.spend(STEPS_PER_KEY + library.source_bytes * STEPS_PER_PAYLOAD_BYTE)?;
             let source = self.cells.read(&source_key(name.as_bytes()), |cell| Some(cell?.value.to_vec()));
             sources.push(source.ok_or_else(|| FunctionError::Incomplete(name.clone())));
         }

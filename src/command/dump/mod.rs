@@ -11,7 +11,7 @@ use crate::command::cells::Cells;
 use crate::command::multi_key::Dump;
 use crate::command::parse::{Bounds, Parsed, multi_key, word};
 use crate::command::{CommandError, MultiKey, Reply};
-use crate::config::work::STEPS_PER_DUMPED_BYTE;
+use crate::config::work::STEPS_PER_PAYLOAD_BYTE;
 use crate::protocol::resp::request::Arguments;
 
 use restore::Restoring;
@@ -33,7 +33,7 @@ impl Dump {
             Self::Whole => {
                 let key = word(arguments, 1);
                 let bytes = cells.read_view(key, |found| found.map_or(0, |(_, value)| value.len()));
-                cells.spend(bytes * STEPS_PER_DUMPED_BYTE)?;
+                cells.spend(bytes * STEPS_PER_PAYLOAD_BYTE)?;
                 cells.read_view(key, |found| {
                     found.map_or(Ok(Reply::Nil), |(cell, value)| {
                         payload::reply(cell.value_type, value, bounds)

@@ -1,7 +1,8 @@
 //! The payloads of DUMP and RESTORE.
 //!
-//! Invariant: a payload ends as one of Redis does, with a format number and a checksum. The number of Annulus is above
-//! all of Redis and Valkey, which therefore refuse its payloads. Users store payloads, so the layout never changes.
+//! Invariant: DUMP returns the format of Valkey. RESTORE also takes the format of Annulus, which is cheaper to read:
+//! `annulus restore` sends it, and users have stored it from the DUMP of release 0.5. It ends as a payload of Redis
+//! does, with a format number and a checksum, and its numbers are above all of Redis and Valkey.
 //!
 //! ```text
 //! the stored bytes of the value | its type 1 | format 2 | XXH3 of all that precedes it 8
@@ -15,7 +16,7 @@ use super::TOO_LARGE;
 use crate::collection::Collection;
 use crate::command::collections::refusal;
 use crate::command::parse::Bounds;
-use crate::command::rdb::{Decoder, ValueError, crc64};
+use crate::command::rdb::{Decoder, RdbFormat, ValueError, crc64};
 use crate::command::{CommandError, Reply, hash, list, set, sorted_set, stream};
 use crate::config::Limits;
 use crate::patch::View;
@@ -39,7 +40,8 @@ pub(crate) const TRAILER_BYTES: usize = 1 + 2 + 8;
 const WRONG_TRAILER: &str = "ERR DUMP payload version or checksum are wrong";
 const WRONG_VALUE: &str = "ERR Bad data format";
 
-/// Turns a value into its payload.
+/// Turns a value into a payload in the format of Annulus.
+#[cfg(feature = "cli")]
 pub(crate) fn seal(value_type: ValueType, value: &mut Vec<u8>) {
     let format = if hash::times::are_in(value_type, value) { FORMAT_WITH_TIMES } else { FORMAT };
     value.reserve_exact(TRAILER_BYTES);
@@ -65,9 +67,7 @@ pub(super) fn reply(
             "ERR the value is longer than the limit of {bytes_max} bytes for a payload: `annulus backup` copies it"
         )));
     }
-    let mut payload = value.whole().into_owned();
-    seal(value_type, &mut payload);
-    Ok(Reply::Text(payload.into_iter().collect()))
+    Ok(Reply::Text(RdbFormat::Valkey9.payload(value_type, &value.whole())?.into_iter().collect()))
 }
 
 /// The checked value in a payload of Annulus, Redis or Valkey.

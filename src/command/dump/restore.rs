@@ -13,7 +13,7 @@ use crate::command::parse::{Bounds, integer, moment, word};
 use crate::command::program_error::ProgramError;
 use crate::command::{CommandError, Reply};
 use crate::config::VALUE_BYTES_MAX_BOUND;
-use crate::config::work::STEPS_PER_RESTORED_BYTE;
+use crate::config::work::STEPS_PER_PAYLOAD_BYTE;
 use crate::message::notification::KeyEvent;
 use crate::message::topology::ProtocolVersions;
 use crate::protocol::resp::request::Arguments;
@@ -114,7 +114,7 @@ impl<'a> Restoring<'a> {
         if !self.replaces && cells.version(self.key).is_some() {
             return Err(refusal("BUSYKEY Target key name already exists."));
         }
-        cells.spend(payload.len() * STEPS_PER_RESTORED_BYTE)?;
+        cells.spend(payload.len() * STEPS_PER_PAYLOAD_BYTE)?;
         let (value_type, value) = payload::open(payload, bounds)?;
         let bytes_max = match value_type {
             ValueType::String => bounds.value_bytes_max,

@@ -5,23 +5,25 @@
 
 use std::collections::HashMap;
 
-use crate::client::CommandReply;
+use super::listed::Listed;
 use crate::command::CommandError;
 use crate::command::dump::contents::{field_times, listing};
 use crate::types::{ValueType, WallTime};
 
 /// The server that reads a file.
-#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub(crate) enum RdbFormat {
     /// Fields cannot expire, and consumers lose the time at which they were last active.
     Redis7,
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only `annulus export` writes it"))]
     Redis8,
     Valkey9,
 }
 
 impl RdbFormat {
     /// The first bytes of a file.
-    pub(crate) const fn signature(self) -> &'static str {
+    pub(super) const fn signature(self) -> &'static str {
         match self {
             Self::Redis7 => "REDIS0010",
             Self::Redis8 => "REDIS0012",
@@ -34,7 +36,7 @@ impl RdbFormat {
 const NODE_ENTRIES_MAX: usize = 100;
 const NODE_BYTES_HIGH: usize = 4 << 10;
 
-pub(crate) fn put_number(out: &mut Vec<u8>, number: u64) {
+pub(super) fn put_number(out: &mut Vec<u8>, number: u64) {
     match number {
         0..0x40 => out.push(number as u8),
         0x40..0x4000 => out.extend((0x4000 | number as u16).to_be_bytes()),
@@ -43,13 +45,13 @@ pub(crate) fn put_number(out: &mut Vec<u8>, number: u64) {
     }
 }
 
-pub(crate) fn put_string(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(super) fn put_string(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
 /// Appends a value, and returns its kind. In a format without the times of fields, these are left out.
-pub(crate) fn put_value(
+pub(super) fn put_value(
     out: &mut Vec<u8>,
     value_type: ValueType,
     value: &[u8],
@@ -59,7 +61,8 @@ pub(crate) fn put_value(
         put_string(out, value);
         return Ok(0);
     }
-    let listed = CommandReply::decode(&listing(value_type, value)?).unwrap_or(CommandReply::Null);
+    let listing = listing(value_type, value)?;
+    let listed = Listed::take(&mut &listing[..]);
     let items = listed.items();
     Ok(match value_type {
         ValueType::Stream => put_stream(out, &listed, format),
@@ -82,7 +85,7 @@ pub(crate) fn put_value(
 
 fn put_hash(
     out: &mut Vec<u8>,
-    items: &[CommandReply],
+    items: &[Listed<'_>],
     times: Vec<(Vec<u8>, WallTime)>,
     format: RdbFormat,
 ) -> u8 {
@@ -111,23 +114,23 @@ fn put_hash(
 }
 
 /// The two numbers of an id.
-fn id(text: &CommandReply) -> [u64; 2] {
+fn id(text: &Listed<'_>) -> [u64; 2] {
     let mut parts =
         str::from_utf8(text.bytes()).unwrap_or("").split('-').map(|part| part.parse().unwrap_or(0));
     [(); 2].map(|()| parts.next().unwrap_or(0))
 }
 
-fn raw_id(text: &CommandReply) -> Vec<u8> {
+fn raw_id(text: &Listed<'_>) -> Vec<u8> {
     id(text).map(u64::to_be_bytes).concat()
 }
 
 /// A number as the format has it, in which -1 stands for none.
-fn number(reply: &CommandReply) -> u64 {
+fn number(reply: &Listed<'_>) -> u64 {
     reply.parse::<i64>().unwrap_or(-1).cast_unsigned()
 }
 
 /// Appends a stream, given the reply of XINFO STREAM with FULL.
-fn put_stream(out: &mut Vec<u8>, stream: &CommandReply, format: RdbFormat) -> u8 {
+fn put_stream(out: &mut Vec<u8>, stream: &Listed<'_>, format: RdbFormat) -> u8 {
     let (mut entries, mut nodes) = (stream.field("entries").items(), Vec::new());
     let length = entries.len() as u64;
     while let Some(first) = entries.first() {
@@ -165,14 +168,18 @@ fn put_stream(out: &mut Vec<u8>, stream: &CommandReply, format: RdbFormat) -> u8
 }
 
 /// Appends the number of the items of a list, and then each of them.
-fn put_all(out: &mut Vec<u8>, list: &CommandReply, put: impl Fn(&mut Vec<u8>, &CommandReply)) {
+fn put_all(out: &mut Vec<u8>, list: &Listed<'_>, put: impl Fn(&mut Vec<u8>, &Listed<'_>)) {
     put_number(out, list.items().len() as u64);
     list.items().iter().for_each(|item| put(out, item));
 }
 
+/// The names of the fields of an entry.
+fn names<'l, 'a>(entry: &'l Listed<'a>) -> impl ExactSizeIterator<Item = &'l Listed<'a>> {
+    entry.item(1).items().iter().step_by(2)
+}
+
 /// Takes the first entries, and returns their node.
-fn node(entries: &mut &[CommandReply], format: RdbFormat) -> Vec<u8> {
-    let names = |entry| CommandReply::item(entry, 1).items().iter().step_by(2);
+fn node(entries: &mut &[Listed<'_>], format: RdbFormat) -> Vec<u8> {
     let (first, mut body, mut count) = (&entries[0], Listpack::new(format), 0);
     while let Some(entry) =
         entries.first().filter(|_| count < NODE_ENTRIES_MAX && body.bytes.len() < NODE_BYTES_HIGH)

@@ -7,10 +7,11 @@
 //! Source: the files of Redis 2 to 8.8 and Valkey 7 to 9.1. The templates of hashes follow descriptions of Redis 8.10.
 
 mod crc64;
-#[cfg(feature = "cli")]
-pub(crate) mod encode;
+mod encode;
+mod file;
 mod input;
 pub(crate) mod libraries;
+mod listed;
 mod packed;
 mod stream;
 
@@ -24,6 +25,8 @@ use input::Input;
 use packed::{Element, Packed, Packing};
 
 pub(crate) use crc64::crc64;
+pub(crate) use encode::RdbFormat;
+pub(crate) use file::RdbFile;
 pub(crate) use input::{Length, decompress, signed};
 
 /// Why a value is not returned.

@@ -111,6 +111,12 @@ fn every_type_returns_from_a_file_a_pipe_and_the_directory_of_a_node() {
     let as_saver = ["--user", "saver", "--password-file", &scratch.file("password", "secret")];
     assert_says(&at(&node, &[&["backup", &scratch.path("file")], &as_saver[..]].concat()), 0, "7 keys");
     scratch.file("piped", at(&node, &["backup", "-"]).stdout);
+    run_all(&mut client, &["ACL SETUSER saver -capture"]);
+    assert_says(
+        &at(&node, &[&["backup", &scratch.path("torn")], &as_saver[..]].concat()),
+        0,
+        "needs +capture",
+    );
     // A user that cannot read collections gets no backup without them.
     run_all(&mut client, &["ACL SETUSER saver -dumpblocks"]);
     assert_says(&at(&node, &[&["backup", &scratch.path("none")], &as_saver[..]].concat()), 1, "dumpblocks");
@@ -248,9 +254,10 @@ fn dump_and_restore_copy_a_key_and_refuse_wrong_payloads() {
                 &[&b"RESTORE"[..], b"copy", b"5000", payload].into_iter().chain(more).collect::<Vec<_>>(),
             )
         };
-        assert!(restore(&payload[1..], " REPLACE").error().contains("checksum"));
+        assert!(restore(&payload[2..], " REPLACE").error().contains("checksum"));
         if key != "string" {
-            let mut cut = [&payload[..2], &payload[payload.len() - 11..payload.len() - 8]].concat();
+            // Two bytes as a hash, in the format of Annulus.
+            let mut cut = [&payload[..2], &[1, 0x01, 0xA0]].concat();
             cut.extend(xxhash_rust::xxh3::xxh3_64(&cut).to_le_bytes());
             assert_eq!(restore(&cut, " REPLACE").error(), "ERR Bad data format", "{key}");
         }

@@ -183,5 +183,5 @@ fn an_import_names_what_it_leaves_out() {
     }
     assert_says(&at(&node, &["import", &path, "--json"]), 5, "\"report\"");
     Client::connect(node.address).call(&["SCRIPT", "LOAD", "return 1"]);
-    assert_says(&at(&node, &["backup", &scratch.path("backup")]), 0, "loaded scripts are left out");
+    assert_says(&at(&node, &["backup", &scratch.path("backup")]), 0, "1 loaded scripts");
 }

@@ -1,0 +1,107 @@
+//! Puts keys and libraries of functions together as an RDB file, and a single value as the payload of DUMP.
+//!
+//! Invariant: the caller takes the bytes as they grow, and writes them wherever it likes.
+
+use std::mem;
+
+use super::crc64;
+use super::encode::{RdbFormat, put_number, put_string, put_value};
+use crate::command::CommandError;
+use crate::command::hash::times;
+use crate::space::Space;
+use crate::types::{ValueType, WallTime};
+
+/// Why a key cannot be written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Unfit {
+    #[error("has fields that expire, which Redis 7 cannot store: remove their times with HPERSIST")]
+    ExpiringFields,
+    #[error("is damaged")]
+    Damaged,
+}
+
+impl RdbFormat {
+    /// Refuses a value that would lose something in this format.
+    pub(crate) fn check(self, value_type: ValueType, value: &[u8]) -> Result<(), Unfit> {
+        let loses = self == Self::Redis7 && times::are_in(value_type, value);
+        if loses { Err(Unfit::ExpiringFields) } else { Ok(()) }
+    }
+
+    /// The payload of a value, with the lowest version that has its kind, so that most servers restore it.
+    pub(crate) fn payload(self, value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, CommandError> {
+        let mut payload = vec![0];
+        payload[0] = put_value(&mut payload, value_type, value, self)?;
+        let version: u16 = match payload[0] {
+            19 => 10,
+            21 => 11,
+            22 => 80,
+            24 => 12,
+            _ => 9,
+        };
+        payload.extend(version.to_le_bytes());
+        payload.extend(crc64(0, &payload).to_le_bytes());
+        Ok(payload)
+    }
+}
+
+/// A file that is being put together.
+pub(crate) struct RdbFile {
+    format: RdbFormat,
+    buffer: Vec<u8>,
+    /// The checksum of the bytes that were taken.
+    checksum: u64,
+    database: Option<Space>,
+}
+
+impl RdbFile {
+    pub(crate) fn new(format: RdbFormat) -> Self {
+        Self { format, buffer: format.signature().into(), checksum: 0, database: None }
+    }
+
+    pub(crate) fn add_library(&mut self, source: &[u8]) {
+        self.buffer.push(245);
+        put_string(&mut self.buffer, source);
+    }
+
+    /// Adds a stored key. After an error the file is of no use.
+    pub(crate) fn add(
+        &mut self,
+        key: &[u8],
+        (value_type, value): (ValueType, &[u8]),
+        expires_at: Option<WallTime>,
+    ) -> Result<(), Unfit> {
+        self.format.check(value_type, value)?;
+        let ((database, name), out) = (Space::of(key), &mut self.buffer);
+        if self.database.replace(database) != Some(database) {
+            out.push(254);
+            put_number(out, database.number().into());
+        }
+        if let Some(at) = expires_at {
+            out.extend([252].into_iter().chain(at.0.min(i64::MAX as u64).to_le_bytes()));
+        }
+        let kind_at = out.len();
+        out.push(0);
+        put_string(out, name);
+        out[kind_at] = put_value(out, value_type, value, self.format).map_err(|_| Unfit::Damaged)?;
+        Ok(())
+    }
+
+    /// The number of bytes that were not taken yet.
+    #[cfg(feature = "cli")]
+    pub(crate) const fn waiting_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
+    pub(crate) fn take(&mut self) -> Vec<u8> {
+        self.checksum = crc64(self.checksum, &self.buffer);
+        mem::take(&mut self.buffer)
+    }
+
+    /// Takes the last bytes.
+    pub(crate) fn end(&mut self) -> Vec<u8> {
+        self.buffer.push(255);
+        let mut last = self.take();
+        last.extend(self.checksum.to_le_bytes());
+        last
+    }
+}
