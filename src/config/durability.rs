@@ -96,6 +96,9 @@ pub const CELL_BYTES_ON_DISK_MORE: u64 = 16;
 /// How often the free space is looked up, and how long a group that did not fit waits before it is tried again.
 pub const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often a node looks for old files that it need not keep any more.
+pub const HISTORY_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The free space is also looked up whenever the commit log has grown by this much.
 pub const SPACE_INTERVAL_BYTES: u64 = 8 << 20;
 

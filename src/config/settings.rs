@@ -173,6 +173,17 @@ node_settings! {
         name: "background-p99", unit: MILLISECONDS, bounds: 1..=10_000, default: 2,
         flag_before: Some("shards"), redis: Some(("background-p99", Nodes::All)),
     }
+    /// Seconds for which a node with durability keeps its log, so that `annulus restore --until` can undo changes; 0
+    /// means no time.
+    keep_log_for: Option<Duration> {
+        name: "keep-log-for", unit: SECONDS, bounds: 0..=U32_MAX, default: 0,
+        flag_before: Some("shards"), redis: Some(("keep-log-for", Nodes::Durable)),
+    }
+    /// Size up to which such a node keeps old files for that; 0 means no size. With both options, the stricter counts.
+    keep_log_bytes: usize {
+        name: "keep-log-size", unit: Unit::Bytes, bounds: 0..=i64::MAX, default: 0,
+        flag_before: Some("shards"), redis: Some(("keep-log-size", Nodes::Durable)),
+    }
     /// Seconds between two checks of all saved files.
     scrub_interval: Duration {
         name: "scrub-interval", unit: SECONDS, bounds: 1..=U32_MAX, default: 7 * 24 * 60 * 60,

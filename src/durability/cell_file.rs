@@ -30,19 +30,6 @@ impl<F: DiskFile> CellFileWriter<F> {
         Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, segment, pages: 0 })
     }
 
-    /// Begins the part with this number of an incremental backup.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn begin_backup_part(file: F, id: u64, number: u64, generation: Generation) -> io::Result<Self> {
-        let format = if generation == Generation::Strings {
-            Format::Records
-        } else {
-            Format::Backup.extended(generation)
-        };
-        Ok(Self { file: BlockFile::begin(file, format, id, number)?, segment: number, pages: 0 })
-    }
-
     /// Begins a backup, whose first page is `description`. `generation` says which records it may have,
     /// because the format of a pipe cannot be changed later.
     ///

@@ -17,6 +17,7 @@ mod disk;
 mod load;
 mod manifest;
 mod names;
+mod past;
 mod salvage;
 mod scrub;
 mod snapshot;
@@ -30,6 +31,7 @@ pub use load::{
     LoadError, Loaded, Replay, check_patched, has_ended, load, load_log, newest_snapshot, read_part,
 };
 pub use manifest::{Manifest, Part};
+pub use past::{KeptLog, LogCut, LoggedFlush, precedes, snapshot_in, stamp_of};
 pub use salvage::salvage;
 pub use scrub::scrub;
 pub use snapshot::{SnapshotSizes, SnapshotStep, SnapshotWriter};

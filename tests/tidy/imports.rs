@@ -43,7 +43,7 @@ const LAYERS: [(&str, &[&str]); 27] = [
             "config",
         ],
     ),
-    ("durability", &["store", "types", "config"]),
+    ("durability", &["store", "protocol", "types", "config"]),
     ("metrics", &["types", "config"]),
     ("client", &["protocol", "message", "types", "config", "cluster", "tls"]),
     (

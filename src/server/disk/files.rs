@@ -115,6 +115,8 @@ impl Directory {
     /// Removes all values, atomically. What is written afterwards counts only after [`validate`](Self::validate).
     pub(super) fn void(&self) -> io::Result<()> {
         self.set(VOID)?;
+        // The next files count their segments from the first again.
+        self.forget_history()?;
         self.unmark()?;
         self.unset(ACKNOWLEDGED)?;
         self.resume()?;

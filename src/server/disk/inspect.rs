@@ -1,4 +1,4 @@
-//! Reads the files of a stopped node, or a copy of them.
+//! Reads the files of a stopped node, or a copy of them; and the past in those of any node.
 //!
 //! Invariant: nothing in the directory is changed, not even what a starting node would repair.
 
@@ -9,17 +9,18 @@ use std::path::{Path, PathBuf};
 
 use crate::config::StoreConfig;
 use crate::durability::{
-    Disk, DiskFile, LoadError, Loaded, LogEnd, Manifest, Replay, has_ended, load, load_log, newest_snapshot,
-    read_part, salvage,
+    Disk, DiskFile, KeptLog, LoadError, Loaded, LogCut, LogEnd, LoggedFlush, Manifest, Replay, has_ended,
+    load, load_log, newest_snapshot, precedes, read_part, salvage, snapshot_in,
 };
 use crate::protocol::record::Record;
 use crate::server::disk::ValuesError;
 use crate::server::disk::acknowledged::Note;
 use crate::server::disk::files::Directory;
+use crate::server::disk::history::HISTORY;
 use crate::server::machine::files::VALUES;
 use crate::space::Space;
 use crate::store::{Loader, Store};
-use crate::types::Stamp;
+use crate::types::{Stamp, WallTime};
 
 /// A directory of values in which all changes are left out.
 struct ReadOnly {
@@ -29,8 +30,8 @@ struct ReadOnly {
 }
 
 impl ReadOnly {
-    /// Opens the values of a `--data-dir`. It needs no permission to write, so they may be on a snapshot of a volume.
-    fn in_data_dir(data_dir: &Path) -> Result<Self, ValuesError> {
+    /// Opens the values of a `--data-dir`, whose node may run.
+    fn unlocked(data_dir: &Path) -> Result<Self, ValuesError> {
         let path = data_dir.join(VALUES);
         let failed = |source| ValuesError::Directory { path: path.clone(), source };
         match path.read_dir() {
@@ -39,6 +40,12 @@ impl ReadOnly {
             _ => return Err(ValuesError::NoValues(data_dir.into())),
         }
         Directory::check_formats(&path).map_err(failed)?;
+        Ok(Self { path, lock: None })
+    }
+
+    /// Opens the values of a `--data-dir`. It needs no permission to write, so they may be on a snapshot of a volume.
+    fn in_data_dir(data_dir: &Path) -> Result<Self, ValuesError> {
+        let Self { path, .. } = Self::unlocked(data_dir)?;
         let lock = File::open(path.join("lock")).ok();
         // Where files cannot be locked, no node runs either.
         if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
@@ -107,6 +114,76 @@ impl DiskFile for ReadOnlyFile {
 
     fn sync(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// The values and the history of a node, as one directory.
+struct WithHistory {
+    values: ReadOnly,
+    history: ReadOnly,
+}
+
+impl Disk for WithHistory {
+    type File = ReadOnlyFile;
+
+    fn names(&self) -> io::Result<Vec<String>> {
+        let mut names = self.values.names()?;
+        let present = names.iter().filter_map(|name| snapshot_in(name)).max().unwrap_or(0);
+        names.extend(self.history.names().into_iter().flatten().filter(|name| precedes(name, present)));
+        Ok(names)
+    }
+
+    fn create(&self, name: &str) -> io::Result<ReadOnlyFile> {
+        self.values.create(name)
+    }
+
+    fn open(&self, name: &str) -> io::Result<ReadOnlyFile> {
+        self.values.open(name).or_else(|error| self.history.open(name).map_err(|_| error))
+    }
+
+    fn rename(&self, _: &str, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn remove(&self, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The past in a `--data-dir`. A node that runs may replace files meanwhile, which is an error.
+pub(crate) struct PastValues {
+    log: KeptLog<WithHistory>,
+    path: PathBuf,
+}
+
+fn unreadable(path: &Path, error: &LoadError) -> ValuesError {
+    let advice = "if its node runs and has just written a snapshot, repeat the command";
+    ValuesError::NotKept(format!("cannot read the log in {}: {}; {advice}", path.display(), error.finding()))
+}
+
+impl PastValues {
+    pub(crate) fn open(data_dir: &Path) -> Result<Self, ValuesError> {
+        let (values, history) =
+            (ReadOnly::unlocked(data_dir)?, ReadOnly { path: data_dir.join(HISTORY), lock: None });
+        let log =
+            KeptLog::open(WithHistory { values, history }).map_err(|error| unreadable(data_dir, &error))?;
+        Ok(Self { log, path: data_dir.into() })
+    }
+
+    /// Passes the records of each group to `each`, and returns the flushes.
+    pub(crate) fn read(&self, each: impl FnMut(&[u8])) -> Result<Vec<LoggedFlush>, ValuesError> {
+        self.log.read(each).map_err(|error| unreadable(&self.path, &error))
+    }
+
+    pub(crate) fn earliest(&self) -> Result<Option<WallTime>, ValuesError> {
+        self.log.earliest().map_err(|error| unreadable(&self.path, &error))
+    }
+
+    /// The values at a cut; `None` if no snapshot is that old.
+    pub(crate) fn load(&self, cut: LogCut) -> Result<Option<Store>, ValuesError> {
+        self.log
+            .load(cut, || Store::new(&StoreConfig::default()))
+            .map_err(|error| unreadable(&self.path, &error))
     }
 }
 

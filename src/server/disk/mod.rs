@@ -14,6 +14,7 @@ mod aside;
 mod damage;
 mod files;
 mod gathering;
+mod history;
 pub(crate) mod inspect;
 mod loading;
 pub(crate) mod locks;
@@ -73,6 +74,9 @@ pub enum ValuesError {
         /// The error.
         source: LoadError,
     },
+    /// The state of a time cannot be put together, for this reason.
+    #[error("{0}")]
+    NotKept(String),
     /// The directory is a copy of one that was in use.
     #[error(
         "{0} was copied while its node ran or after it was killed, so writes may be missing. Put the original back, or \
@@ -168,6 +172,9 @@ pub(crate) fn open(
     }
     let begun = clock.now();
     let is_new = disk.names().map_err(failed)?.is_empty();
+    if is_new {
+        disk.forget_history().map_err(failed)?;
+    }
     let total = disk.bytes().map_err(failed)?;
     let loader = Loader::new(store, shared.ring().is_some());
     let (loaded, position) = loading::load_on_all_cores(&disk, loader, progress(clock, total, percent))

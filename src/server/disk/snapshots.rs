@@ -9,15 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::config::durability::{
-    FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, LOG_PER_OUTDATED, RESERVE_BYTES, RESERVE_BYTES_LEAST,
-    SNAPSHOT_LEAD, SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SPACE_INTERVAL_BYTES,
-    SPARES_UNUSED_MAX,
+    FULL_SNAPSHOT_RETRY_PAUSE, HISTORY_INTERVAL, LOG_BYTES_MIN, LOG_PER_OUTDATED, RESERVE_BYTES,
+    RESERVE_BYTES_LEAST, SNAPSHOT_LEAD, SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL,
+    SPACE_INTERVAL_BYTES, SPARES_UNUSED_MAX,
 };
 use crate::durability::{
     CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, remove_spares,
 };
 use crate::message::trace::EventKind;
 use crate::server::disk::files::Directory;
+use crate::server::disk::history::{self, Keeping};
 use crate::server::disk::pace::Pace;
 use crate::server::disk::space::Space;
 use crate::server::machine::clock::{Clock, pause};
@@ -55,6 +56,9 @@ pub(super) struct Snapshots {
     frees_at: Timestamp,
     /// The segment of the commit log, and when it was first seen.
     segment_since: (u64, Timestamp),
+    /// When the history is looked at next, and the thread that shortens it.
+    history_at: Timestamp,
+    shortening: Option<JoinHandle<()>>,
 }
 
 impl Snapshots {
@@ -74,6 +78,8 @@ impl Snapshots {
             space_at: None,
             frees_at: Timestamp::default(),
             segment_since: (0, clock.now()),
+            history_at: Timestamp::default(),
+            shortening: None,
         }
     }
 
@@ -81,12 +87,14 @@ impl Snapshots {
     pub(super) fn cancel(&mut self) {
         self.cancels.store(true, Ordering::Relaxed);
         self.writing.take().into_iter().for_each(|writing| _ = writing.thread.join());
+        self.shortening.take().into_iter().for_each(|thread| _ = thread.join());
     }
 
     /// Records that a write has found the disk full.
     pub(super) fn note_no_space(&mut self) {
         // If this fails, so does the next attempt to write.
         let _ = remove_spares(&self.disk);
+        self.give_up_oldest();
         (self.space.free, self.space_at) = (0, None);
         self.note_space();
     }
@@ -111,9 +119,43 @@ impl Snapshots {
             // Spares never take space that anything else may need.
             self.space =
                 if (space.is_tight || is_idle) && remove_spares(&self.disk)? { look_up()? } else { space };
+            while self.space.is_tight && self.give_up_oldest() {
+                self.space = look_up()?;
+            }
             self.note_space();
+            self.shorten_history(now);
         }
         Ok(())
+    }
+
+    /// Removes the oldest part of the history for its space; returns whether there was one.
+    fn give_up_oldest(&self) -> bool {
+        let oldest = self.disk.history().map(|history| history.oldest()).unwrap_or_default();
+        history::remove(&oldest);
+        let is_removed = oldest.first().is_some_and(|path| !path.exists());
+        if is_removed {
+            tracing::warn!("space on the disk is short: the oldest part of the kept log was removed");
+        }
+        is_removed
+    }
+
+    /// Has a thread remove what is not to be kept any more, because that takes long for large files.
+    fn shorten_history(&mut self, now: Timestamp) {
+        self.shortening.take_if(|thread| thread.is_finished());
+        if now < self.history_at || self.shortening.is_some() || !self.disk.has_history() {
+            return;
+        }
+        self.history_at = now.after(HISTORY_INTERVAL);
+        let (disk, keeping, wall) =
+            (self.disk.clone(), Keeping::of(&self.shared.settings), self.clock.wall());
+        let shorten = move || match keeping.is_on() {
+            true => {
+                disk.history().iter().for_each(|history| history::remove(&history.outdated(keeping, wall)));
+            }
+            false => _ = disk.forget_history(),
+        };
+        // Without a thread, the next look tries again.
+        self.shortening = threads::spawn("history", shorten).ok();
     }
 
     fn note_space(&self) {
@@ -154,7 +196,7 @@ impl Snapshots {
         if is_due && self.writing.is_none() && !is_checking && may_begin {
             // One that does not fit would only take the space that removals need.
             let fits = self.space.fits_snapshot().then_some(()).ok_or(io::ErrorKind::StorageFull.into());
-            match fits.and_then(|()| self.begin(log, request)) {
+            match fits.and_then(|()| self.begin(log, request, is_saving)) {
                 Err(error) if is_full(&error) => self.note_failed(&error, request),
                 begun => begun?,
             }
@@ -214,7 +256,7 @@ impl Snapshots {
         Pace::new(Arc::clone(&self.shared), self.clock, Arc::clone(&self.cancels))
     }
 
-    fn begin(&mut self, log: &mut CommitLog<Directory>, request: u64) -> io::Result<()> {
+    fn begin(&mut self, log: &mut CommitLog<Directory>, request: u64, is_saving: bool) -> io::Result<()> {
         let (space, reserve) = (self.space, self.disk.reserve());
         let left_bytes = space.left_by_snapshot();
         if space.is_tight {
@@ -223,6 +265,14 @@ impl Snapshots {
         }
         let segment = reserve.spend(left_bytes, || log.begin_segment())?;
         let replaces_bytes = log.bytes();
+        // Before its first snapshot, the log of a node that has begun to save while it ran lacks the earlier values.
+        if Keeping::of(&self.shared.settings).is_on()
+            && is_saving
+            && !space.is_tight
+            && let Err(error) = self.disk.add_to_history(segment)
+        {
+            tracing::error!("cannot keep the log that the next snapshot replaces: {error}");
+        }
         let (disk, shared, mut pace) = (self.disk.clone(), Arc::clone(&self.shared), self.pace());
         let (sizes, seed) = (SnapshotSizes::of(&shared.store), fastrand::u64(..));
         let mut snapshot =
@@ -237,7 +287,8 @@ impl Snapshots {
             snapshot.free_space_early();
         }
         // Only a log that grows will overwrite its old segments, and those with bad sectors are to go.
-        if log.take_wants_spares() && replaces_bytes > LOG_BYTES_MIN && !space.is_tight && !self.is_damaged {
+        let may_reuse = !space.is_tight && !self.is_damaged && !self.disk.has_history();
+        if log.take_wants_spares() && replaces_bytes > LOG_BYTES_MIN && may_reuse {
             snapshot.keep_spares();
         }
         let write = move || loop {
