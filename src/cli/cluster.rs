@@ -3,6 +3,7 @@
 //! Invariant: the output shows the view of one node at one time, and names that node.
 
 mod changes;
+mod culprits;
 mod differences;
 mod direct;
 mod force;

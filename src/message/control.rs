@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::consensus;
 use crate::message::description::MemberDescription;
-use crate::message::description::survey::NodeReport;
+use crate::message::description::survey::{Culprits, NodeReport};
 use crate::message::endpoint::Endpoint;
 use crate::message::topology::{Denial, Topology, TopologyChange};
-use crate::types::{NodeNumber, ProcessId, Timestamp, Version, WallTime};
+use crate::types::{NodeNumber, ProcessId, Timestamp, ValueType, Version, WallTime};
 
 /// A message on a control link.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -108,6 +108,26 @@ pub enum ControlMessage {
     },
     /// Where the sender answers clients of Sentinel; repeated if it does.
     SentinelAt(Endpoint),
+    /// The answer to [`FindReport`](Self::FindReport) from version 22 on.
+    StateFound {
+        /// The id of the request.
+        id: u32,
+        /// The state of the node.
+        report: Box<NodeReport>,
+        /// Its part in a mirror.
+        member: Option<Box<MemberDescription>>,
+        /// What it names as the causes of delays.
+        culprits: Box<Culprits>,
+    },
+    /// The answer to [`FindKey`](Self::FindKey) from version 22 on, if the node has a value.
+    ValueFound {
+        /// The id of the request.
+        id: u32,
+        /// The copy.
+        copy: KeyCopy,
+        /// The type of the value.
+        value_type: ValueType,
+    },
 }
 
 /// What a node needs of the others.

@@ -63,6 +63,8 @@ control_messages! {
     79 Needs { 0: needs } Postcard,
     80 MemberFound(id) { report: found, member: part } Postcard,
     81 SentinelAt { 0: address } Postcard,
+    82 StateFound(id) { report: found, member: part, culprits: named } Postcard,
+    83 ValueFound(id) { copy: found, value_type: kind } Postcard,
 }
 
 /// Decodes a frame.

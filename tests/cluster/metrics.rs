@@ -198,6 +198,16 @@ fn an_operator_sees_every_copy_of_a_key_and_the_recovery_of_other_nodes() {
         assert!(replica["answers"] == true && replica["stores"]["bytes"] == 5, "{replica}");
         assert_eq!(replica["stores"]["version"], all[0]["stores"]["version"]);
     }
+    let requests: [&[&str]; 2] = [&["SELECT", "2"], &["AT", "all", "SADD", "k&", "member"]];
+    let mut client = cluster.resp(0);
+    assert_eq!(requests.map(|request| client.call(request)), [Reply::ok(), Reply::Integer(1)]);
+    let types = |path| {
+        let replicas = ask(&cluster, 0, path)["replicas"].as_array().expect("a list").clone();
+        replicas.iter().map(|replica| replica["stores"]["type"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(types("/key?key=k"), ["string"; 3]);
+    assert_eq!(types("/key?database=2&key=k&"), ["set"; 3]);
+    assert_eq!(types("/key?database=2&key=k"), [Value::Null, Value::Null, Value::Null]);
     cluster.nodes[2].signal(Signal::STOP);
     let rest = replicas();
     cluster.nodes[2].signal(Signal::CONT);

@@ -14,6 +14,7 @@ mod buffers;
 mod cache;
 mod client_pause;
 mod clients;
+mod culprits;
 mod databases;
 mod default_password;
 mod departures;

@@ -251,7 +251,9 @@ fn control() -> Vec<Vec<u8>> {
         ControlMessage::Time(time),
         ControlMessage::Received { permille: 300 },
         ControlMessage::FindKey { id: 1, key: b"key".to_vec() },
-        ControlMessage::KeyFound { id: 1, copy: Some(copy) },
+        ControlMessage::KeyFound { id: 1, copy: Some(copy.clone()) },
+        ControlMessage::ValueFound { id: 1, copy, value_type: annulus::types::ValueType::Hash },
+        ControlMessage::StateFound { id: 1, report: Box::default(), member: None, culprits: Box::default() },
         ControlMessage::Unreached(vec![NodeNumber(1), NodeNumber(300)]),
         ControlMessage::SentinelAt("n1.example:26379".parse().expect("an address")),
     ];

@@ -4,7 +4,10 @@
 use annulus::message::consensus::{
     Change, LogEntry, Message, MessageKind as RaftKind, Metadata, PersistentState, Role, Snapshot, VoterSet,
 };
-use annulus::message::control::{ChangeResponse, ClockMessage, ClockReadings, ControlMessage, Needs};
+use annulus::message::control::{
+    ChangeResponse, ClockMessage, ClockReadings, ControlMessage, CopyState, KeyCopy, Needs,
+};
+use annulus::message::description::survey::{AwaitedKey, Culprits, KeyName, LargeKey, StayingLock};
 use annulus::message::topology::{
     ClusterLayout, Denial, GroupPosition, JoinRequest, Lineage, MemberProcess, MemberReport, Mirror,
     MirrorChange, NodeState, ProtocolVersions, Rebalance, Reign, RingMembers, Setting, Settings, Standing,
@@ -13,7 +16,9 @@ use annulus::message::topology::{
 use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::handshake::{Handshake, Purpose, decode_handshake, encode_handshake};
 use annulus::protocol::metadata::{decode_metadata, encode_metadata};
-use annulus::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone};
+use annulus::types::{
+    ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, ValueType, Version, WallTime, Zone,
+};
 
 use crate::protocol::{hex, only_frame};
 
@@ -372,6 +377,30 @@ fn what_version_21_adds() {
 }
 
 #[test]
+fn what_a_node_has_found() {
+    let key = || KeyName { database: 3, name: "k".into() };
+    let culprits = Culprits {
+        staying_lock: Some(StayingLock { key: key(), overdue_ms: 4 }),
+        largest_keys: vec![LargeKey { key: key(), value_type: "set".into(), bytes: 5 }],
+        blocked_clients: 6,
+        awaited_keys: vec![AwaitedKey { key: key(), clients: 7 }],
+    };
+    let state =
+        ControlMessage::StateFound { id: 9, report: Box::default(), member: None, culprits: culprits.into() };
+    let copy = KeyCopy { version: Version::default(), state: CopyState::Value(8), expires_at: None };
+    let value = ControlMessage::ValueFound { id: 9, copy, value_type: ValueType::List };
+    for (control, end) in [
+        (state, "00 01 03 01 6B 04 01 03 01 6B 03 73 65 74 05 06 01 03 01 6B 07"),
+        (value, "00 00 00 08 00 04"),
+    ] {
+        let mut out = Vec::new();
+        encode_control(&control, &mut out);
+        assert!(hex(&out).ends_with(end), "{}", hex(&out));
+        assert_eq!(decode_control(only_frame(&out)), Ok(control));
+    }
+}
+
+#[test]
 fn handshakes() {
     let process_id = ProcessId(0x0102.try_into().expect("not zero"));
     for (purpose, number) in [
@@ -385,7 +414,7 @@ fn handshakes() {
         let handshake = Handshake { purpose, cluster: ClusterId(7), node: NodeNumber(3), process_id };
         let mut bytes = encode_handshake(&handshake);
         let rest = "03 00 07 00 00 00 00 00 00 00 02 01 00 00 00 00 00 00 11 00 00 00 00 00 00 00";
-        assert_eq!(hex(&bytes), format!("8B 41 4E 50 15 {number} {rest}"));
+        assert_eq!(hex(&bytes), format!("8B 41 4E 50 16 {number} {rest}"));
         assert_eq!(decode_handshake(&bytes), Ok(handshake));
         // Release 0.5 speaks the versions 12 to 17.
         (bytes[4], bytes[24]) = (17, 12);

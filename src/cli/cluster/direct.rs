@@ -34,7 +34,7 @@ pub(super) fn survey(cluster: Cluster, asked: Option<Address>, options: &ClientO
     let members =
         answers.iter().filter_map(|(name, _, member)| Some((name.clone(), member.clone()?))).collect();
     let reports = answers.into_iter().map(|(name, report, _)| (name, report)).collect();
-    Survey { cluster, reports, members, asked_all: true }
+    Survey { cluster, reports, members, culprits: [].into(), asked_all: true }
 }
 
 /// The fields of INFO.

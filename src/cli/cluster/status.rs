@@ -10,7 +10,7 @@ use bytesize::ByteSize;
 use serde_json::json;
 
 use super::operator::Operator;
-use super::{differences, rounds};
+use super::{culprits, differences, rounds};
 use crate::cli::output::{CliError, EXIT_NO, print, table};
 use crate::cli::target::Target;
 use crate::cluster::survey::health::{HealthProblem, Severity};
@@ -25,7 +25,8 @@ pub(super) fn print_status(target: &Target, check: bool) -> Result<ExitCode, Cli
     let mut value = survey.to_json();
     (value["health"], value["differences"]) = (json!(health), json!(differences));
     print(target.json, &value, || {
-        overview(&survey) + &rounds::in_words(&survey.cluster.rounds) + &differences::in_words(&differences)
+        let remarks = differences::in_words(&differences) + &culprits::in_words(&survey);
+        overview(&survey) + &rounds::in_words(&survey.cluster.rounds) + &remarks
     })?;
     Ok(if check && health.worst().is_some() { EXIT_NO.into() } else { ExitCode::SUCCESS })
 }
@@ -36,6 +37,7 @@ pub(crate) fn status(cluster: &Cluster) -> String {
         cluster: cluster.clone(),
         reports: BTreeMap::new(),
         members: BTreeMap::new(),
+        culprits: BTreeMap::new(),
         asked_all: false,
     })
 }

@@ -10,6 +10,8 @@ pub mod room;
 #[cfg(test)]
 mod tests;
 
+use crate::config::metrics::CULPRITS_SHOWN;
+use crate::message::description::survey::{Culprits, KeyName};
 use serde_json::{Value, json};
 
 use crate::cluster::placement::Placement;
@@ -61,6 +63,7 @@ impl Survey {
             shown["topology_state"] = json!(node.state);
             shown["state"] = json!(self.state_of(node));
             shown["report"] = json!(self.reports.get(&node.name));
+            shown["culprits"] = json!(self.culprits.get(&node.name));
             if self.cluster.mirror.is_some() {
                 let follower = self.follower(&node.name);
                 shown["role"] = json!(self.role_of(node));
@@ -69,7 +72,31 @@ impl Survey {
                 shown["lag_bytes"] = json!(follower.map(|follower| follower.lag_bytes));
             }
         }
+        value["culprits"] = json!(self.all_culprits());
         value
+    }
+
+    /// The culprits of all nodes together. A key that several of them name is there once.
+    #[must_use]
+    pub fn all_culprits(&self) -> Culprits {
+        fn first<T: Clone>(all: impl Iterator<Item = T>, rank: fn(&T) -> (u64, &KeyName)) -> Vec<T> {
+            let (mut all, mut first): (Vec<T>, Vec<T>) = (all.collect(), Vec::new());
+            all.sort_by_key(|it| std::cmp::Reverse(rank(it).0));
+            for it in all {
+                if first.len() < CULPRITS_SHOWN && first.iter().all(|earlier| rank(earlier).1 != rank(&it).1)
+                {
+                    first.push(it);
+                }
+            }
+            first
+        }
+        let nodes = || self.culprits.values();
+        Culprits {
+            staying_lock: nodes().filter_map(|it| it.staying_lock.clone()).max_by_key(|lock| lock.overdue_ms),
+            largest_keys: first(nodes().flat_map(|it| it.largest_keys.clone()), |it| (it.bytes, &it.key)),
+            blocked_clients: nodes().fold(0, |sum, it| sum.saturating_add(it.blocked_clients)),
+            awaited_keys: first(nodes().flat_map(|it| it.awaited_keys.clone()), |it| (it.clients, &it.key)),
+        }
     }
 
     fn numbers(&self, condition: impl Fn(&ClusterNode) -> bool) -> Vec<NodeNumber> {

@@ -30,7 +30,13 @@ fn survey(count: u16, replicas: u8) -> Survey {
         (format!("n{number}"), report)
     };
     let cluster = serde_json::from_value(cluster).expect("it is a whole description");
-    Survey { cluster, reports: (1..=count).map(report).collect(), members: [].into(), asked_all: true }
+    Survey {
+        cluster,
+        reports: (1..=count).map(report).collect(),
+        members: [].into(),
+        culprits: [].into(),
+        asked_all: true,
+    }
 }
 
 fn report<'s>(survey: &'s mut Survey, name: &str) -> &'s mut NodeReport {

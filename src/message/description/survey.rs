@@ -20,6 +20,9 @@ pub struct Survey {
     /// In a mirror, what these nodes say of their part in it.
     #[serde(default)]
     pub members: BTreeMap<String, MemberDescription>,
+    /// What the nodes that answered name as the causes of delays and of their use of memory.
+    #[serde(default)]
+    pub culprits: BTreeMap<String, Culprits>,
     /// Whether every node was asked.
     pub asked_all: bool,
 }
@@ -67,6 +70,58 @@ pub struct NodeReport {
     pub misses: Vec<String>,
     /// The anti-entropy rounds that it drives.
     pub rounds: RoundsDescription,
+}
+
+/// What an operator looks for on a node. Its layout is part of version 22 of the protocol between nodes.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Culprits {
+    /// The lock in its replica that has outlived its transaction for the longest time.
+    pub staying_lock: Option<StayingLock>,
+    /// Its largest keys, the largest first.
+    pub largest_keys: Vec<LargeKey>,
+    /// The number of its clients that wait in a blocking command.
+    pub blocked_clients: u64,
+    /// The keys for which most clients of any node wait at this one.
+    pub awaited_keys: Vec<AwaitedKey>,
+}
+
+/// A key for people to read. A long name is cut.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeyName {
+    /// Its database.
+    pub database: u8,
+    /// Its name.
+    pub name: String,
+}
+
+/// A lock that nobody has resolved yet.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StayingLock {
+    /// The locked key.
+    pub key: KeyName,
+    /// The time since the deadline of its transaction.
+    pub overdue_ms: u64,
+}
+
+/// A large key.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LargeKey {
+    /// The key.
+    pub key: KeyName,
+    /// Its type, as TYPE names it.
+    #[serde(rename = "type")]
+    pub value_type: String,
+    /// The length of its name and its value.
+    pub bytes: u64,
+}
+
+/// A key that blocked clients wait for.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AwaitedKey {
+    /// The key.
+    pub key: KeyName,
+    /// The number of these clients.
+    pub clients: u64,
 }
 
 /// How much of something limited is in use.

@@ -20,7 +20,7 @@ impl ProtocolVersions {
     pub const OLDEST_ON_LINKS: u8 = Self::V17;
 
     /// The versions of the metadata that this program can go on with.
-    pub const OWN: Self = Self { oldest: 12, newest: Self::V21 };
+    pub const OWN: Self = Self { oldest: 12, newest: Self::V22 };
 
     /// The version that adds flushes, changes of zones and the durability of a cluster to the metadata.
     pub const V13: u8 = 13;
@@ -46,6 +46,9 @@ impl ProtocolVersions {
 
     /// The version that adds the remaining commands of Valkey 9, and the settings for what Redis clients are told.
     pub const V21: u8 = 21;
+
+    /// The version that adds the culprits to a survey, the type to a key's copy, and the channels of very long keys.
+    pub const V22: u8 = 22;
 
     /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.
     pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V17 };

@@ -2,7 +2,7 @@
 //!
 //! Invariant: all of them have one kind, and belong to no operation. A decoded name or message is within its limit.
 
-use crate::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX};
+use crate::config::channels::{ANNOUNCING_NAME_BYTES_MAX, NAME_BYTES_MAX, PATTERN_BYTES_MAX};
 use crate::config::tracking::PREFIX_BYTES_MAX;
 use crate::message::peer::{Receipt, Relayed, StreamId, Subscription};
 use crate::protocol::codec::{Malformed, Reader, version_bytes};
@@ -98,7 +98,7 @@ pub(super) fn decode<'a>(
         PART | SHARDED_PART => {
             let (channel_bytes, total_bytes, part) = (reader.u32(field)?, reader.u32(field)?, reader.rest());
             let content_bytes = total_bytes.checked_sub(channel_bytes);
-            if channel_bytes as usize > NAME_BYTES_MAX
+            if channel_bytes as usize > ANNOUNCING_NAME_BYTES_MAX
                 || content_bytes.is_none_or(|bytes| bytes > limits.value_bytes_max)
                 || part.len() > total_bytes as usize
             {

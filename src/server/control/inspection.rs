@@ -12,10 +12,11 @@ use std::sync::{Arc, Weak};
 use crate::config::control::CLOCK_CHECK_INTERVAL;
 use crate::config::metrics::KEYS_SHOWN;
 use crate::message::control::ControlMessage;
-use crate::message::topology::NodeState;
+use crate::message::topology::{NodeState, ProtocolVersions};
 use crate::server::control::core::Core;
 use crate::server::control::lines::Source;
 use crate::server::shared::census::{Census, ClusterSearch, Sought, Wanted, copy_of};
+use crate::server::shared::description::culprits::own_culprits;
 use crate::server::shared::description::mirror::describe_member;
 use crate::server::shared::description::survey::own_report;
 use crate::server::shared::messages::ToWorker;
@@ -63,15 +64,27 @@ impl Inspection {
         source: Source,
         message: ControlMessage,
     ) {
+        let speaks_22 = core.log.topology().protocol >= ProtocolVersions::V22;
         match message {
             ControlMessage::FindKey { id, key } => {
-                let copy = copy_of(&core.shared.store, &key);
-                core.lines.send_message(source, &ControlMessage::KeyFound { id, copy });
+                let answer = match copy_of(&core.shared.store, &key) {
+                    Some((copy, Some(value_type))) if speaks_22 => {
+                        ControlMessage::ValueFound { id, copy, value_type }
+                    }
+                    found => ControlMessage::KeyFound { id, copy: found.map(|(copy, _)| copy) },
+                };
+                core.lines.send_message(source, &answer);
             }
             ControlMessage::FindSlow { id } => _ = self.slow_requests.insert(from, id),
             ControlMessage::FindReport { id } => {
                 let report = Box::new(own_report(&core.shared, core.clock.now()));
                 let answer = match describe_member(&core.shared).map(Box::new) {
+                    member if speaks_22 => ControlMessage::StateFound {
+                        id,
+                        report,
+                        member,
+                        culprits: Box::new(own_culprits(&core.shared)),
+                    },
                     Some(member) => ControlMessage::MemberFound { id, report, member },
                     None => ControlMessage::ReportFound { id, report },
                 };
@@ -80,7 +93,9 @@ impl Inspection {
             ControlMessage::KeyFound { id, .. }
             | ControlMessage::SlowFound { id, .. }
             | ControlMessage::ReportFound { id, .. }
-            | ControlMessage::MemberFound { id, .. } => {
+            | ControlMessage::MemberFound { id, .. }
+            | ControlMessage::StateFound { id, .. }
+            | ControlMessage::ValueFound { id, .. } => {
                 if let Some(search) = self.searches.get(&id).and_then(Weak::upgrade) {
                     add_answer(core, &search, from, Some(message));
                 }

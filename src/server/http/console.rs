@@ -27,8 +27,9 @@ use crate::server::admin::info::stats_counters;
 use crate::server::shared::Shared;
 use crate::server::shared::census::{Collected, Sought, Wanted, collect, copy_of, search};
 use crate::server::shared::cluster::ClusterHandle;
+use crate::server::shared::description::culprits::own_culprits;
 use crate::server::shared::description::survey::{health_of, own_report, survey};
-use crate::types::{Level, NodeNumber, Timestamp, WallTime};
+use crate::types::{Level, NodeNumber, Timestamp, ValueType, WallTime};
 
 const PAGE: &str = include_str!("console.html");
 
@@ -183,7 +184,10 @@ fn state(
     state["health"] = json!(health_of(shared, now, survey.as_ref()));
     match (survey, &shared.cluster) {
         (Some(survey), Some(handle)) => add_cluster(&mut state, survey, handle),
-        _ => state["report"] = json!(own_report(shared, now)),
+        _ => {
+            (state["report"], state["culprits"]) =
+                (json!(own_report(shared, now)), json!(own_culprits(shared)));
+        }
     }
     let Some(mut collected) = collected else { return state };
     let Some(merged) = collected.counters else { return state };
@@ -234,8 +238,12 @@ pub(super) async fn locate(shared: &Shared, now: Timestamp, wall: WallTime, key:
     {
         let (own, list) = (handle.own.node, &list[..]);
         let others = list.iter().copied().filter(|node| *node != own).collect();
-        let copy = |(node, answer)| {
-            if let ControlMessage::KeyFound { copy, .. } = answer { Some((node, copy)) } else { None }
+        let copy = |(node, answer)| match answer {
+            ControlMessage::KeyFound { copy, .. } => Some((node, copy.map(|copy| (copy, None)))),
+            ControlMessage::ValueFound { copy, value_type, .. } => {
+                Some((node, Some((copy, Some(value_type)))))
+            }
+            _ => None,
         };
         let answers = search(handle, Sought::Key(key.into()), others).await;
         let mut found: BTreeMap<_, _> = answers.into_iter().filter_map(copy).collect();
@@ -259,7 +267,8 @@ fn holders(cluster: &Cluster, key: &[u8]) -> Option<Vec<NodeNumber>> {
     Some(cluster.primary().into_iter().chain(followers).map(|node| NodeNumber(node.number)).collect())
 }
 
-fn describe(KeyCopy { version, state, expires_at }: &KeyCopy) -> Value {
+fn describe((KeyCopy { version, state, expires_at }, value_type): &(KeyCopy, Option<ValueType>)) -> Value {
+    let is_locked = expires_at.is_some_and(WallTime::marks_lock);
     let (kind, bytes) = match state {
         CopyState::Value(bytes) => ("value", *bytes),
         CopyState::Expired => ("expired", 0),
@@ -270,6 +279,8 @@ fn describe(KeyCopy { version, state, expires_at }: &KeyCopy) -> Value {
         "bytes": bytes,
         "version": version.to_string(),
         "written_ms": version.stamp.wall().0,
-        "expires_ms": expires_at.map(|at| at.0),
+        "expires_ms": expires_at.filter(|_| !is_locked).map(|at| at.0),
+        "type": value_type.map(ValueType::name),
+        "locked": is_locked,
     })
 }

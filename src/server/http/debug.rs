@@ -81,9 +81,11 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The largest of the keys at random places of the store.
+/// The largest keys. Those that are too short for the store to note are looked for at random places.
 fn largest(store: &Store, wall: WallTime) -> Value {
-    let (mut sampled, mut largest) = (0_usize, HashMap::new());
+    let noted = store.largest_keys(KEYS_SHOWN).into_iter();
+    let noted = noted.map(|(key, value_type, bytes)| ((key, value_type.name()), bytes));
+    let (mut sampled, mut largest) = (0_usize, noted.collect::<HashMap<_, _>>());
     for _ in 0..PLACES_SAMPLED {
         let mut around = Around::from(fastrand::u64(..));
         let mut found = None::<(usize, (Vec<u8>, &str))>;

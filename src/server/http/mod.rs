@@ -43,6 +43,7 @@ use crate::server::machine::clock::Clock;
 use crate::server::machine::process::spares_files;
 use crate::server::shared::Shared;
 use crate::server::shared::census::{Wanted, collect};
+use crate::space::Space;
 
 /// What requests are answered from.
 struct Endpoint {
@@ -247,9 +248,9 @@ impl Endpoint {
                 Some(events) => with_type("text/event-stream", Either::Right(events)),
                 None => text(StatusCode::SERVICE_UNAVAILABLE, "too many consoles are open\n".into()),
             },
-            "/key" => match uri.query().and_then(|query| query.strip_prefix("key=")).and_then(decoded) {
+            "/key" => match uri.query().and_then(stored_key) {
                 Some(key) => json(console::locate(&self.shared, self.clock.now(), wall, &key).await),
-                None => text(StatusCode::BAD_REQUEST, "expected /key?key=KEY with `%` escapes\n".into()),
+                None => text(StatusCode::BAD_REQUEST, KEY_USAGE.into()),
             },
             _ => {
                 let (slow_log, key_samples) = (true, true);
@@ -344,6 +345,17 @@ fn foreign() -> Response<Body> {
 
 fn no_answer() -> Response<Body> {
     text(StatusCode::SERVICE_UNAVAILABLE, "the workers do not answer\n".into())
+}
+
+const KEY_USAGE: &str = "expected /key?key=KEY or /key?database=0..15&key=KEY, with `%` escapes\n";
+
+/// The key that the query of `/key` names. Its name is last, so it may have a `&`.
+fn stored_key(query: &str) -> Option<Vec<u8>> {
+    let (database, rest) = match query.strip_prefix("database=") {
+        Some(rest) => rest.split_once('&')?,
+        None => ("0", query),
+    };
+    Some(Space::database(database.parse().ok()?)?.key(&decoded(rest.strip_prefix("key=")?)?))
 }
 
 /// The bytes of a text with `%` escapes.

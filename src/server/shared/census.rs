@@ -18,7 +18,7 @@ use crate::server::session::client_filter::ClientFilter;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::{ToControl, ToWorker};
 use crate::store::Store;
-use crate::types::{KeyHash, NodeNumber};
+use crate::types::{KeyHash, NodeNumber, ValueType};
 
 /// What to reset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -231,8 +231,8 @@ pub(crate) async fn search(
     search.found()
 }
 
-/// What this node stores of a key.
-pub(crate) fn copy_of(store: &Store, key: &[u8]) -> Option<KeyCopy> {
+/// What this node stores of a key, and the type of its value.
+pub(crate) fn copy_of(store: &Store, key: &[u8]) -> Option<(KeyCopy, Option<ValueType>)> {
     store.inspect(store.hash(key), key, |cell| {
         cell.map(|Cell { version, content }| {
             let (state, expires_at) = match content {
@@ -243,7 +243,9 @@ pub(crate) fn copy_of(store: &Store, key: &[u8]) -> Option<KeyCopy> {
                 Content::Expired => (CopyState::Expired, None),
                 _ => (CopyState::Removed, None),
             };
-            KeyCopy { version, state, expires_at }
+            let value_type =
+                if let Content::Value { value_type, .. } = content { Some(value_type) } else { None };
+            (KeyCopy { version, state, expires_at }, value_type)
         })
     })
 }

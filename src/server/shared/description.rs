@@ -1,5 +1,6 @@
 //! Describes the cluster for clients and operators.
 
+pub(crate) mod culprits;
 pub(crate) mod mirror;
 pub(crate) mod survey;
 

@@ -65,6 +65,8 @@ pub(crate) struct Programs {
     pub(crate) records: AtomicU64,
     /// How long the oldest of them has been there after its deadline.
     pub(crate) overdue_ms: AtomicU64,
+    /// The same for the locks alone, with the key of that lock.
+    overdue_lock: Mutex<Option<(Vec<u8>, u64)>>,
     /// Each script that runs for more than a moment has a reference to this count of SCRIPT KILLs.
     kills: Arc<AtomicU64>,
     functions: Mutex<Vec<Weak<RunningFunction>>>,
@@ -81,6 +83,14 @@ impl Programs {
             ("transaction_overdue_ms", &self.overdue_ms),
         ]
         .map(|(name, gauge)| (name, gauge.load(Ordering::Relaxed)))
+    }
+
+    pub(crate) fn overdue_lock(&self) -> Option<(Vec<u8>, u64)> {
+        self.overdue_lock.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_overdue_lock(&self, lock: Option<(Vec<u8>, u64)>) {
+        *self.overdue_lock.lock().unwrap_or_else(PoisonError::into_inner) = lock;
     }
 
     pub(crate) fn begin_script(&self) -> RunningScript {

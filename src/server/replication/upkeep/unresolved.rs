@@ -45,5 +45,8 @@ pub(crate) fn resolve_overdue(
     {
         figure.store(value, Ordering::Relaxed);
     }
+    let locks =
+        overdue.iter().filter_map(|(attempt, keys)| Some((keys.first()?, wall.0 - attempt.deadline.0)));
+    figures.set_overdue_lock(locks.max_by_key(|(_, ms)| *ms).map(|(key, ms)| (key.clone(), ms)));
     overdue.into_iter().for_each(|(attempt, locked)| transactions.resolve(now, attempt, locked));
 }

@@ -15,6 +15,7 @@ use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage}
 use crate::server::shared::Shared;
 use crate::server::shared::census::{ClusterSearch, Sought};
 use crate::server::shared::cluster::ClusterHandle;
+use crate::server::shared::description::culprits::own_culprits;
 use crate::server::shared::description::{describe, own_state};
 use crate::types::{NodeNumber, Timestamp};
 
@@ -52,16 +53,21 @@ impl Surveying {
         let mut reports = BTreeMap::from([(cluster.reported_by.clone(), own_report(shared, now))]);
         let own = cluster.mirror.iter().map(|mirror| (cluster.reported_by.clone(), mirror.own.clone()));
         let mut members: BTreeMap<_, _> = own.collect();
+        let mut all_culprits = BTreeMap::from([(cluster.reported_by.clone(), own_culprits(shared))]);
         for node in &cluster.nodes {
             let (report, member) = match answers.remove(&NodeNumber(node.number)) {
                 Some(ControlMessage::ReportFound { report, .. }) => (report, None),
                 Some(ControlMessage::MemberFound { report, member, .. }) => (report, Some(member)),
+                Some(ControlMessage::StateFound { report, member, culprits, .. }) => {
+                    all_culprits.insert(node.name.clone(), *culprits);
+                    (report, member)
+                }
                 _ => continue,
             };
             reports.insert(node.name.clone(), *report);
             members.extend(member.map(|member| (node.name.clone(), *member)));
         }
-        Survey { cluster, reports, members, asked_all: self.search.is_some() }
+        Survey { cluster, reports, members, culprits: all_culprits, asked_all: self.search.is_some() }
     }
 }
 

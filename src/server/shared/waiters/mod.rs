@@ -16,6 +16,7 @@ use crate::cells::change::CellAction;
 use crate::command::blocking::{Form, Shape, only_consumes};
 use crate::command::spec::{entry, find};
 use crate::config::blocking::BUCKETS;
+use crate::config::metrics::AWAITED_COMPARED_MAX;
 use crate::message::peer::Kind;
 use crate::program::Program;
 use crate::program::overlay::Writes;
@@ -64,6 +65,23 @@ impl Waiters {
     /// The number of this node's clients that are blocked.
     pub(crate) fn blocked(&self) -> u64 {
         self.blocked_clients.load(Ordering::Relaxed)
+    }
+
+    /// The `count` keys with most waiters, and the numbers of these.
+    pub(crate) fn most_awaited(&self, count: usize) -> Vec<(Box<[u8]>, usize)> {
+        let (mut most, mut left) = (Vec::<(Box<[u8]>, usize)>::new(), AWAITED_COMPARED_MAX);
+        for bucket in self.buckets.iter().filter(|bucket| bucket.len.load(Ordering::Relaxed) > 0) {
+            for (key, queue) in bucket.queues.lock().unwrap_or_else(PoisonError::into_inner).iter().take(left)
+            {
+                left -= 1;
+                let place = most.partition_point(|(_, waiters)| *waiters >= queue.len());
+                if place < count {
+                    most.insert(place, (key.clone(), queue.len()));
+                    most.truncate(count);
+                }
+            }
+        }
+        most
     }
 
     /// The `since` of a command that arrives now.

@@ -58,6 +58,10 @@ impl Queue {
         self.0.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Adds a waiter or renews its lease. It is asleep afterwards. Returns the place of its reservation.
     pub(super) fn keep(&mut self, waiter: Waiter, seen: Version, now: Timestamp) -> &mut Option<Reservation> {
         let mut entry =
