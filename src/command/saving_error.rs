@@ -1,7 +1,8 @@
-//! Why SAVE, WAITAOF, SHUTDOWN, SWAPDB or their kin fail.
+//! Why SAVE, WAITAOF, CAPTURE, SYNC, SHUTDOWN, SWAPDB or their kin fail.
 
 use crate::command::CommandError;
 use crate::command::collections::refusal;
+use crate::config::capture::CAPTURES_MAX;
 
 /// The texts that Valkey has too are the same as there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -29,6 +30,27 @@ pub(crate) enum SavingError {
         "ERR WAITAOF needs the durability `always` in a ring: send the write itself with AT level DURABLE"
     )]
     NotSyncedInRing,
+
+    #[error("ERR this connection has no such capture: CAPTURE BEGIN starts one")]
+    NoCapture,
+    #[error("ERR this node gives {CAPTURES_MAX} backups or exports already: try again when one has ended")]
+    ManyCaptures,
+    #[error(
+        "ERR so many keys have changed before they were read that the copy would hold half of --memory-max: write it \
+         to a faster place, or try again when there are fewer writes"
+    )]
+    CaptureOverrun,
+    #[error("TRYAGAIN this node is no follower that has applied all groups up to that time")]
+    FollowerBehind,
+    #[error("TRYAGAIN writes were held less than a second ago")]
+    HeldLately,
+    #[error(
+        "ERR only the RDB file of `valkey-cli --rdb` is offered, and no replication: `annulus export --follow` keeps \
+         another server up to date"
+    )]
+    NoReplicas,
+    #[error("ERR no node of a ring has all keys: `annulus export` writes an RDB file")]
+    NoFileOfRing,
 
     #[error("ERR No shutdown in progress.")]
     NotStopping,

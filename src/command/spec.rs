@@ -81,6 +81,7 @@ pub(crate) enum NodeCommand {
     Auth,
     BgRewrite,
     BgSave,
+    Capture,
     Client,
     Cluster,
     Command,
@@ -99,12 +100,14 @@ pub(crate) enum NodeCommand {
     Ping,
     Quit,
     Readonly,
+    Replconf,
     Reset,
     Role,
     Save,
     Select,
     Shutdown,
     Slowlog,
+    Sync,
     Time,
     Wait,
     WaitAof,
@@ -582,6 +585,7 @@ const EXEC: Flags = ADMIN.with(Flags::NOSCRIPT);
 const ADMIN: Flags = Flags::LOADING.with(Flags::STALE);
 const ADMIN_FAST: Flags = ADMIN.with(Flags::FAST);
 const SAVES: Flags = Flags::NOSCRIPT;
+const CAPTURES: Flags = READ_SLOW.with(Flags::NOSCRIPT);
 const NO_FLAGS: Flags = Flags(0);
 
 const V21: u8 = ProtocolVersions::V21;
@@ -617,6 +621,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
         .with(Role::Blocks(Blocking::SortedSetPop)),
     command("bzpopmin",    -3, OOM_OK,     B_ZSET,    BUT_LAST,        BOTH,   run(sorted_set::bzpopmin))
         .with(Role::Blocks(Blocking::SortedSetPop)),
+    command("capture",     -2, CAPTURES,   SCANS,     NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Capture)),
     command("client",      -2, ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Client)),
     command("cluster",     -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Cluster)),
     command("command",     -1, ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Command)),
@@ -785,6 +790,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("readwrite",   1,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Readonly)),
     command("rename",      3,  OOM_SLOW,   KEYSPACE,  TWO_KEYS,        MOVES,  Subject::Keys(keyspace::rename)),
     command("renamenx",    3,  OOM_OK,     KEYSPACE,  TWO_KEYS,        MOVES,  Subject::Keys(keyspace::renamenx)),
+    command("replconf",    -1, EXEC,       OPERATOR,  NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Replconf)),
     command("reset",       1,  PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Reset)),
     command("restore",     -4, WRITE_SLOW, RESTORES,  ONE_KEY,         WRITES, Subject::Keys(dump::restore)),
     command("restoreparts", -5, WRITE_SLOW, RESTORES, FROM_THIRD,      STORES, Subject::Keys(dump::restoreparts)),
@@ -841,6 +847,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
         .with(Role::Channels(ChannelUse::Unsubscribe(Subscription::ShardChannel))),
     command("swapdb",      3,  OOM_OK,     SCANS,     NO_KEYS,         NAMES,  program(ProgramCommand::SwapDatabases))
         .since(V21).with(Role::OtherDatabases(OtherDatabases::All)),
+    command("sync",        1,  SAVES,      OPERATOR,  NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Sync)),
     command("time",        1,  CONNECTION, SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Time)),
     command("touch",       -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists))
         .with(Role::KeyByKey),

@@ -4,14 +4,13 @@
 //! has tombstones and versions too, so that the reader can merge the pages of several nodes.
 
 use crate::command::CommandError;
-use crate::command::users::error::{Forbidden, UserError};
 use crate::config::durability::PAGE_BYTES;
 use crate::message::topology::{Topology, UserTable};
 use crate::protocol::record::Record;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
+use crate::server::admin::capture::check_reads_all;
 use crate::server::execute::context::Context;
-use crate::space::Space;
 use crate::store::Records;
 use crate::types::Token;
 
@@ -20,9 +19,7 @@ use crate::types::Token;
 pub(super) fn cells(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let shared = &context.engine.shared;
     let cluster = shared.cluster.as_ref().ok_or(CommandError::NoCluster)?;
-    if context.session.restricted_user().is_some_and(|user| !user.reads_all_keys()) {
-        return Err(CommandError::User(UserError::Forbidden(Forbidden::Key(b"*".into()))));
-    }
+    check_reads_all(context.session)?;
     let out = context.out.bytes();
     let Some(cursor) = arguments.get(2) else {
         let snapshot = cluster.snapshot();
@@ -41,9 +38,7 @@ pub(super) fn cells(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
         |_| true,
         |key, cell| {
             // The records of transactions tell what becomes of locked keys.
-            if Space::of(key).0 != Space::SCRIPTS {
-                records.push(&Record::Stored { key, cell });
-            }
+            records.push(&Record::Stored { key, cell });
             records.bytes() < PAGE_BYTES
         },
     );

@@ -1,9 +1,10 @@
 //! Commands about the connection, the node and the cluster.
 //!
-//! Invariant: nothing here accesses a key. What needs data of all workers becomes a query, which is answered later.
+//! Invariant: nothing here changes a key. What needs data of all workers becomes a query, which is answered later.
 
 mod acl;
 mod audit;
+mod capture;
 mod cells;
 mod clients;
 mod cluster;
@@ -15,6 +16,7 @@ pub(crate) mod info;
 mod messages;
 mod monitor;
 mod node;
+mod rdb_copy;
 mod redis_settings;
 mod ring;
 mod saving;
@@ -28,6 +30,7 @@ use crate::command::spec::NodeCommand;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
 
+pub(crate) use capture::capture_needs_primary;
 pub(crate) use clients::{HelloOptions, answer_login, checked_name, concerns_all_clients, ends_pause};
 pub(crate) use redis_settings::is_tuning;
 
@@ -42,6 +45,7 @@ pub(crate) fn run(
         NodeCommand::Auth => clients::auth(context, arguments),
         NodeCommand::BgRewrite => saving::bgrewriteaof(context),
         NodeCommand::BgSave => saving::bgsave(context, arguments),
+        NodeCommand::Capture => capture::capture(context, arguments),
         NodeCommand::Client => clients::client(context, arguments),
         NodeCommand::Cluster => audit::cluster(context, arguments, cluster::cluster),
         NodeCommand::Command => command_docs::command(context, arguments),
@@ -59,12 +63,14 @@ pub(crate) fn run(
         NodeCommand::Ping => clients::ping(context, arguments),
         NodeCommand::Quit => clients::quit(context, arguments),
         NodeCommand::Readonly => node::any_node_serves(context, arguments),
+        NodeCommand::Replconf => rdb_copy::replconf(context, arguments),
         NodeCommand::Reset => clients::reset(context, arguments),
         NodeCommand::Role => node::role(context, arguments),
         NodeCommand::Save => saving::save(context),
         NodeCommand::Select => clients::select(context, arguments),
         NodeCommand::Shutdown => saving::shutdown(context, arguments),
         NodeCommand::Slowlog => slow_commands::slowlog(context, arguments),
+        NodeCommand::Sync => rdb_copy::sync(context),
         NodeCommand::Time => node::time(context, arguments),
         NodeCommand::Wait => node::wait(context, arguments),
         NodeCommand::WaitAof => saving::waitaof(context, arguments),

@@ -24,6 +24,7 @@ pub(crate) mod per_key;
 pub(crate) mod programs;
 pub(crate) mod publishing;
 pub(crate) mod query;
+pub(crate) mod rdb_copy;
 pub(crate) mod reads;
 pub(crate) mod refusals;
 pub(crate) mod script_calls;

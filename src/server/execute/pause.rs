@@ -6,6 +6,7 @@ use crate::server::execute::deferred::DeferredRequest;
 use crate::server::execute::long_running::Unfinished;
 use crate::server::execute::publishing::ChannelQuery;
 use crate::server::execute::query::Query;
+use crate::server::execute::rdb_copy::RdbCopy;
 use crate::server::shared::users::{Login, LoginReply, UserCommand};
 use crate::types::Timestamp;
 
@@ -19,6 +20,8 @@ pub(crate) enum Pause {
     ForceTopology(TopologyChange),
     /// Wait for the snapshot that answers the request with this number.
     Snapshot(u64),
+    /// Send an RDB file.
+    RdbCopy(Box<RdbCopy>),
     /// Ask all nodes for their states.
     Survey,
     /// Change subscriptions, or wait for room for messages.
@@ -75,7 +78,7 @@ impl Pause {
                 query,
                 Query::Kill { .. } | Query::Forget(_) | Query::Unblock(..) | Query::PauseKnown
             ),
-            Self::Survey => false,
+            Self::Survey | Self::RdbCopy(_) => false,
             _ => true,
         }
     }

@@ -195,7 +195,7 @@ fn flush(local: &mut Standalone<'_>, spaces: Spaces) -> Result<(), CommandError>
         *local.pause = Some(Box::new(Pause::ChangeTopology(change)));
         return Ok(());
     }
-    shared.free(shared.store.flush(spaces));
+    shared.free(shared.store.flush_at(spaces, shared.advance_time(local.engine.time)));
     local.engine.ends_turn = true;
     reply::ok(local.out.bytes());
     Ok(())

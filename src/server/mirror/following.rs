@@ -249,6 +249,7 @@ fn load<R>(
     missing_from: Option<RingToken>,
     change: impl FnOnce(&mut Loader<'_>) -> R,
 ) -> R {
+    host.mirror().applied_ms.store(0, Ordering::SeqCst);
     let mut loader =
         Loader::following(&host.shared.store, std::mem::take(&mut history.followed), missing_from);
     let result = change(&mut loader);
@@ -373,6 +374,9 @@ impl Receiver {
         let unpatched =
             load(host, history, missing_from, apply).ok_or(Trouble::Differs("a group is malformed"))?;
         history.backlog.push(position, Bytes::copy_from_slice(frame));
+        if self.phase == Phase::Follows {
+            host.mirror().applied_ms.store(time.0, Ordering::SeqCst);
+        }
         // Cells that were read later than this group may lack the base of a patch, until a later group removes them.
         let may_lack_base = matches!(self.phase, Phase::CatchesUp(until) if position.number < until);
         if unpatched > 0 && !may_lack_base { Err(Trouble::Differs("a patch lacks its base")) } else { Ok(()) }

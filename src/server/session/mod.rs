@@ -3,6 +3,7 @@
 //! Invariant: a session ends with its connection, and only one worker uses it.
 
 pub(crate) mod binding;
+pub(crate) mod capturing;
 pub(crate) mod client_filter;
 pub(crate) mod last_write;
 pub(crate) mod monitoring;
@@ -26,6 +27,7 @@ use crate::program::rights::{Caller, Origin};
 use crate::protocol::resp::RespVersion;
 use crate::protocol::resp::request::Arguments;
 use crate::server::session::binding::Binding;
+use crate::server::session::capturing::Capturing;
 use crate::server::session::last_write::LastWrite;
 use crate::server::session::monitoring::Monitoring;
 use crate::server::session::password::Account;
@@ -125,6 +127,9 @@ pub(crate) struct Session {
     tracking: Option<Box<Tracking>>,
     /// The encoded records that it has not taken yet, if it reads the node's trace.
     pub(crate) trace: Option<Arc<Mutex<Vec<u8>>>>,
+    pub(crate) capturing: Option<Box<Capturing>>,
+    /// Whether it has said that SYNC shall send only an RDB file.
+    pub(crate) wants_rdb_only: bool,
     subscriptions: SubscriptionCounts,
     pub(crate) monitoring: Monitoring,
     /// Published messages wait until the replies to earlier requests are complete.
@@ -172,6 +177,8 @@ impl Session {
             refuses_transaction: false,
             tracking: None,
             trace: None,
+            capturing: None,
+            wants_rdb_only: false,
             subscriptions: SubscriptionCounts::default(),
             monitoring: Monitoring::default(),
             holds_messages: false,
@@ -411,6 +418,7 @@ impl Session {
         self.restricted = self.user.as_ref().is_some_and(|account| !account.user.is_unrestricted());
         (self.refuses_transaction, self.transaction, self.stage) = (false, None, Stage::None);
         (self.tracking, self.trace, self.database) = (None, None, Space::DEFAULT);
+        (self.capturing, self.wants_rdb_only) = (None, false);
         // The reply to RESET itself may have to be skipped.
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });
         self.resp = RespVersion::Two;

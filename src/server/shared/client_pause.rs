@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::config::capture::HOLD_INTERVAL;
 use crate::types::Timestamp;
 
 /// The requests that wait. The later variant includes the earlier one.
@@ -22,6 +23,8 @@ pub(crate) struct ClientPause {
     state: Mutex<Option<(Paused, Timestamp)>>,
     /// Number of the connections that wait.
     pub(crate) waiting: AtomicU64,
+    /// The time from which a backup may hold writes again, in nanoseconds since the start.
+    holds_from_ns: AtomicU64,
 }
 
 impl ClientPause {
@@ -41,6 +44,12 @@ impl ClientPause {
 
     pub(crate) fn waiting(&self) -> u64 {
         self.waiting.load(Ordering::Relaxed)
+    }
+
+    /// Whether a backup may hold writes now; if so, the next one must wait. It needs only the right to read.
+    pub(crate) fn may_hold(&self, now: Timestamp) -> bool {
+        let next = |from| (now.0 >= from).then(|| now.after(HOLD_INTERVAL).0);
+        self.holds_from_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
     /// Begins a pause. As in Valkey, one that is on becomes neither shorter nor weaker.

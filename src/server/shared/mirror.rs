@@ -88,6 +88,8 @@ pub(crate) struct MirrorHandle {
     lease_time_ms: AtomicU64,
     /// Whether this follower's store is that of some position, so that it may answer reads at `one`.
     pub(crate) is_readable: AtomicBool,
+    /// The time of the last group that this follower has applied; 0 while it applies one.
+    pub(crate) applied_ms: AtomicU64,
     /// Whether a majority saves the groups of this primary.
     pub(crate) is_durable: AtomicBool,
     /// Whether a node that is told to stop has nothing more to hand over.
@@ -132,6 +134,7 @@ impl MirrorHandle {
             lease_uptime_ns: AtomicU64::new(0),
             lease_time_ms: AtomicU64::new(0),
             is_readable: AtomicBool::new(false),
+            applied_ms: AtomicU64::new(0),
             is_durable: AtomicBool::new(false),
             may_stop: AtomicBool::new(false),
             clock_stepped_ms: AtomicI64::new(0),

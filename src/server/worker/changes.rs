@@ -7,7 +7,7 @@ use crate::cluster::membership::Liveness;
 use crate::cluster::survey::room::refusal;
 use crate::command::{CommandError, Dialect};
 use crate::message::description::RingPlan;
-use crate::message::description::survey::Survey;
+use crate::message::description::survey::{Culprits, Survey};
 use crate::message::settings::ClusterRow;
 use crate::message::topology::{Denial, MirrorChange, RingMembers, Setting, TopologyChange};
 use crate::protocol::resp::{RespVersion, reply};
@@ -17,6 +17,7 @@ use crate::server::shared::description::survey::Surveying;
 use crate::server::shared::events::audit::AuditedChange;
 use crate::server::shared::messages::{Requester, ToControl};
 use crate::server::shared::users::{Actor, UserCommand};
+use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::space::Spaces;
 use crate::types::NodeNumber;
@@ -187,6 +188,12 @@ fn answer_survey(
     let health = survey.health();
     // The seed of key hashes is only for users who may run all of CLUSTER.
     survey.cluster.hash_seed.clear();
+    let user = connections.slab.client(requester.client).and_then(|it| it.session.restricted_user());
+    if user.is_some_and(|user| !user.reads_all_keys()) {
+        for culprits in survey.culprits.values_mut() {
+            *culprits = Culprits { blocked_clients: culprits.blocked_clients, ..Culprits::default() };
+        }
+    }
     let mut value = serde_json::json!(survey);
     value["health"] = serde_json::json!(health);
     let text = value.to_string();

@@ -29,6 +29,7 @@ mod passage;
 mod peers;
 mod primary;
 mod queries;
+mod rdb_copies;
 mod sampling;
 mod saving;
 mod snapshot_waits;
@@ -359,6 +360,10 @@ impl Worker {
         self.queries.answer_denied(engine, connections);
         self.queries.snapshots.attend(engine, connections);
         connections.attend_client_pause(engine);
+        if let Some((_, until)) = engine.shared.client_pause.at(engine.now) {
+            self.housekeeping.next_at = self.housekeeping.next_at.min(until);
+        }
+        engine.shared.store.end_dropped_captures();
         // A wake-up for published messages is lost if the mailbox is full.
         engine.publishing.set_due(true);
     }

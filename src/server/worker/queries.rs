@@ -37,6 +37,7 @@ use crate::server::worker::changes::Changes;
 use crate::server::worker::connection::{BySession, Connection};
 use crate::server::worker::connections::Connections;
 use crate::server::worker::intake::Asked;
+use crate::server::worker::rdb_copies::RdbCopies;
 use crate::server::worker::snapshot_waits::SnapshotWaits;
 use crate::server::worker::unfinished::UnfinishedCommands;
 use crate::types::Timestamp;
@@ -125,6 +126,7 @@ pub(super) struct Queries {
     /// Changes of the cluster, and surveys of its nodes.
     pub(super) changes: Changes,
     pub(super) snapshots: SnapshotWaits,
+    rdb_copies: RdbCopies,
 }
 
 /// A delayed error.
@@ -147,6 +149,7 @@ impl Queries {
             denied,
             changes: Changes::default(),
             snapshots: SnapshotWaits::default(),
+            rdb_copies: RdbCopies::default(),
         }
     }
 
@@ -204,6 +207,7 @@ impl Queries {
                 self.ask(Asked { client, peer, pause: *pause }, engine, connections, unfinished);
             }
             Pause::Snapshot(request) => self.snapshots.add(client, request),
+            Pause::RdbCopy(copy) => self.rdb_copies.add(client, copy),
             Pause::Survey => self.changes.survey(engine, connections, requester, None),
             Pause::Query(query) => {
                 self.waiting.push_back(PendingQuery { client, query, place: 0 });
@@ -287,6 +291,9 @@ impl Queries {
         }
         if self.changes.has_surveys() {
             self.changes.attend(worker.engine, worker.connections);
+        }
+        if !self.rdb_copies.is_empty() {
+            self.rdb_copies.attend(worker.engine, worker.connections);
         }
     }
 

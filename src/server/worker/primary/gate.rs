@@ -108,9 +108,12 @@ fn need_of_command(id: CommandId, arguments: &Arguments<'_>, level: Level) -> Ne
             Err(_) => Need::Nothing,
         },
         Subject::Node(NodeCommand::Client) if admin::concerns_all_clients(arguments) => Need::Primary,
+        Subject::Node(NodeCommand::Capture) if admin::capture_needs_primary(arguments) => Need::Primary,
         Subject::Node(
             NodeCommand::Messages
             | NodeCommand::Monitor
+            | NodeCommand::Replconf
+            | NodeCommand::Sync
             | NodeCommand::Time
             | NodeCommand::Wait
             | NodeCommand::WaitAof,

@@ -95,10 +95,11 @@ impl Row {
 }
 
 /// The commands without a row, each with the reason.
-pub(super) const LEFT_OUT: [(&str, &str); 18] = [
+pub(super) const LEFT_OUT: [(&str, &str); 21] = [
     ("AUTH", "checking a password is slow on purpose"),
     ("BGREWRITEAOF", "it needs a server that saves"),
     ("BGSAVE", "it needs a server that saves"),
+    ("CAPTURE", "only annulus backup sends it"),
     ("CLUSTER", "a primary with replicas refuses it"),
     ("COMMANDLOG", "it is SLOWLOG under another name"),
     ("DELV", "it needs the version of each key, and is otherwise DELIFEQ"),
@@ -109,10 +110,12 @@ pub(super) const LEFT_OUT: [(&str, &str); 18] = [
     ("LOLWUT", "only people send it"),
     ("MONITOR", "it takes over its connection"),
     ("QUIT", "it closes its connection"),
+    ("REPLCONF", "it only prepares SYNC"),
     ("RESTOREPARTS", "only annulus restore sends it"),
     ("SAVE", "it needs a server that saves"),
     ("SHUTDOWN", "it stops the server"),
     ("SWAPDB", "it takes the keys of the other rows away, and a ring refuses it"),
+    ("SYNC", "it takes over its connection"),
     ("WAITAOF", "it waits for a disk"),
 ];
 

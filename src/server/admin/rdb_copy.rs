@@ -1,0 +1,48 @@
+//! REPLCONF and SYNC, as far as `valkey-cli --rdb` needs them: it gets an RDB file of one moment.
+//!
+//! Invariant: a replica of Redis is refused, because no changes would follow its file. Only a client that has asked
+//! for the file alone gets one, and its connection is closed afterwards.
+
+use crate::command::CommandError;
+use crate::command::error::capitals;
+use crate::command::functions::is_source_key;
+use crate::command::rdb::{RdbFile, RdbFormat};
+use crate::command::saving_error::SavingError;
+use crate::protocol::resp::reply;
+use crate::protocol::resp::request::Arguments;
+use crate::server::admin::capture::check_reads_all;
+use crate::server::execute::context::Context;
+use crate::server::execute::pause::Pause;
+use crate::server::execute::rdb_copy::RdbCopy;
+use crate::server::session::transaction::Stage;
+use crate::space::Space;
+use crate::store::CaptureKind;
+
+pub(super) fn replconf(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    match (arguments.get(1).map(capitals).as_deref(), arguments.get(2), arguments.len()) {
+        (Some(b"CAPA"), Some(_), _) => {}
+        (Some(b"RDB-ONLY"), Some(value), 3) => context.session.wants_rdb_only = value == b"1",
+        _ => return Err(SavingError::NoReplicas.into()),
+    }
+    reply::ok(context.out.bytes());
+    Ok(())
+}
+
+pub(super) fn sync(context: &mut Context<'_>) -> Result<(), CommandError> {
+    let (engine, store) = (&context.engine, &context.engine.shared.store);
+    if !context.session.wants_rdb_only || context.session.stage() != Stage::None {
+        return Err(SavingError::NoReplicas.into());
+    }
+    if engine.shared.ring().is_some() {
+        return Err(SavingError::NoFileOfRing.into());
+    }
+    check_reads_all(context.session)?;
+    let capture = store.capture(CaptureKind::Once).ok_or(SavingError::ManyCaptures)?;
+    // Every server reads the oldest format, but it has no expiring fields.
+    let has_times = store.begin_pass(&capture, true, || store.had_expiring_fields());
+    let mut file = RdbFile::new(if has_times { RdbFormat::Valkey9 } else { RdbFormat::Redis7 });
+    store.lasting_values(Space::FUNCTIONS, is_source_key).iter().for_each(|source| file.add_library(source));
+    let copy = RdbCopy::begin(capture, file, context.out.bytes());
+    context.ask(Pause::RdbCopy(Box::new(copy)));
+    Ok(())
+}

@@ -1,0 +1,25 @@
+//! What a session keeps between the requests of CAPTURE.
+//!
+//! Invariant: the capture ends with the session, so a client that vanishes leaves nothing behind.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::store::Capture;
+use crate::types::{Timestamp, WallTime};
+
+/// The capture of a session.
+#[derive(Debug)]
+pub(crate) struct Capturing {
+    pub(crate) capture: Arc<Capture>,
+    /// The moment of the present pass.
+    pub(crate) moment: WallTime,
+    /// Records that were read from the store and not sent yet.
+    pub(crate) unsent: VecDeque<Bytes>,
+    /// Whether the store has given the last page of the pass.
+    pub(crate) is_read: bool,
+    /// The end of the hold of writes that it has asked for last.
+    pub(crate) holds_until: Option<Timestamp>,
+}
