@@ -22,6 +22,7 @@ mod options;
 mod output;
 mod program;
 mod target;
+mod times;
 mod values;
 
 use std::path::PathBuf;

@@ -59,6 +59,21 @@ impl Commands {
         Self { addresses: self.addresses.clone(), options, connection: None }
     }
 
+    /// Another connection, to this node alone and with one try.
+    pub(super) fn only(&self, address: Address) -> Self {
+        let options = ClientOptions { retry_for: Duration::ZERO, ..self.options.clone() };
+        Self { addresses: [address].into(), options, connection: None }
+    }
+
+    /// Sends one command, and returns the connection on which it has succeeded too.
+    pub(super) fn call_and_keep(
+        mut self,
+        command: Words<'_>,
+    ) -> Result<(CommandClient, CommandReply), Error> {
+        let reply = self.call(Space::DEFAULT, command).reply?;
+        Ok((self.connection.ok_or(Error::NotConnected)?.0, reply))
+    }
+
     /// Sends one command.
     pub(super) fn call(&mut self, database: Space, command: Words<'_>) -> Sent {
         self.call_all(database, &[command]).pop().expect("each command has an outcome")
@@ -140,7 +155,7 @@ fn unsent(error: &Error) -> Error {
 }
 
 /// Turns an error reply into the error that the native protocol would have.
-fn checked(reply: CommandReply) -> Result<CommandReply, Error> {
+pub(super) fn checked(reply: CommandReply) -> Result<CommandReply, Error> {
     let CommandReply::Error(message) = reply else { return Ok(reply) };
     let reason = match message.split(' ').next().unwrap_or_default() {
         "TIMEOUT" => return Err(Error::Unknown { message }),

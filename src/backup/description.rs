@@ -1,4 +1,5 @@
-//! What a backup says about itself: when it was made, of which cluster, and its users and libraries of functions.
+//! What a backup says about itself: when it was made, of which cluster, and its users, settings, scripts and
+//! libraries of functions.
 //!
 //! Invariant: it is the first page of a file, as JSON. Fields are never removed, and unknown ones are ignored. So a
 //! file with libraries gets a format that the releases without functions refuse.
@@ -11,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::libraries::SavedLibrary;
 use crate::durability::{CellFileError, CellFileReader, CellFileWriter, DiskFile};
 use crate::message::topology::UserRules;
-use crate::space::{Space, Spaces};
 use crate::store::Generation;
 
 /// The rules of each user as ACL LIST shows them, with the hashes of its passwords.
@@ -22,6 +22,9 @@ pub type SavedUsers = BTreeMap<String, UserRules>;
 pub struct BackupDescription {
     /// When the backup was begun, in UTC and in the format of RFC 3339.
     pub made_at: String,
+    /// The moment whose state it has, in the same format; `None` if its keys were read at different times.
+    #[serde(default)]
+    pub moment: Option<String>,
     /// The id of the cluster; `None` for a standalone node.
     pub cluster: Option<String>,
     /// The names of the cluster's nodes, or the address of a standalone node.
@@ -35,15 +38,12 @@ pub struct BackupDescription {
     /// The libraries of functions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub libraries: Vec<SavedLibrary>,
-}
-
-/// The generation of files that the strings of these databases need.
-pub(super) fn generation_of(databases: Spaces) -> Generation {
-    if databases.iter().all(|database| database == Space::DEFAULT) {
-        Generation::Strings
-    } else {
-        Generation::Databases
-    }
+    /// The sources of the loaded scripts.
+    #[serde(default)]
+    pub scripts: Vec<SavedLibrary>,
+    /// The settings of the whole cluster, by their names.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
 }
 
 impl BackupDescription {

@@ -3,6 +3,8 @@
 //! Invariant: a collection is returned exactly as it was at one moment, with its type and expiry time of that moment.
 //! Long ones are read one at a time.
 
+use std::collections::HashMap;
+
 use super::commands::{Commands, Words};
 use super::saved_key::{LONG_BYTES, SavedKey};
 use crate::client::{CommandReply, Error};
@@ -30,6 +32,13 @@ struct Blocks {
     bytes: Vec<Vec<u8>>,
     digests: Vec<Digest>,
 }
+
+/// The blocks of long values that were read before, so that only those that have changed are sent again.
+#[derive(Default)]
+pub(super) struct KnownBlocks(HashMap<Vec<u8>, Blocks>);
+
+/// Maximum number of such values.
+const KNOWN_MAX: usize = 64;
 
 /// What a reply says apart from its blocks.
 pub(crate) struct Head {
@@ -76,12 +85,13 @@ impl Blocks {
     }
 
     /// The key, after a reply that has covered all blocks.
-    fn into_key(
-        mut self,
+    fn key(
+        &mut self,
         key: &[u8],
         Head { value_type, expires_at, bytes, .. }: Head,
     ) -> Result<SavedKey, Error> {
         self.bytes.truncate(bytes.div_ceil(BLOCK_BYTES));
+        self.digests.truncate(self.bytes.len());
         let saved =
             SavedKey { key: key.into(), value_type, value: self.bytes.concat(), expires_at, version: None };
         if saved.value.len() == bytes { Ok(saved) } else { Err(Error::UnexpectedAnswer) }
@@ -94,20 +104,31 @@ impl Commands {
         Blocks::default().add(self.call(Space::of(key).0, request(key, "0", "0", &[])).reply?)
     }
 
-    /// Reads keys of one database, and passes those that exist to `each`.
+    /// Reads keys of one database, and passes each to `each`, with what it holds if it exists.
     pub(super) fn fetch_all<E: From<Error>>(
         &mut self,
         keys: &[&[u8]],
-        mut each: impl FnMut(SavedKey) -> Result<(), E>,
+        mut known: Option<&mut KnownBlocks>,
+        mut each: impl FnMut(&[u8], Option<SavedKey>) -> Result<(), E>,
     ) -> Result<(), E> {
         let longest = keys.iter().map(|key| key.len()).max().unwrap_or(0);
         let count = (LONG_BYTES / BLOCK_BYTES).to_string();
         for keys in keys.chunks(SENT_AT_ONCE_BYTES_MAX.div_ceil(longest + REQUEST_BYTES)) {
             let requests: Vec<_> = keys.iter().map(|key| request(key, "0", &count, &[])).collect();
             for (key, sent) in keys.iter().zip(self.call_all(Space::of(keys[0]).0, &requests)) {
-                let mut blocks = Blocks::default();
-                let head = blocks.add(sent.reply?)?;
-                self.complete(key, blocks, head)?.map_or(Ok(()), &mut each)?;
+                let mut blocks = known.as_mut().and_then(|known| known.0.remove(*key)).unwrap_or_default();
+                let mut head = blocks.add(sent.reply?)?;
+                if let Some(head) = head.as_mut().filter(|head| head.next < Some(blocks.bytes.len())) {
+                    // The next request then compares all blocks at once.
+                    head.next = head.next.and(Some(0));
+                }
+                let saved = self.complete(key, &mut blocks, head)?;
+                if let Some(known) = known.as_mut().filter(|known| known.0.len() < KNOWN_MAX)
+                    && saved.as_ref().is_some_and(|saved| saved.value.len() > LONG_BYTES)
+                {
+                    known.0.insert(key.to_vec(), blocks);
+                }
+                each(key, saved)?;
             }
         }
         Ok(())
@@ -117,15 +138,16 @@ impl Commands {
     fn complete(
         &mut self,
         key: &[u8],
-        mut blocks: Blocks,
+        blocks: &mut Blocks,
         mut head: Option<Head>,
     ) -> Result<Option<SavedKey>, Error> {
         let (mut first, mut passes, count) = (0, 0, BLOCKS_MAX.to_string());
         while let Some(last) = head {
             first = match last.next {
-                None if first == 0 => return blocks.into_key(key, last).map(Some),
+                None if first == 0 => return blocks.key(key, last).map(Some),
                 // The blocks before `first` may have changed since they were read.
                 None => 0,
+                Some(0) if passes == 0 => 0,
                 Some(next) if next > first => next,
                 Some(_) => return Err(Error::UnexpectedAnswer),
             };

@@ -13,16 +13,18 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::copy::{BackupError, Copied, KeysDone, copy_keys, used_databases};
-use super::description::{BackupDescription, generation_of};
+use super::change::{BackupError, KeysDone};
+use super::copy::{Copied, copy_keys};
+use super::description::BackupDescription;
 use super::draft::{FileDraft, create_new, directory_of};
 use super::file::{Found, KeyFile, KeyFileError};
 use super::layers::{Layers, Unmet};
+use super::source::AllKeys;
 use crate::client::ClusterClient;
 use crate::config::durability::PAGE_BYTES;
 use crate::durability::{CellFileError, CellFileReader, CellFileWriter, Manifest, NO_SEGMENT, Part};
 use crate::protocol::record::Record;
-use crate::store::Records;
+use crate::store::{Generation, Records};
 use crate::types::Stamp;
 
 /// The name of the manifest.
@@ -78,7 +80,7 @@ pub fn open_incremental(directory: &Path) -> Result<KeyFile<File>, KeyFileError>
 pub struct Earlier {
     directory: PathBuf,
     parts: Vec<Part>,
-    keys: Unmet,
+    pub(crate) keys: Unmet,
 }
 
 impl Earlier {
@@ -102,7 +104,7 @@ impl Earlier {
     }
 
     /// Writes a removal of each key that was not met, and returns their number.
-    fn write_removals(&mut self, file: &mut CellFileWriter<File>) -> Result<u64, BackupError> {
+    fn write_removals(&self, file: &mut CellFileWriter<File>) -> Result<u64, BackupError> {
         if self.keys.is_empty() {
             return Ok(0);
         }
@@ -135,23 +137,18 @@ impl Earlier {
     }
 }
 
-/// Copies all keys to a new directory at `path`, sharing what `earlier` has of them.
-///
-/// # Errors
-/// [`BackupError`]. Nothing is left.
-pub fn back_up_changes(
-    client: &mut ClusterClient,
-    mut earlier: Earlier,
+/// Copies all keys to a new directory at `path`, sharing what `earlier` has of them. After an error nothing is left.
+pub(crate) fn back_up_changes(
+    keys: (AllKeys, &mut ClusterClient),
+    earlier: Earlier,
     path: &Path,
     description: &BackupDescription,
     done: KeysDone<'_>,
 ) -> Result<Copied, BackupError> {
     let part = Part::new(earlier.parts.len() as u64 + 1, 1, fastrand::u64(..));
     let changes = FileDraft::create(directory_of(path))?;
-    let databases = used_databases(client)?;
-    let mut file =
-        CellFileWriter::begin_backup_part(changes.file()?, part.id, part.snapshot, generation_of(databases))?;
-    let (keys, written) = copy_keys(client, databases, &mut earlier.keys, &mut file, done)?;
+    let mut file = CellFileWriter::begin(changes.file()?, part.id, part.snapshot)?;
+    let (keys, written) = copy_keys(keys, &earlier.keys, &mut file, done)?;
     let cells = written + earlier.write_removals(&mut file)?;
     let mut written_bytes = file.end()?;
     // A directory cannot be without a name, so it is made when the long work is done.
@@ -164,7 +161,7 @@ pub fn back_up_changes(
     } else {
         written_bytes = 0;
     }
-    description.begin(create_new(&directory.join(DESCRIPTION))?, generation_of(databases))?.end()?;
+    description.begin(create_new(&directory.join(DESCRIPTION))?, Generation::Strings)?.end()?;
     list.write(create_new(&directory.join(LIST))?, fastrand::u64(..))?;
     draft.publish(path)?;
     Ok(Copied { keys, bytes: list.bytes(), written_bytes })

@@ -3,6 +3,7 @@
 //! Invariant: the newest file that names a key decides whether it exists, and with which value. Keys are remembered by
 //! a cryptographic hash, so that no choice of keys lets one stand for another.
 
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 
 use ring::digest::{SHA256, digest};
@@ -17,7 +18,7 @@ use crate::types::Version;
 /// What stands for a key in memory.
 type KeyId = [u8; 16];
 
-fn id_of(key: &[u8]) -> KeyId {
+pub(super) fn id_of(key: &[u8]) -> KeyId {
     *digest(&SHA256, key).as_ref().first_chunk().expect("it is longer")
 }
 
@@ -75,10 +76,10 @@ impl<F: DiskFile> Layers<F> {
 
 /// The keys of an earlier backup that the next one has not met yet, each with a digest of its state.
 #[derive(Default, Debug)]
-pub(super) struct Unmet(HashMap<KeyId, u64>);
+pub(crate) struct Unmet(RefCell<HashMap<KeyId, u64>>);
 
 /// The digest of a key's state. A version changes with the value, so beside one the beginning of the value is enough.
-/// Collections are read without their versions.
+/// The collections of a ring are read without their versions.
 fn state(Cell { version, content }: Cell<'_>) -> u64 {
     let Content::Value { value, value_type, expires_at } = content else { return 0 };
     let mut hasher = Xxh3::new();
@@ -92,20 +93,20 @@ fn state(Cell { version, content }: Cell<'_>) -> u64 {
 impl Unmet {
     /// Adds a key of the earlier backup.
     pub(super) fn add(&mut self, saved: &SavedKey) {
-        self.0.insert(id_of(&saved.key), state(saved.cell()));
+        self.0.get_mut().insert(id_of(&saved.key), state(saved.cell()));
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.borrow().is_empty()
     }
 
-    /// Meets a key if it is as it was; returns whether it is.
-    pub(super) fn meet_unchanged(&mut self, key: &[u8], cell: Cell<'_>) -> bool {
-        !self.is_empty() && self.0.get(&id_of(key)) == Some(&state(cell)) && self.meet(key)
+    /// Whether a key is unmet, and as it was.
+    pub(super) fn is_unchanged(&self, key: &[u8], cell: Cell<'_>) -> bool {
+        !self.is_empty() && self.0.borrow().get(&id_of(key)) == Some(&state(cell))
     }
 
     /// Meets a key; returns whether it was unmet.
-    pub(super) fn meet(&mut self, key: &[u8]) -> bool {
-        !self.is_empty() && self.0.remove(&id_of(key)).is_some()
+    pub(super) fn meet(&self, key: &[u8]) -> bool {
+        !self.is_empty() && self.0.borrow_mut().remove(&id_of(key)).is_some()
     }
 }

@@ -12,7 +12,7 @@ use crate::command::functions::{FunctionError, LibraryHeader, open_libraries};
 use crate::message::Refusal;
 use crate::space::Space;
 
-/// The source of a library. It need not be UTF-8, so JSON has each byte as the character with that number.
+/// The source of a library or a script. It need not be UTF-8, so JSON has each byte as the character with that number.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct SavedLibrary(pub Vec<u8>);

@@ -116,8 +116,8 @@ pub struct MergedKeys {
     pub outdated_keys: u64,
     /// Number of locked keys that keep their values from before, because no source has a commit for them.
     pub unlocked_keys: u64,
-    /// Number of loaded scripts, which are left out.
-    pub scripts: u64,
+    /// The sources of the loaded scripts.
+    pub scripts: Vec<SavedLibrary>,
     /// The share of the ring, in thousandths, without an up-to-date replica among the sources.
     pub missing_permille: u16,
     /// The share with some, but with too few to have every write that was acknowledged at `quorum`.
@@ -229,7 +229,9 @@ impl Merge {
         let unlocked_keys = settle_locks(&mut cells, newest.is_none());
         // The cell of a script that was only evaluated expires.
         let scripts = cells.extract_if(|key, _| Space::of(key).0 == Space::SCRIPTS);
-        let scripts = scripts.filter(|(_, cell)| matches!(cell.value, Some((_, None, _)))).count() as u64;
+        let scripts =
+            scripts.filter_map(|(_, cell)| cell.value.filter(|(_, expires_at, _)| expires_at.is_none()));
+        let scripts = scripts.map(|(source, ..)| SavedLibrary(source)).collect();
         let is_up_to_date = |node: &&NodeNumber| sources.contains(&(MergeStanding::UpToDate, Some(**node)));
         let replicas = |list: &[NodeNumber]| list.iter().filter(is_up_to_date).count();
         let is_covered = |key: &[u8]| match &newest {

@@ -1,18 +1,20 @@
 //! Backups: copies all keys of a running cluster to a file, and writes the keys of a file to a running cluster.
 //!
-//! Invariants: for each key, a backup has a value that the key had while the backup was made, and everything that was
-//! acknowledged before, unless it was merged from the survivors of a lost majority. After its description it has
-//! [pages](crate::durability) of values only. Keys are restored by new writes, so a backup cannot change what a cluster
-//! knows about versions and removals.
+//! Invariants: a backup is the state of one moment while it was made, unless its description has no moment. After the
+//! description it has [pages](crate::durability) of values only. Keys are restored by new writes, so a backup cannot
+//! change what a cluster knows about versions and removals.
 //!
 //! ```text
-//! cluster ── scan, get ──► back_up ──► file ──► KeyFile ──► Restorer ── put ──► cluster
-//!                                       ▲         ▲            ▲
-//! surviving nodes ──► Merge ────────────┘     RDB file         │
-//! their directories ──► Merge ─────────────────────────────────┘
+//! node or mirror ── capture ───────────┐
+//! ring ── scan, changes ──► spool ─────┼─► file ──► KeyFile ──► Restorer ── put ──► cluster
+//! surviving nodes ──► Merge ───────────┘              ▲            ▲
+//!                                                  RDB file        │
+//! directories of nodes ──► Merge ──────────────────────────────────┘
 //! ```
 //! The native protocol has only strings, so collections are read and written with the commands in `command::dump`.
 
+mod capture;
+mod change;
 mod checksummed;
 mod commands;
 mod copy;
@@ -25,18 +27,28 @@ mod layers;
 mod libraries;
 mod merge;
 mod rdb;
+mod reader;
 mod restore;
+mod ring;
 mod saved_key;
+mod scripts;
+mod source;
+mod spool;
 mod store;
 
+pub(crate) use change::Change;
+pub use change::{BackupError, KeysDone, Torn};
 pub(crate) use commands::{Commands, is_of_collection};
-pub use copy::{BackupError, Copied, KeysDone, back_up, back_up_keys};
+pub use copy::Copied;
+pub(crate) use copy::back_up;
 pub use description::{BackupDescription, SavedUsers};
 pub use draft::{BACKUP_PREFIX, FileDraft, directory_of, remove_abandoned, remove_backup};
 pub use file::{
     BEGINNING_BYTES, FileEntry, Found, KeyFile, KeyFileError, LeftOut, PassedOver, check_beginning,
 };
-pub use incremental::{Earlier, back_up_changes, is_incremental, open_incremental};
+pub(crate) use incremental::back_up_changes;
+pub use incremental::{Earlier, is_incremental, open_incremental};
+pub(crate) use layers::Unmet;
 pub use libraries::{RestoredLibraries, SavedLibrary, read_libraries, restore_libraries};
 pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
 pub use rdb::{RdbError, RdbReader};
@@ -44,3 +56,5 @@ pub use restore::{
     Existing, KEYS_AT_ONCE, Limit, RestoreError, Restored, Restorer, count_absent, find_absent,
 };
 pub use saved_key::SavedKey;
+pub(crate) use scripts::{read_scripts, restore_scripts};
+pub(crate) use source::{AllKeys, FollowedKeys};

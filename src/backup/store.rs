@@ -71,11 +71,12 @@ impl Commands {
     /// Whether a key has the value of this payload.
     fn has(&mut self, sealed: &SavedKey) -> bool {
         let (mut is_equal, value) = (false, &sealed.value[..sealed.value.len() - TRAILER_BYTES]);
-        let compare = |found: SavedKey| {
-            is_equal = found.value_type == sealed.value_type && found.value == value;
+        let compare = |_: &[u8], found: Option<SavedKey>| {
+            is_equal =
+                found.is_some_and(|found| found.value_type == sealed.value_type && found.value == value);
             Ok::<_, Error>(())
         };
-        self.fetch_all(&[&sealed.key], compare).is_ok() && is_equal
+        self.fetch_all(&[&sealed.key], None, compare).is_ok() && is_equal
     }
 
     /// The limit of values, or its default if this user may not ask for it.

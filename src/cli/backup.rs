@@ -1,4 +1,4 @@
-//! `annulus backup`: all keys, users and libraries of a cluster in a file.
+//! `annulus backup`: all keys, users, settings, scripts and libraries of a cluster in a file.
 //!
 //! Invariant: a backup has a name only when it is complete, and no file is overwritten. The submodules have
 //! `annulus restore`, and what both commands share.
@@ -8,8 +8,10 @@ pub(super) mod omissions;
 pub(super) mod progress;
 mod restore;
 mod rotation;
+mod settings;
 mod source;
 mod survivors;
+pub(super) mod undo;
 mod users;
 
 use std::num::NonZeroUsize;
@@ -23,18 +25,20 @@ use serde_json::json;
 use super::clock::now_in_utc;
 use super::output::{CliError, EXIT_PART, note, print};
 use super::target::Target;
+use super::times::in_utc;
 use crate::backup::{
-    BackupDescription, BackupError, Copied, Earlier, FileDraft, MergedKeys, back_up, back_up_changes,
-    back_up_keys, directory_of, is_incremental, read_libraries, remove_abandoned,
+    AllKeys, BackupDescription, BackupError, Copied, Earlier, FileDraft, MergedKeys, Torn, Unmet, back_up,
+    back_up_changes, directory_of, is_incremental, read_libraries, read_scripts, remove_abandoned,
 };
 use crate::client::{ClusterClient, Error, Operations};
 use crate::durability::DiskFile;
 use crate::message::Refusal;
+use crate::message::address::Address;
 use crate::types::Level;
 pub(super) use destination::Destination;
 pub(super) use progress::Progress;
 pub use restore::Restore;
-pub(super) use source::{KeySource, TypeCounts, each_cell, is_data_dir};
+pub(super) use source::{KeySource, Selection, TypeCounts, each_cell, is_data_dir};
 
 /// Options of the `backup` command.
 #[derive(Args, Clone, Debug)]
@@ -55,17 +59,28 @@ pub struct Backup {
     /// Save what the nodes that still answer hold, although they are too few for a quorum. Keys may be missing or old.
     #[arg(long, conflicts_with_all = ["incremental", "keep"])]
     accept_loss: bool,
+    /// Read the keys one after another, and hold no writes. The backup may then have half of a transaction, or lack a
+    /// key that was moved meanwhile.
+    #[arg(long)]
+    allow_torn: bool,
     /// Which node to ask, and how.
     #[command(flatten)]
     target: Target,
 }
 
+/// How often a backup to a file begins again, because a node was lost meanwhile.
+const REPETITIONS_MAX: u32 = 2;
+
 /// A backup that is about to be written.
 struct Job {
     client: ClusterClient,
+    /// The first node that the operator has named.
+    named: Option<Address>,
     description: BackupDescription,
     /// What the surviving nodes hold, with `--accept-loss`.
     rescued: Option<MergedKeys>,
+    /// Why the backup is not the state of one moment, if that is so.
+    torn: Option<Torn>,
     /// Whether the user may not read the libraries of functions.
     lacks_libraries: bool,
     progress: Progress,
@@ -74,23 +89,62 @@ struct Job {
 const NO_LIBRARIES: &str = "\nlibraries of functions were not saved: that needs +function|dump";
 
 impl Job {
-    fn read_libraries(&mut self) -> Result<(), Error> {
+    /// Fixes the moment, and completes the description. Temporary files lie in `scratch`.
+    fn keys(&mut self, scratch: &Path, earlier: &Unmet) -> Result<AllKeys, BackupError> {
+        let Self { client, named, description, progress, .. } = self;
+        let keys = match (&mut self.rescued, &self.torn) {
+            (Some(rescued), _) => AllKeys::Merged(std::mem::take(&mut rescued.keys)),
+            (None, Some(Torn::Allowed)) => AllKeys::Scanned(Torn::Allowed),
+            (None, _) => {
+                let done = &mut |keys| progress.note("read", keys, None);
+                AllKeys::of_one_moment(client, *named, (scratch, earlier), done)?
+            }
+        };
+        (description.moment, self.torn) = (keys.moment().ok().map(in_utc), keys.moment().err());
         let libraries = match &self.rescued {
             Some(rescued) => Some(rescued.libraries.clone()),
-            None => read_libraries(&self.client)?,
+            None => read_libraries(client)?,
         };
-        (self.lacks_libraries, self.description.libraries) =
-            (libraries.is_none(), libraries.unwrap_or_default());
-        Ok(())
+        (self.lacks_libraries, description.libraries) = (libraries.is_none(), libraries.unwrap_or_default());
+        Ok(keys)
     }
 
-    fn write(&mut self, file: impl DiskFile) -> Result<Copied, BackupError> {
-        let Self { client, description, rescued, progress, .. } = self;
-        let done = &mut |keys| progress.note("saved", keys, None);
-        match rescued {
-            Some(rescued) => back_up_keys(&rescued.keys, file, description, done),
-            None => back_up(client, file, description, done),
+    fn write(&mut self, file: impl DiskFile, scratch: &Path) -> Result<Copied, BackupError> {
+        let keys = self.keys(scratch, &Unmet::default())?;
+        let done = &mut |keys| self.progress.note("saved", keys, None);
+        back_up((keys, &mut self.client), file, &self.description, done)
+    }
+
+    /// Runs `write` again if a node that it needs is lost meanwhile.
+    fn repeat<R>(
+        &mut self,
+        mut write: impl FnMut(&mut Self) -> Result<R, BackupError>,
+    ) -> Result<R, BackupError> {
+        for _ in 0..REPETITIONS_MAX {
+            match write(self) {
+                Err(BackupError::Broken(_)) => {}
+                written => return written,
+            }
         }
+        write(self)
+    }
+
+    /// A line about the moment, after a first one.
+    fn remark_on_moment(&self) -> String {
+        match (&self.description.moment, &self.torn) {
+            (Some(moment), _) => format!("\nit has the state of {moment}"),
+            (None, Some(torn @ Torn::Unreachable(_))) => {
+                format!("\nit is not the state of one moment: {torn}; --allow-torn accepts that")
+            }
+            (None, torn) => {
+                torn.iter().map(|torn| format!("\nit is not the state of one moment: {torn}")).collect()
+            }
+        }
+    }
+
+    /// Whether it lacks a moment for a reason that the operator should look into.
+    const fn misses_moment(&self) -> bool {
+        matches!(self.torn, Some(Torn::Unreachable(_)))
     }
 }
 
@@ -112,22 +166,19 @@ impl Backup {
             let left = if let Destination::New(_) = destination { ", and no file was left" } else { "" };
             CliError::NotDone(format!("the backup is not complete{left}: {error}{advice}"))
         })?;
+        let (mut remarks, misses_moment) = (job.remark_on_moment(), job.misses_moment());
         let Job { description, rescued, progress, lacks_libraries, .. } = job;
         drop(progress);
-        let remarks = rescued.map(|rescued| survivors::remarks(&rescued, &description.nodes));
-        let remarks = remarks.unwrap_or_else(|| self.remark_on_scripts());
+        remarks.extend(rescued.map(|rescued| survivors::remarks(&rescued, &description.nodes)));
         self.report(&destination, copied, (&description, lacks_libraries), &remarks)?;
         if let (Some(keep), Destination::New(path)) = (self.keep, &destination) {
             rotation::remove_old(path, keep, self.allow_smaller)?;
         }
-        Ok(if description.missing_permille == 0 { ExitCode::SUCCESS } else { EXIT_PART.into() })
-    }
-
-    /// A line about the scripts that the node has at hand, if it has any.
-    fn remark_on_scripts(&self) -> String {
-        let scripts = restore::info_field(&self.target, "memory", "number_of_cached_scripts");
-        let has_any = scripts.is_some_and(|count| count != "0");
-        if has_any { format!("\n{}", survivors::SCRIPTS_LEFT_OUT) } else { String::new() }
+        Ok(if description.missing_permille == 0 && !misses_moment {
+            ExitCode::SUCCESS
+        } else {
+            EXIT_PART.into()
+        })
     }
 
     /// Connects, and reads all but the keys; with `--accept-loss`, the keys too.
@@ -141,6 +192,7 @@ impl Backup {
         })?;
         let mut description = BackupDescription {
             made_at,
+            moment: None,
             cluster: cluster.as_ref().map(|cluster| cluster.id.clone()),
             nodes: match &cluster {
                 Some(cluster) => cluster.nodes.iter().map(|node| node.name.clone()).collect(),
@@ -150,33 +202,43 @@ impl Backup {
             users: users::list(&mut self.target.commands()?)?,
             missing_permille: 0,
             libraries: Vec::new(),
+            scripts: Vec::new(),
+            settings: settings::read(&self.target, cluster.as_ref()),
         };
         let mut progress = Progress::until_signal(self.target.json)?;
         let mut rescued = None;
-        if let Some(cluster) = cluster.filter(|_| self.accept_loss) {
-            let (merged, names) = survivors::read_nodes(&cluster, &self.target, &mut progress)?;
+        if let Some(cluster) = cluster.as_ref().filter(|_| self.accept_loss) {
+            let (merged, names) = survivors::read_nodes(cluster, &self.target, &mut progress)?;
             (description.nodes, description.missing_permille) = (names, merged.missing_permille);
+            description.scripts.clone_from(&merged.scripts);
             rescued = Some(merged);
+        } else {
+            description.scripts = read_scripts(&client, cluster.as_ref());
         }
-        Ok(Job { client, description, rescued, lacks_libraries: false, progress })
+        let (named, torn) =
+            (self.target.addresses()?.first().copied(), self.allow_torn.then_some(Torn::Allowed));
+        Ok(Job { client, named, description, rescued, torn, lacks_libraries: false, progress })
     }
 
     fn write(&self, job: &mut Job, destination: &Destination) -> Result<Copied, BackupError> {
-        job.read_libraries()?;
         let path = match destination {
             Destination::New(path) => path,
-            Destination::Stream(stream) => return job.write(stream.share()?),
+            Destination::Stream(stream) => return job.write(stream.share()?, &std::env::temp_dir()),
         };
-        remove_abandoned(directory_of(path));
-        if self.incremental {
-            let Job { client, description, progress, .. } = job;
-            let done = &mut |keys| progress.note("saved", keys, None);
-            return back_up_changes(client, earlier(&self.file)?, path, description, done);
-        }
-        let draft = FileDraft::create(directory_of(path))?;
-        let copied = job.write(draft.file()?)?;
-        draft.publish(path)?;
-        Ok(copied)
+        let directory = directory_of(path);
+        remove_abandoned(directory);
+        job.repeat(|job| {
+            if self.incremental {
+                let earlier = earlier(&self.file)?;
+                let keys = job.keys(directory, &earlier.keys)?;
+                let done = &mut |keys| job.progress.note("saved", keys, None);
+                return back_up_changes((keys, &mut job.client), earlier, path, &job.description, done);
+            }
+            let draft = FileDraft::create(directory)?;
+            let copied = job.write(draft.file()?, directory)?;
+            draft.publish(path)?;
+            Ok(copied)
+        })
     }
 
     fn report(
@@ -196,7 +258,10 @@ impl Backup {
             "file": file,
             "users": users,
             "libraries": libraries,
+            "scripts": description.scripts.len(),
+            "settings": description.settings,
             "made_at": description.made_at,
+            "moment": description.moment,
             "cluster": description.cluster,
             "missing_permille": description.missing_permille,
         });
@@ -208,8 +273,12 @@ impl Backup {
             Some(0) => String::new(),
             Some(count) => format!("\n{count} libraries of functions"),
         };
+        let scripts = match description.scripts.len() {
+            0 => String::new(),
+            count => format!("\n{count} loaded scripts"),
+        };
         let words = format!(
-            "{keys} keys, {size}{new}: restore them with `annulus restore {file}`{no_users}{libraries}{remarks}"
+            "{keys} keys, {size}{new}: restore them with `annulus restore {file}`{no_users}{libraries}{scripts}{remarks}"
         );
         match destination {
             Destination::Stream(stream) if stream.is_standard_output() => {
@@ -221,21 +290,28 @@ impl Backup {
     }
 }
 
-/// A backup of a cluster in a file without a name, and a line if it lacks the libraries.
-pub(super) fn temporary_backup(target: &Target) -> Result<(KeySource, String), CliError> {
+/// A backup of a cluster in a file without a name, and lines about what it lacks.
+pub(super) fn temporary_backup(target: &Target, allow_torn: bool) -> Result<(KeySource, String), CliError> {
     let (file, target) = (std::env::temp_dir(), target.clone());
-    let backup =
-        Backup { file, incremental: false, keep: None, allow_smaller: false, accept_loss: false, target };
-    let mut job = backup.prepare()?;
-    let mut write = || {
-        let file = FileDraft::create(&backup.file)?.file()?;
-        job.read_libraries()?;
-        job.write(file.try_clone()?).map(|_| file)
+    let backup = Backup {
+        file,
+        incremental: false,
+        keep: None,
+        allow_smaller: false,
+        accept_loss: false,
+        allow_torn,
+        target,
     };
+    let mut job = backup.prepare()?;
+    let written = job.repeat(|job| {
+        let file = FileDraft::create(&backup.file)?.file()?;
+        job.write(file.try_clone()?, &backup.file).map(|_| file)
+    });
     let failed = |error| format!("cannot copy the keys to {} (TMPDIR): {error}", backup.file.display());
-    let file = write().map_err(|error: BackupError| CliError::NotDone(failed(error)))?;
-    let remark = if job.lacks_libraries { NO_LIBRARIES } else { "" };
-    Ok((KeySource::File { path: backup.file, file, _copy: None, persists_fields_at: None }, remark.into()))
+    let file = written.map_err(|error| CliError::NotDone(failed(error)))?;
+    let mut remarks = String::from(if job.lacks_libraries { NO_LIBRARIES } else { "" });
+    remarks.extend(job.misses_moment().then(|| job.remark_on_moment()));
+    Ok((KeySource::File { path: backup.file, file, _copy: None, persists_fields_at: None }, remarks))
 }
 
 /// The newest incremental backup in a directory, if it is intact.

@@ -1,7 +1,10 @@
 //! `annulus inspect`: what a node has saved, or what is in a backup.
 
 mod collections;
+mod log;
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -9,12 +12,15 @@ use bytesize::ByteSize;
 use clap::Args;
 use serde_json::json;
 
-use super::backup::{KeySource, TypeCounts, each_cell, is_data_dir};
+use super::backup::undo::Past;
+use super::backup::{KeySource, Progress, Selection, TypeCounts, each_cell, is_data_dir};
+use super::database::parse_database;
 use super::output::{CliError, note, print, write};
+use super::times::{TypedTime, in_utc};
 use crate::backup::{FileEntry, SavedKey};
 use crate::message::peer::Content;
 use crate::server::disk::locks::resolve_locks;
-use crate::server::{adopt_values, read_values};
+use crate::server::{ValuesError, adopt_values, read_values};
 use crate::space::Space;
 use crate::store::Store;
 use crate::types::{ValueType, WallTime};
@@ -23,7 +29,7 @@ use collections::{Contents, put_command, shown};
 /// Options of the `inspect` command.
 #[derive(Args, Clone, Debug)]
 pub struct Inspect {
-    /// The `--data-dir` of a node that is not running, a copy of it, a backup, or an RDB file; `-` is standard input.
+    /// The `--data-dir` of a stopped node, a copy of it, a backup, or an RDB file; `-` is standard input.
     path: PathBuf,
     /// Print all keys as commands of the Redis protocol, for `redis-cli --pipe`.
     #[arg(long, conflicts_with = "json")]
@@ -31,6 +37,18 @@ pub struct Inspect {
     /// Print a line of JSON for each key. Keys and values that are not UTF-8 are lists of their bytes.
     #[arg(long, conflicts_with_all = ["json", "commands"])]
     dump: bool,
+    /// Tell how far back the log in a `--data-dir` reaches, and list its flushes. The node may run.
+    #[arg(long, conflicts_with_all = NOT_OF_LOG)]
+    log: bool,
+    /// The same, and list the changes of this key.
+    #[arg(long, conflicts_with_all = NOT_OF_LOG)]
+    key: Option<OsString>,
+    /// The database of that key.
+    #[arg(long, short = 'n', value_name = "NUMBER", requires = "key", value_parser = parse_database)]
+    database: Option<Space>,
+    /// Read the keys of a `--data-dir` as they were at this time, as `annulus restore` can. The node may run.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["adopt", "accept_loss"], allow_hyphen_values = true)]
+    until: Option<TypedTime>,
     /// Let a node of a cluster use this copy of its files. They must be its last ones: what was written later is lost.
     #[arg(long)]
     adopt: bool,
@@ -44,6 +62,8 @@ pub struct Inspect {
     #[arg(long)]
     json: bool,
 }
+
+const NOT_OF_LOG: [&str; 5] = ["commands", "dump", "until", "adopt", "accept_loss"];
 
 /// How keys are printed.
 #[derive(Clone, Copy)]
@@ -112,10 +132,28 @@ impl Inspect {
         if is_file {
             return self.inspect_file();
         }
-        let failed = |error: &dyn std::error::Error| CliError::NotDone(error.to_string());
-        let (store, loaded) = read_values(&self.path, self.accept_loss).map_err(|error| failed(&error))?;
+        if self.log || self.key.is_some() {
+            let key = self.key.as_ref().map(|name| self.database.unwrap_or_default().key(name.as_bytes()));
+            let (value, words) = log::describe(&self.path, key.as_deref(), self.json)?;
+            return print(self.json, &value, || words);
+        }
+        self.inspect_values()
+    }
+
+    fn inspect_values(&self) -> Result<ExitCode, CliError> {
+        let failed = |error: ValuesError| match error {
+            ValuesError::InUse(_) => {
+                CliError::NotDone(format!("{error}; --log and --until work while it runs"))
+            }
+            _ => CliError::NotDone(error.to_string()),
+        };
+        let find = |until| Past::find(std::slice::from_ref(&self.path), until, &mut Progress::new(self.json));
+        let past = self.until.as_ref().map(find).transpose()?;
+        let read =
+            past.as_ref().map_or_else(|| read_values(&self.path, self.accept_loss), |past| past.values(0));
+        let (store, loaded) = read.map_err(failed)?;
         if self.adopt {
-            adopt_values(&self.path).map_err(|error| failed(&error))?;
+            adopt_values(&self.path).map_err(failed)?;
         }
         if let Some(resolved) = resolve_locks(&store).filter(|_| !self.json) {
             note(&resolved.to_string());
@@ -132,19 +170,26 @@ impl Inspect {
             Ok(())
         })?;
         let (keys, expiring) = (store.live_len(), store.expiring_len());
+        let counted = format!("{keys} keys, {expiring} of them with an expiry time{}", types.remark());
+        if let Some(past) = past {
+            let values = json!({ "keys": keys, "keys_expiring": expiring, "types": types, "moment": in_utc(past.time) });
+            return print(self.json, &values, || counted + &past.remark());
+        }
+        // The old files are no part of the values, so their state does not decide the exit code.
+        let (log, of_log) =
+            log::describe(&self.path, None, self.json).unwrap_or_else(|it| (json!(null), it.to_string()));
         let values = json!({
             "keys": keys,
             "keys_expiring": expiring,
             "types": types,
+            "log": log,
             "snapshot_bytes": loaded.snapshot.bytes(),
             "commit_log_bytes": loaded.log_bytes,
             "stopped_cleanly": loaded.has_ended,
         });
         print(self.json, &values, || {
             format!(
-                "{keys} keys, {expiring} of them with an expiry time{}\nsnapshot: {}, commit log: {}\nall files are \
-                 intact; the node {}",
-                types.remark(),
+                "{counted}\nsnapshot: {}, commit log: {}\n{of_log}\nall files are intact; the node {}",
                 ByteSize(loaded.snapshot.bytes()).display().iec(),
                 ByteSize(loaded.log_bytes).display().iec(),
                 if loaded.has_ended { "was stopped" } else { "was killed or lost power" }
@@ -153,14 +198,21 @@ impl Inspect {
     }
 
     fn inspect_file(&self) -> Result<ExitCode, CliError> {
-        if self.adopt {
-            return Err(CliError::Usage("--adopt is for the --data-dir of a node".into()));
+        let options = [
+            ("adopt", self.adopt),
+            ("log", self.log),
+            ("key", self.key.is_some()),
+            ("until", self.until.is_some()),
+        ];
+        if let Some((option, _)) = options.into_iter().find(|(_, is_given)| *is_given) {
+            return Err(CliError::Usage(format!("--{option} is for the --data-dir of a node")));
         }
         let mut source = KeySource::of_file(&self.path)?;
         if self.drop_field_expiry {
             source.drop_field_expiry();
         }
-        let contents = source.check(None, self.json)?;
+        let all = Selection::default();
+        let contents = source.check(&all, self.json)?;
         let Some(mut format) = self.format() else {
             return print(self.json, &contents.json(), || format!("{contents}\nthe file is intact"));
         };
@@ -168,7 +220,7 @@ impl Inspect {
             note(contents.remarks().trim_start());
         }
         let mut out = Vec::new();
-        for found in source.keys(None)? {
+        for found in source.keys(&all)? {
             if let FileEntry::Key(SavedKey { ref key, value_type, ref value, expires_at, .. }) = found? {
                 format.put(&mut out, Key { key, value_type, value, expires_at })?;
             }

@@ -1,7 +1,9 @@
 //! Backups that are made while clients write and a node is dead, and restored into clusters of other sizes.
 
 mod locks;
+mod moments;
 mod survivors;
+mod undo;
 
 use std::collections::BTreeMap;
 use std::process::Command;

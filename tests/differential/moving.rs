@@ -6,7 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use support::harness::{Client, Reply, StopOnDrop, request, wait_until};
+use rustix::process::Signal;
+use support::harness::{Client, Reply, StopOnDrop, kill, request, wait_until};
 use support::needs::Need;
 
 use crate::differential::servers::{Reference, Server};
@@ -59,6 +60,7 @@ impl Move {
         let line = line
             .expect("the guide has it")
             .replace("old.example:6379", &self.source.address().to_string())
+            .replace("new.example:6379", &self.source.address().to_string())
             .replace("n1.example:7400", &format!("{} --timeout 60", self.target.address()))
             .replace("valkey9", &format!("{:?}", self.reference).to_lowercase());
         let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
@@ -75,7 +77,11 @@ impl Move {
 
     /// Follows, and returns when the target is in step.
     fn follow(&self, options: &[&str]) -> Following {
-        let mut child = self.line("--follow").args(options).stdout(Stdio::piped()).spawn().unwrap();
+        Self::until_in_step(self.line("--follow").args(options))
+    }
+
+    fn until_in_step(command: &mut Command) -> Following {
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         assert!(line.contains("in step"), "{line}");
@@ -83,7 +89,11 @@ impl Move {
     }
 
     fn fill(&self) {
-        let client = &mut self.source.client();
+        self.fill_server(&self.source);
+    }
+
+    fn fill_server(&self, server: &Server) {
+        let client = &mut server.client();
         for n in 0..50 {
             run(client, &format!("SET s{n} {n} EX 9000; HSET h{n} a 1 b x; RPUSH l{n} 1 x; SADD e{n} 1 b"));
             run(client, &format!("ZADD z{n} 1.5 a inf b 1e-300 c; PFADD p {n}; XADD x * f{} {n}", n % 3));
@@ -102,8 +112,8 @@ impl Move {
     }
 
     /// Makes changes that must be applied exactly once, and gives keys lives so short that they end on the way.
-    fn write(&self, is_over: &AtomicBool) {
-        let client = &mut self.source.client();
+    fn write(&self, server: &Server, is_over: &AtomicBool) {
+        let client = &mut server.client();
         for n in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
             run(client, &format!("MULTI; INCR count; LMOVE l{} l{} LEFT RIGHT; EXEC", n % 50, n % 7));
             run(client, &format!("SET brief{} 1 PX 30; SET kept 1 NX PX 200; PEXPIRE kept 200", n % 9));
@@ -124,7 +134,7 @@ impl Move {
         let is_over = AtomicBool::new(false);
         let mut following = std::thread::scope(|scope| {
             let _stop = StopOnDrop(&is_over);
-            scope.spawn(|| self.write(&is_over));
+            scope.spawn(|| self.write(&self.source, &is_over));
             for _ in 0..2 {
                 drop(self.follow(&[]));
             }
@@ -142,7 +152,7 @@ impl Move {
             assert_eq!(self.target.client().call(&words), self.source.client().call(&words));
         }
 
-        Self::expect(&mut self.line("export"), 0, &["keys"]);
+        Self::expect(&mut self.line("export dump"), 0, &["keys"]);
         let options = ["--dir", self.directory.to_str().unwrap(), "--sanitize-dump-payload", "yes"];
         let back = Server::reference_with(self.reference, &options);
         wait_until("it has loaded", || !matches!(back.client().call(&["DBSIZE"]), Reply::Error(_)));
@@ -152,6 +162,30 @@ impl Move {
             let words: Vec<&str> = line.split(' ').collect();
             assert_eq!(back.client().call(&words), self.source.client().call(&words));
         }
+    }
+
+    /// Has the empty source follow the busy target.
+    fn go_back(&self) {
+        self.fill_server(&self.target);
+        let is_over = AtomicBool::new(false);
+        let mut following = std::thread::scope(|scope| {
+            let _stop = StopOnDrop(&is_over);
+            scope.spawn(|| self.write(&self.target, &is_over));
+            drop(Self::until_in_step(&mut self.line("export --follow")));
+            Self::expect(&mut self.line("export --follow"), 1, &["has keys: empty it"]);
+            run(&mut self.source.client(), "FLUSHALL");
+            let following = Self::until_in_step(&mut self.line("export --follow"));
+            run(
+                &mut self.target.client(),
+                "SELECT 5; SET flushed 1; FLUSHDB; SET after 1; SELECT 0; DEL s7 h7",
+            );
+            following
+        });
+        kill(following.0.id(), Signal::INT);
+        assert_eq!(following.0.wait().unwrap().code(), Some(0));
+        Self::expect(&mut self.line("verify"), 0, &["no difference"]);
+        let words = ["FCALL", "f", "1", "calls"];
+        assert_eq!(self.source.client().call(&words), self.target.client().call(&words));
     }
 }
 
@@ -171,6 +205,91 @@ fn the_guide_moves_a_busy_server_to_a_ring_and_back() {
 fn the_guide_moves_a_busy_server_to_a_mirror_and_back() {
     if Need::Valkey.is_met() {
         Move::new(Reference::Valkey9, Server::mirror()).go_there_and_back();
+    }
+}
+
+#[test]
+fn the_guide_keeps_another_server_in_step_with_each_layout() {
+    Reference::installed().into_iter().for_each(|it| Move::new(it, Server::annulus()).go_back());
+    if Need::Valkey.is_met() {
+        [Server::mirror, Server::cluster]
+            .into_iter()
+            .for_each(|it| Move::new(Reference::Valkey9, it()).go_back());
+    }
+}
+
+#[test]
+fn a_ring_follows_a_node_and_no_node_follows_itself() {
+    if Need::Valkey.is_met() {
+        let it = Move { source: Server::cluster(), ..Move::new(Reference::Valkey9, Server::annulus()) };
+        it.go_back();
+        let own = it.target.address().to_string();
+        let output = crate::cli::annulus(&["export", "--follow", &own, "--target", &own]);
+        crate::cli::targets::assert_says(&output, 2, "the source itself");
+    }
+}
+
+#[test]
+fn valkey_loads_the_file_of_its_own_tool_and_restores_what_dump_returns() {
+    if !Need::Valkey.is_met() {
+        return;
+    }
+    for (target, follower) in [(Server::annulus(), 0), (Server::mirror(), 1)] {
+        let it = Move::new(Reference::Valkey9, target);
+        it.fill_server(&it.target);
+        let (source, target) = (&mut it.source.client(), &mut it.target.client());
+        (0..30).for_each(|_| run(target, &format!("RPUSH long {}", "v".repeat(100_000))));
+        let port = it.target.addresses()[follower].port().to_string();
+        Move::expect(
+            Command::new("valkey-cli").args(["-p", &port, "--rdb", "dump.rdb"]).current_dir(&it.directory),
+            0,
+            &[],
+        );
+        let loaded = Server::reference_with(it.reference, &["--dir", it.directory.to_str().unwrap()]);
+        wait_until("it has loaded", || !matches!(loaded.client().call(&["DBSIZE"]), Reply::Error(_)));
+        let verify = |other: &Server| {
+            crate::cli::annulus(&["verify", &it.target.address().to_string(), &other.address().to_string()])
+        };
+        assert!(verify(&loaded).status.success());
+        run(&mut loaded.client(), "FCALL f 1 calls");
+
+        run(target, "SELECT 3; FLUSHDB; SELECT 0");
+        let Reply::List(keys) = target.call(&["KEYS", "*"]) else { panic!("it has keys") };
+        for key in keys {
+            let Reply::Bulk(key) = &key else { panic!("{key:?}") };
+            let [Reply::Bulk(payload), Reply::Integer(at)] =
+                ["DUMP", "PEXPIRETIME"].map(|it| target.call(&[it.as_bytes(), key]))
+            else {
+                panic!("the key exists")
+            };
+            let at = at.max(0).to_string();
+            assert_eq!(source.call(&[&b"RESTORE"[..], key, at.as_bytes(), &payload, b"ABSTTL"]), Reply::ok());
+        }
+        assert!(verify(&it.source).status.success());
+        assert!(target.call(&["SYNC"]).error().contains("annulus export --follow"));
+    }
+    let ring = Server::cluster();
+    let client = &mut ring.client();
+    run(client, "REPLCONF rdb-only 1");
+    assert!(client.call(&["SYNC"]).error().contains("annulus export"));
+}
+
+#[test]
+fn the_guide_converts_a_configuration_and_its_users() {
+    let (directory, target) = (crate::cli::targets::Scratch::new(), Server::annulus());
+    directory.file("redis.conf", "maxmemory 100mb\nuser app on >secret ~app:* +@all\n");
+    let program = std::path::Path::new(env!("CARGO_BIN_EXE_annulus")).parent().unwrap().display();
+    let lines =
+        include_str!("../../docs/guide/move.md").lines().filter(|line| line.starts_with("annulus config"));
+    for line in lines.filter(|line| !line.contains("redis-cli") || Need::Redis.is_met()) {
+        let line = format!(
+            "PATH={program}:$PATH; {}",
+            line.replace("n1.example:7400", &target.address().to_string())
+        );
+        Move::expect(Command::new("sh").args(["-c", &line]).current_dir(&directory.0), 0, &[]);
+    }
+    if Need::Redis.is_met() {
+        run(&mut target.client(), "AUTH app secret; SET app:1 x");
     }
 }
 

@@ -92,6 +92,10 @@ impl Server {
         self.addresses[0]
     }
 
+    pub(crate) fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
     pub(crate) fn client(&self) -> Client {
         Client::connect(self.address())
     }

@@ -5,6 +5,8 @@
 
 use std::collections::HashSet;
 use std::error::Error;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -13,18 +15,22 @@ use serde_json::json;
 
 use super::omissions::Omissions;
 use super::progress::Progress;
-use super::source::{Chosen, Entries, KeySource};
+use super::settings::{self, SavedSettings};
+use super::source::{Chosen, Entries, FileContents, KeySource, Selection};
 use super::users::{UserRestoration, are_initial};
 use crate::backup::{
     Existing, FileEntry, KEYS_AT_ONCE, Restored, RestoredLibraries, Restorer, SavedLibrary, find_absent,
-    restore_libraries,
+    restore_libraries, restore_scripts,
 };
 use crate::cli::clock::wall_time;
 use crate::cli::database::{check_offered, parse_database};
 use crate::cli::moving::follow::Follow;
 use crate::cli::output::{CliError, EXIT_PART, print};
 use crate::cli::target::Target;
+use crate::cli::times::TypedTime;
 use crate::client::{self, ClusterClient, CommandReply};
+use crate::command::glob::Pattern;
+use crate::config::KEY_BYTES_MAX;
 use crate::message::Refusal;
 use crate::space::Space;
 use crate::types::Level;
@@ -43,6 +49,16 @@ pub struct Restore {
     /// Restore the users too, with their passwords.
     #[arg(long)]
     users: bool,
+    /// Restore the settings of the whole cluster too, before the keys.
+    #[arg(long)]
+    settings: bool,
+    /// Restore the state of this time from the log in a `--data-dir`, whose node may run: for example `2026-03-01
+    /// 14:05:30`, `14:05`, `10m ago`, or the time of a flush as `annulus inspect --log` lists it.
+    #[arg(long, value_name = "TIME", conflicts_with = "accept_loss", allow_hyphen_values = true)]
+    until: Option<TypedTime>,
+    /// Restore only the keys whose names match this pattern, as in SCAN. It can be given several times.
+    #[arg(long = "match", value_name = "PATTERN")]
+    patterns: Vec<OsString>,
     /// Restore only the keys of this database of the source, into database 0. Without this option, each of the
     /// databases 0 to 15 is restored into itself.
     #[arg(long, short = 'n', value_name = "NUMBER")]
@@ -68,25 +84,40 @@ pub struct Restore {
 }
 
 impl Restore {
-    fn chosen(&self) -> Option<Chosen> {
-        self.database.map(|from| Chosen { from, into: self.into.unwrap_or_default() })
+    fn selection(&self) -> Selection {
+        Selection {
+            chosen: self.database.map(|from| Chosen { from, into: self.into.unwrap_or_default() }),
+            patterns: self.patterns.iter().map(|text| Pattern::new(text.as_bytes(), KEY_BYTES_MAX)).collect(),
+        }
     }
 
-    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
-        if self.following.is_wanted() {
-            return self.following.run(&self.target, self.skip_other);
-        }
-        let mut source = KeySource::of(&self.file, self.accept_loss, self.target.json)?;
+    /// Opens and checks the source, and checks that the target can take it.
+    fn open(&self) -> Result<(KeySource, FileContents), CliError> {
+        let mut source = match &self.until {
+            Some(until) => KeySource::until(&self.file, until, self.target.json)?,
+            None => KeySource::of(&self.file, self.accept_loss, self.target.json)?,
+        };
         if self.drop_field_expiry {
             source.drop_field_expiry();
         }
-        let contents = source.check(self.chosen(), self.target.json)?;
+        let contents = source.check(&self.selection(), self.target.json)?;
+        if contents.keys == 0 && contents.left_out.is_empty() && !self.patterns.is_empty() {
+            return Err(CliError::NotDone("no key of the source matches: nothing was written".into()));
+        }
         if contents.has_databases() {
             check_offered(&self.target)?;
         }
         if contents.types.has_collections() {
             check_collections(&self.target)?;
         }
+        Ok((source, contents))
+    }
+
+    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
+        if self.following.is_wanted() {
+            return self.following.run(&self.target, self.skip_other);
+        }
+        let (source, contents) = self.open()?;
         let (users, missing_permille, mut remarks) = match &source {
             KeySource::Directories { users, missing_permille, remarks, .. } => {
                 (users.as_ref(), *missing_permille, contents.remarks() + remarks)
@@ -100,10 +131,13 @@ impl Restore {
             }
             _ => None,
         };
-        let mut missing = Omissions::default();
+        let (none, mut missing) = (SavedSettings::new(), Omissions::default());
+        let saved = contents.description.as_ref().map_or(&none, |description| &description.settings);
+        let settings = settings::restore(saved, &self.target, self.settings)?;
         let (restored, evicted) = self.write_keys(&source, contents.keys, &mut missing)?;
         let libraries = self.write_libraries(&contents.libraries, &mut remarks)?;
-        remarks.insert_str(0, &missing.lines("missing"));
+        let scripts = self.write_scripts(&contents.scripts, &mut remarks);
+        remarks = missing.lines("missing") + &remarks + &settings.remarks;
         let written = restored.written.saturating_sub(evicted);
         let users_written = plan.as_ref().map(|plan| plan.run(&self.target)).transpose();
         let users_written =
@@ -127,11 +161,16 @@ impl Restore {
             "libraries_restored": libraries.written,
             "libraries_kept": libraries.kept,
             "libraries_missing": libraries.failed.iter().map(|(name, _)| name).collect::<Vec<_>>(),
+            "scripts_restored": scripts,
+            "settings_restored": settings.written,
+            "settings_refused": settings.refused,
+            "moment": source.moment(&contents),
             "users_restored": users_written,
             "users_kept": plan.map(|plan| plan.kept),
         });
         print(self.target.json, &value, || summary(restored, evicted) + &remarks)?;
-        let has_all = restored.too_large == 0 && evicted == 0 && missing_permille == 0;
+        let has_all =
+            restored.too_large == 0 && evicted == 0 && missing_permille == 0 && settings.refused.is_empty();
         let is_whole =
             has_all && (contents.left_out.is_empty() && libraries.failed.is_empty() || self.skip_other);
         Ok(if is_whole { ExitCode::SUCCESS } else { EXIT_PART.into() })
@@ -162,6 +201,20 @@ impl Restore {
         Ok(restored)
     }
 
+    /// Loads the scripts of a source, and returns their number. Clients can load them too, so a failure is only a remark.
+    fn write_scripts(&self, scripts: &[SavedLibrary], remarks: &mut String) -> usize {
+        let load = || Ok::<_, CliError>(restore_scripts(&self.target.connect()?, scripts)?);
+        match if scripts.is_empty() { Ok(()) } else { load() } {
+            Ok(()) => scripts.len(),
+            Err(error) => {
+                *remarks += &format!(
+                    "\nthe scripts were not loaded, so clients must do that after NOSCRIPT: {error}"
+                );
+                0
+            }
+        }
+    }
+
     /// Writes the `total` keys of a source. Also returns how many of them a cache has evicted again. Those, and
     /// the keys that are too large, are added to `missing`.
     fn write_keys(
@@ -173,10 +226,10 @@ impl Restore {
         let mut client = self.target.connect()?.with_level(Level::Quorum);
         let may_evict =
             info_field(&self.target, "memory", "maxmemory_policy").as_deref() != Some("noeviction");
-        let mut progress = Progress::until_signal(self.target.json)?;
+        let (mut progress, selection) = (Progress::until_signal(self.target.json)?, self.selection());
         let mut restorer = Restorer::new(&mut client, self.existing(), wall_time());
         let mut write_all = || -> Result<(), Box<dyn Error>> {
-            for found in source.keys(self.chosen())? {
+            for found in source.keys(&selection)? {
                 let FileEntry::Key(key) = found? else { continue };
                 restorer.add(key)?;
                 let Restored { written, kept, expired, too_large, .. } = restorer.restored();
@@ -192,7 +245,7 @@ impl Restore {
         let too_large: HashSet<_> = too_large.into_iter().map(|(_, key)| key).collect();
         let absent = written.and_then(|()| {
             if may_evict {
-                evicted_keys(source.keys(self.chosen())?, &too_large, &mut client, &mut progress, missing)
+                evicted_keys(source.keys(&selection)?, &too_large, &mut client, &mut progress, missing)
             } else {
                 Ok(0)
             }
@@ -243,7 +296,7 @@ fn check_collections(target: &Target) -> Result<(), CliError> {
 }
 
 /// A field of a section of INFO; `None` if the node does not tell it, or not to this user.
-pub(super) fn info_field(target: &Target, section: &str, name: &str) -> Option<String> {
+fn info_field(target: &Target, section: &str, name: &str) -> Option<String> {
     let CommandReply::Bulk(text) = target.commands().ok()?.call(&[b"INFO", section.as_bytes()]).ok()? else {
         return None;
     };

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
 
-use super::source::KeySource;
+use super::source::{KeySource, Selection};
 use crate::backup::{BACKUP_PREFIX, FileEntry, directory_of, remove_backup};
 use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
@@ -35,7 +35,7 @@ impl Worth {
     /// Adds the keys of a backup, up to an error.
     fn add(&mut self, path: &Path) -> Result<(), CliError> {
         let now = wall_time();
-        for found in KeySource::of_file(path)?.keys(None)? {
+        for found in KeySource::of_file(path)?.keys(&Selection::default())? {
             if let FileEntry::Key(saved) = found?
                 && saved.expires_at.is_none_or(|at| at > now)
             {

@@ -23,6 +23,8 @@ use crate::backup::{
 };
 use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
+use crate::cli::times::{TypedTime, in_utc};
+use crate::command::glob::Pattern;
 use crate::message::peer::Cell;
 use crate::space::Space;
 use crate::store::Store;
@@ -39,6 +41,9 @@ pub(crate) enum KeySource {
     Directories {
         keys: Vec<SavedKey>,
         libraries: Vec<SavedLibrary>,
+        scripts: Vec<SavedLibrary>,
+        /// The time whose state this is, if it is an earlier one.
+        moment: Option<WallTime>,
         users: Option<SavedUsers>,
         missing_permille: u16,
         remarks: String,
@@ -62,6 +67,25 @@ impl Chosen {
         } else {
             FileEntry::LeftOut { why: LeftOut::Database(database), database, name }
         }
+    }
+}
+
+/// The part of a source that is read. The default is all of it.
+#[derive(Default)]
+pub(crate) struct Selection {
+    pub(crate) chosen: Option<Chosen>,
+    /// Only keys whose names match one of these are read, if there are any.
+    pub(crate) patterns: Vec<Pattern>,
+}
+
+impl Selection {
+    fn wants(&self, entry: &FileEntry) -> bool {
+        let name = match entry {
+            FileEntry::Key(saved) => Space::of(&saved.key).1,
+            FileEntry::LeftOut { name, .. } => name,
+            FileEntry::Library(_) | FileEntry::PassedOver(..) => return self.patterns.is_empty(),
+        };
+        self.patterns.is_empty() || self.patterns.iter().any(|pattern| pattern.matches(name))
     }
 }
 
@@ -135,7 +159,7 @@ impl KeySource {
     /// Opens one file or backup, or reads the directories of any number of nodes.
     pub(crate) fn of(paths: &[PathBuf], accepts_loss: bool, json: bool) -> Result<Self, CliError> {
         match (paths, paths.iter().find(|path| !is_data_dir(path))) {
-            (_, None) => survivors::read_directories(paths, accepts_loss, &mut Progress::new(json)),
+            (_, None) => survivors::read_directories(paths, (accepts_loss, None), &mut Progress::new(json)),
             ([path], _) if !accepts_loss => Self::of_file(path),
             (_, Some(path)) => {
                 path.metadata().map_err(|error| unreadable(path, &error))?;
@@ -145,6 +169,18 @@ impl KeySource {
                 )))
             }
         }
+    }
+
+    /// Reads the directories of nodes as they were at an earlier time.
+    pub(crate) fn until(paths: &[PathBuf], until: &TypedTime, json: bool) -> Result<Self, CliError> {
+        if let Some(path) = paths.iter().find(|path| !is_data_dir(path)) {
+            path.metadata().map_err(|error| unreadable(path, &error))?;
+            return Err(CliError::Usage(format!(
+                "--until needs the --data-dir of a node: {} has only one state, which `annulus inspect` names",
+                path.display()
+            )));
+        }
+        survivors::read_directories(paths, (false, Some(until)), &mut Progress::new(json))
     }
 
     /// Opens a backup or an RDB file; `-` is standard input.
@@ -180,6 +216,14 @@ impl KeySource {
             _copy: Some(copy),
             persists_fields_at: None,
         })
+    }
+
+    /// The time whose state it has, if that is known.
+    pub(super) fn moment(&self, contents: &FileContents) -> Option<String> {
+        match self {
+            Self::Directories { moment, .. } => moment.map(in_utc),
+            _ => contents.description.as_ref()?.moment.clone(),
+        }
     }
 
     /// Has the hashes of an RDB file read without the expiry times of their fields.
@@ -227,21 +271,25 @@ impl KeySource {
     }
 
     /// Its entries.
-    pub(crate) fn keys(&self, chosen: Option<Chosen>) -> Result<Entries<'_>, CliError> {
-        Ok(self.open(chosen)?.0)
+    pub(crate) fn keys<'s>(&'s self, selection: &'s Selection) -> Result<Entries<'s>, CliError> {
+        let entries = self.open(selection.chosen)?.0;
+        Ok(Box::new(
+            entries.filter(|entry| entry.as_ref().is_ok_and(|it| selection.wants(it)) || entry.is_err()),
+        ))
     }
 
     /// Reads all of it, and so checks it.
-    pub(crate) fn check(&self, chosen: Option<Chosen>, json: bool) -> Result<FileContents, CliError> {
-        let ((entries, description), mut progress) = (self.open(chosen)?, Progress::new(json));
-        let mut contents = FileContents { description, ..FileContents::default() };
-        contents.libraries = match (self, &mut contents.description) {
-            (Self::Directories { libraries, .. }, _) => libraries.clone(),
-            (_, Some(description)) => std::mem::take(&mut description.libraries),
-            (_, None) => Vec::new(),
+    pub(crate) fn check(&self, selection: &Selection, json: bool) -> Result<FileContents, CliError> {
+        let (chosen, mut progress) = (selection.chosen, Progress::new(json));
+        let mut contents = FileContents { description: self.open(chosen)?.1, ..FileContents::default() };
+        (contents.libraries, contents.scripts) = match (self, &mut contents.description) {
+            _ if !selection.patterns.is_empty() => Default::default(),
+            (Self::Directories { libraries, scripts, .. }, _) => (libraries.clone(), scripts.clone()),
+            (_, Some(it)) => (std::mem::take(&mut it.libraries), std::mem::take(&mut it.scripts)),
+            (_, None) => Default::default(),
         };
         let mut left_out = BTreeMap::<LeftOut, u64>::new();
-        for found in entries {
+        for found in self.keys(selection)? {
             match found? {
                 FileEntry::Key(key) => {
                     contents.keys += 1;
@@ -259,7 +307,9 @@ impl KeySource {
                 FileEntry::Library(library) => contents.libraries.push(library),
                 FileEntry::PassedOver(what, name) => contents.passed_over.add(what, &name, None),
             }
-            let _ = progress.note("checked", contents.keys, None);
+            if contents.keys % 64 == 1 {
+                let _ = progress.note("checked", contents.keys, None);
+            }
         }
         // Libraries belong to no database.
         for library in contents.libraries.extract_if(.., |_| chosen.is_some()) {
@@ -303,7 +353,8 @@ pub(crate) struct FileContents {
     /// Their names.
     pub(crate) named: Omissions,
     pub(crate) libraries: Vec<SavedLibrary>,
-    /// What it has besides keys and libraries.
+    pub(super) scripts: Vec<SavedLibrary>,
+    /// What it has besides keys, libraries and scripts.
     pub(super) passed_over: Omissions,
     pub(super) description: Option<BackupDescription>,
 }
@@ -335,11 +386,15 @@ impl FileContents {
         if !self.libraries.is_empty() {
             text += &format!("\nlibraries of functions: {}", self.library_names().join(", ").escape_debug());
         }
+        if !self.scripts.is_empty() {
+            text += &format!("\n{} loaded scripts", self.scripts.len());
+        }
         if !left_out.is_empty() {
             text += &format!("\nleft out: {}", left_out.join(", "));
         }
         text += &(self.named.lines("left out") + &self.passed_over.lines("passed over"));
-        let Some(BackupDescription { made_at, cluster, nodes, missing_permille, .. }) = &self.description
+        let Some(BackupDescription { made_at, moment, cluster, nodes, missing_permille, .. }) =
+            &self.description
         else {
             return text;
         };
@@ -348,7 +403,9 @@ impl FileContents {
         if *missing_permille > 0 {
             text += &format!(", when {} of the ring had no replica left", share(*missing_permille));
         }
-        text
+        text + &moment
+            .as_ref()
+            .map_or("\nit is not the state of one moment".into(), |it| format!("\nit has the state of {it}"))
     }
 
     /// The names of the users, if the source has them.
@@ -369,6 +426,9 @@ impl FileContents {
             "left_out_keys": self.named.json(),
             "passed_over": self.passed_over.json(),
             "made_at": description.map(|it| &it.made_at),
+            "moment": description.map(|it| &it.moment),
+            "scripts": self.scripts.len(),
+            "settings": description.map(|it| &it.settings),
             "cluster": description.map(|it| &it.cluster),
             "nodes": description.map(|it| &it.nodes),
             "release": description.map(|it| &it.release),

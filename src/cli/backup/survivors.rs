@@ -9,11 +9,13 @@ use std::path::{Path, PathBuf};
 
 use super::progress::Progress;
 use super::source::{KeySource, each_cell, unreadable};
+use super::undo::Past;
 use super::users::read_user_file;
 use crate::backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
 use crate::cli::clock::wall_time;
 use crate::cli::output::{CliError, note};
 use crate::cli::target::Target;
+use crate::cli::times::TypedTime;
 use crate::client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
 use crate::config::control::CLOCK_BOUND_AHEAD;
 use crate::message::address::Address;
@@ -24,10 +26,6 @@ use crate::protocol::record::Record;
 use crate::server::disk::inspect::{has_stopped, read_manifest, read_removals};
 use crate::server::{ValuesError, read_metadata, read_values};
 use crate::types::{NodeNumber, Version, WallTime};
-
-/// What follows the number of scripts.
-pub(super) const SCRIPTS_LEFT_OUT: &str =
-    "loaded scripts are left out: clients load them again after NOSCRIPT";
 
 /// A share of the ring in words.
 pub(super) fn share(permille: u16) -> String {
@@ -46,15 +44,11 @@ pub(super) fn remarks(merged: &MergedKeys, names: &[String]) -> String {
         };
         text += &format!("\n{name} {remark}");
     }
-    let MergedKeys { outdated_keys, unlocked_keys, scripts, missing_permille, uncertain_permille, .. } =
-        *merged;
+    let MergedKeys { outdated_keys, unlocked_keys, missing_permille, uncertain_permille, .. } = *merged;
     if unlocked_keys > 0 {
         text += &format!(
             "\n{unlocked_keys} locked keys keep their values from before: no commit was found for them"
         );
-    }
-    if scripts > 0 {
-        text += &format!("\n{scripts} {SCRIPTS_LEFT_OUT}");
     }
     if outdated_keys > 0 {
         text += &format!("\n{outdated_keys} keys that only outdated replicas have count as removed");
@@ -247,9 +241,10 @@ fn origin_of(directory: &Path, accepts_loss: bool) -> Result<CellOrigin, CliErro
 }
 
 /// Merges the values in the directories of stopped nodes. With `accepts_loss`, what is damaged in them is left out.
+/// With `until`, their values of that time are merged, and the nodes may run.
 pub(super) fn read_directories(
     directories: &[PathBuf],
-    accepts_loss: bool,
+    (accepts_loss, until): (bool, Option<&TypedTime>),
     progress: &mut Progress,
 ) -> Result<KeySource, CliError> {
     let names: Vec<String> = directories.iter().map(|path| path.display().to_string()).collect();
@@ -263,23 +258,25 @@ pub(super) fn read_directories(
     let (mut merge, mut cells) = (begin(&origins, &names)?, 0);
     let are_alone = origins.iter().all(|origin| matches!(origin, CellOrigin::Alone { .. }));
     let failed = |error: ValuesError| CliError::NotDone(error.to_string());
+    let past = until.map(|until| Past::find(directories, until, progress)).transpose()?;
     for (index, directory) in directories.iter().enumerate() {
-        let (store, _) = match read_values(directory, false) {
-            Err(ValuesError::Load { .. }) if accepts_loss => {
-                merge.note_incomplete(index);
-                read_values(directory, true).map_err(failed)?
-            }
-            intact => {
-                let intact = intact.map_err(failed)?;
-                if directories.len() > 1 && are_alone {
-                    let tombstone =
-                        |until| Cell { version: Version::last_of(until), content: Content::Tombstone };
-                    read_removals(directory, |key, until| merge.add(index, key, tombstone(until)))
-                        .map_err(failed)?;
+        let (store, _) =
+            match past.as_ref().map_or_else(|| read_values(directory, false), |it| it.values(index)) {
+                Err(ValuesError::Load { .. }) if accepts_loss => {
+                    merge.note_incomplete(index);
+                    read_values(directory, true).map_err(failed)?
                 }
-                intact
-            }
-        };
+                intact => {
+                    let intact = intact.map_err(failed)?;
+                    if directories.len() > 1 && are_alone && past.is_none() {
+                        let tombstone =
+                            |until| Cell { version: Version::last_of(until), content: Content::Tombstone };
+                        read_removals(directory, |key, until| merge.add(index, key, tombstone(until)))
+                            .map_err(failed)?;
+                    }
+                    intact
+                }
+            };
         each_cell(&store, |key, cell| {
             merge.add(index, key, cell);
             cells += 1;
@@ -294,10 +291,12 @@ pub(super) fn read_directories(
         }
         None => read_user_file(directories)?,
     };
-    let remarks = remarks(&merged, &names);
+    let remarks = remarks(&merged, &names) + &past.as_ref().map(Past::remark).unwrap_or_default();
     Ok(KeySource::Directories {
         keys: merged.keys,
         libraries: merged.libraries,
+        scripts: merged.scripts,
+        moment: past.map(|past| past.time),
         users,
         missing_permille: merged.missing_permille,
         remarks,

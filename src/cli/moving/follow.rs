@@ -27,7 +27,6 @@ use crate::cli::backup::progress::Progress;
 use crate::cli::clock::pause;
 use crate::cli::output::{CliError, note, print};
 use crate::cli::target::{GivenAddress, Target, TlsTarget};
-use crate::space::DATABASES;
 
 /// How often the progress is looked at.
 const TICK: Duration = Duration::from_millis(100);
@@ -67,7 +66,17 @@ pub(crate) struct Follow {
     source_tls_key: Option<PathBuf>,
 }
 
-const FILE_OPTIONS: [&str; 6] = ["file", "replace", "users", "database", "drop_field_expiry", "accept_loss"];
+const FILE_OPTIONS: [&str; 9] = [
+    "file",
+    "replace",
+    "users",
+    "settings",
+    "until",
+    "patterns",
+    "database",
+    "drop_field_expiry",
+    "accept_loss",
+];
 
 /// What the work is at.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -235,17 +244,7 @@ impl Move {
                 "it evicts keys, which a copy must not: set maxmemory-policy to noeviction until the end";
             return Err(target.failure(&why));
         }
-        for database in (0..DATABASES as u64).rev() {
-            target.select(database)?;
-            target.scan(&[b"SCAN"], |target, keys| match keys[..] {
-                [] => Ok(()),
-                _ => {
-                    Err(target
-                        .failure(&format_args!("database {database} has keys: empty it, or import a file")))
-                }
-            })?;
-        }
-        Ok(())
+        target.check_is_empty(true)
     }
 
     /// Receives the snapshot of a shard, and begins to read its stream.

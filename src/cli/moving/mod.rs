@@ -4,15 +4,18 @@
 //!
 //! ```text
 //! Redis or Valkey ── PSYNC ──► link ──► changes ──► applying ── MULTI, with its position ──► Annulus
+//! Annulus ── CAPTURE ──► feeding ──► receiver ── RESTORE ──► Redis, Valkey or Annulus
 //! ```
 
 mod applying;
 mod changes;
 mod export;
+mod feeding;
 pub(super) mod follow;
 mod held;
 mod link;
 mod position;
+mod receiver;
 mod server;
 mod snapshot;
 mod states;

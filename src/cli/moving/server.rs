@@ -10,8 +10,10 @@ use std::time::Duration;
 use crate::cli::options::files;
 use crate::cli::output::CliError;
 use crate::cli::target::{GivenAddress, Target, TargetAddress, TlsTarget};
-use crate::client::{ClientOptions, CommandClient, CommandReply};
+use crate::client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
 use crate::message::address::Address;
+use crate::space::DATABASES;
+use crate::types::Level;
 
 /// How to reach a server.
 #[derive(Clone)]
@@ -68,6 +70,13 @@ impl Server {
         let failed = |error| CliError::NotDone(format!("cannot connect to {}: {error}", self.name));
         let client = CommandClient::connect_with(&self.addresses, &self.options).map_err(failed)?;
         Ok(Session { name: self.name.clone(), client })
+    }
+
+    /// A client of the native protocol, if it is Annulus.
+    pub(super) fn annulus(&self) -> Result<Option<ClusterClient>, CliError> {
+        let connect = |_| ClusterClient::connect_to(self.addresses.clone(), self.options.clone());
+        let client = self.connect()?.info("server")?.get("annulus_version").map(connect).transpose()?;
+        Ok(client.map(|client| client.with_level(Level::Quorum)))
     }
 
     /// The servers that have its keys, in the order of their slots: itself, or the primaries of its cluster.
@@ -179,6 +188,24 @@ impl Session {
 
     pub(super) fn select(&mut self, database: u64) -> Result<(), CliError> {
         self.ask(&[b"SELECT", database.to_string().as_bytes()]).map(drop)
+    }
+
+    /// Refuses a server that has keys. Database 0 is selected afterwards.
+    pub(super) fn check_is_empty(&mut self, has_databases: bool) -> Result<(), CliError> {
+        for database in (0..if has_databases { DATABASES.into() } else { 1 }).rev() {
+            // Redis may have fewer databases.
+            if self.select(database).is_err() && database > 0 {
+                continue;
+            }
+            self.scan(&[b"SCAN"], |server, keys| match keys[..] {
+                [] => Ok(()),
+                _ => {
+                    Err(server
+                        .failure(&format_args!("database {database} has keys: empty it, or use a file")))
+                }
+            })?;
+        }
+        Ok(())
     }
 
     /// Passes the pages of SCAN, or of HSCAN with its key, to `each`.

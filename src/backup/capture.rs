@@ -1,0 +1,113 @@
+//! Reads the [capture](crate::store::Capture) of one node, with the command CAPTURE.
+//!
+//! Invariant: a capture lasts as long as its connection, so no request is repeated once it has begun. What a follower
+//! gives has every write that was acknowledged before, and only committed ones, as what the primary gives.
+#![expect(clippy::disallowed_methods, reason = "a follower gets a limited real time to catch up")]
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::change::{BackupError, Change, Sink, Torn};
+use super::commands::{Commands, checked};
+use crate::client::{ClientOptions, CommandClient, CommandReply, Error};
+use crate::message::Refusal;
+use crate::message::address::Address;
+use crate::protocol::record::Record;
+use crate::types::WallTime;
+
+/// A follower that is further behind leaves the backup to its primary.
+const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// More than the millisecond in which times are counted.
+const TICK: Duration = Duration::from_millis(2);
+
+/// The connection that has a capture.
+#[derive(Debug)]
+pub(crate) struct CaptureReader {
+    client: CommandClient,
+    /// The moment of the present pass.
+    pub(crate) moment: WallTime,
+    /// The beginning of a record whose rest is still to come.
+    unread: Vec<u8>,
+}
+
+/// Tells a node that cannot give a capture from one that has failed.
+fn refused(error: Error) -> BackupError {
+    match error {
+        Error::Refused { reason: Refusal::NotPermitted, .. } => BackupError::Torn(Torn::NotPermitted),
+        Error::Refused { message, .. } if message.contains("unknown command") => {
+            BackupError::Torn(Torn::EarlierRelease)
+        }
+        other => other.into(),
+    }
+}
+
+fn time_in(reply: &CommandReply) -> Result<WallTime, Error> {
+    reply.parse().map(WallTime).ok_or(Error::UnexpectedAnswer)
+}
+
+impl CaptureReader {
+    fn new(client: CommandClient, reply: &CommandReply) -> Result<Self, Error> {
+        Ok(Self { client, moment: time_in(reply)?, unread: Vec::new() })
+    }
+
+    /// Begins a capture on a standalone node, or on the primary of a mirror. With `follows`, changes follow the keys.
+    pub(super) fn begin(commands: Commands, follows: bool) -> Result<Self, BackupError> {
+        let verb: &[u8] = if follows { b"FOLLOW" } else { b"BEGIN" };
+        let (client, reply) = commands.call_and_keep(vec![b"CAPTURE", verb]).map_err(refused)?;
+        Ok(Self::new(client, &reply)?)
+    }
+
+    /// Begins one on this node of a ring.
+    pub(super) fn begin_at(address: Address, options: &ClientOptions) -> Result<Self, BackupError> {
+        let mut client = CommandClient::connect_with(&[address], options)?;
+        let reply = checked(client.call(&[b"CAPTURE", b"BEGIN"])?).map_err(refused)?;
+        Ok(Self::new(client, &reply)?)
+    }
+
+    /// Begins one on a follower of a mirror; `None` if it cannot give one.
+    pub(super) fn begin_on_follower(
+        commands: Commands,
+        follower: Address,
+        options: &ClientOptions,
+    ) -> Option<Self> {
+        let mark: [&[u8]; 2] = [b"CAPTURE", b"MARK"];
+        // Each mark is answered when a new group is committed. The connection ends with the primary's role.
+        let (mut primary, begun) = commands.call_and_keep(mark.into()).ok()?;
+        let (begun, since) = (time_in(&begun).ok()?.0.to_string(), Instant::now());
+        let mut client = CommandClient::connect_with(&[follower], options).ok()?;
+        while since.elapsed() < FOLLOWER_WAIT_MAX {
+            thread::sleep(TICK);
+            time_in(&primary.call(&mark).ok()?).ok()?;
+            if let Ok(reader) = time_in(&client.call(&[b"CAPTURE", b"LOCAL", begun.as_bytes()]).ok()?) {
+                time_in(&primary.call(&mark).ok()?).ok()?;
+                return Some(Self { client, moment: reader, unread: Vec::new() });
+            }
+        }
+        None
+    }
+
+    /// Sends another request of CAPTURE.
+    pub(super) fn ask(&mut self, verb: &[u8]) -> Result<CommandReply, BackupError> {
+        let reply = self.client.call(&[b"CAPTURE", verb]);
+        Ok(checked(reply.map_err(|error| BackupError::Broken(error.to_string()))?)?)
+    }
+
+    /// Reads a pass: the first one, or the changes since the last one.
+    pub(crate) fn pass(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
+        loop {
+            let reply = self.ask(b"NEXT")?;
+            self.moment = time_in(reply.item(0))?;
+            self.unread.extend_from_slice(reply.item(2).bytes());
+            let mut rest = &self.unread[..];
+            while let Some((record, others)) = Record::decode(rest) {
+                sink(Change::of(record).ok_or(Error::UnexpectedAnswer)?)?;
+                rest = others;
+            }
+            self.unread.drain(..self.unread.len() - rest.len());
+            if *reply.item(1) == CommandReply::Integer(1) {
+                return if self.unread.is_empty() { Ok(()) } else { Err(Error::UnexpectedAnswer.into()) };
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! All keys of a running node or cluster, as they were at one moment; and their changes afterwards.
+//!
+//! Invariant: the moment lies after the beginning of the copy, so every write that was acknowledged before is there. A
+//! standalone node or a mirror fixes it at the beginning, and a ring at the end.
+
+use std::path::Path;
+
+use super::capture::CaptureReader;
+use super::change::{BackupError, Change, KeysDone, Sink, Torn};
+use super::commands::Commands;
+use super::layers::Unmet;
+use super::reader::KeyReader;
+use super::ring::RingCopy;
+use super::saved_key::SavedKey;
+use super::spool::Spool;
+use crate::client::{Client, ClusterClient, Operations};
+use crate::message::address::Address;
+use crate::message::description::Cluster;
+use crate::space::Spaces;
+use crate::types::WallTime;
+
+/// The keys of a backup, which can be read once.
+pub(crate) enum AllKeys {
+    Captured(Box<CaptureReader>),
+    Spooled(Spool, WallTime),
+    /// They are read one after another, while they change.
+    Scanned(Torn),
+    Merged(Vec<SavedKey>),
+}
+
+/// Counts the changes that pass through it, and lets the operator interrupt.
+pub(super) struct Counter<'c> {
+    pub(super) done: KeysDone<'c>,
+    pub(super) count: u64,
+}
+
+impl Counter<'_> {
+    pub(super) fn add_one(&mut self) -> Result<(), BackupError> {
+        self.count += 1;
+        let is_interrupted = self.count % 64 == 1 && (self.done)(self.count).is_break();
+        if is_interrupted { Err(BackupError::Interrupted) } else { Ok(()) }
+    }
+}
+
+fn ring_of(client: &mut ClusterClient) -> Result<Option<Cluster>, BackupError> {
+    Ok(client.cluster()?.filter(|cluster| cluster.mirror.is_none()))
+}
+
+/// A capture on the node at this address, if it is a follower of a mirror that can give one.
+fn on_follower(client: &ClusterClient, named: Address) -> Option<CaptureReader> {
+    let options = client.addresses_and_options().1;
+    let own = Client::connect_to(&[named], options.clone()).ok()?.cluster().ok()??.mirror?.own;
+    (own.is_ready && !own.is_primary).then_some(())?;
+    CaptureReader::begin_on_follower(Commands::beside(client), named, &options)
+}
+
+impl AllKeys {
+    /// Fixes the moment. The node that the operator has `named` gives the keys, if it can. Those of a ring are read
+    /// now, into a temporary file in `scratch`, without the values that the `earlier` backup has.
+    pub(crate) fn of_one_moment(
+        client: &mut ClusterClient,
+        named: Option<Address>,
+        (scratch, earlier): (&Path, &Unmet),
+        done: KeysDone<'_>,
+    ) -> Result<Self, BackupError> {
+        let begun = match ring_of(client)? {
+            Some(ring) => RingCopy::begin(KeyReader::new(client, earlier), ring)
+                .and_then(|copy| Self::spooled(copy, scratch, Counter { done, count: 0 })),
+            None => named
+                .and_then(|named| on_follower(client, named))
+                .map_or_else(|| CaptureReader::begin(Commands::beside(client), false), Ok)
+                .map(|capture| Self::Captured(capture.into())),
+        };
+        match begun {
+            Err(BackupError::Torn(torn)) => Ok(Self::Scanned(torn)),
+            begun => begun,
+        }
+    }
+
+    fn spooled(
+        mut copy: RingCopy<'_>,
+        scratch: &Path,
+        mut counter: Counter<'_>,
+    ) -> Result<Self, BackupError> {
+        let mut spool = Spool::create(scratch)?;
+        let mut add = |spool: &mut Spool, change: Change<'_>| counter.add_one().and(Ok(spool.add(change)?));
+        copy.scan(Spaces::DATABASES, &mut |change| add(&mut spool, change))?;
+        spool.begin_changes()?;
+        copy.settle(&mut |change| add(&mut spool, change))?;
+        Ok(Self::Spooled(spool, copy.moment()))
+    }
+
+    /// The moment, or why there is none.
+    pub(crate) fn moment(&self) -> Result<WallTime, Torn> {
+        match self {
+            Self::Captured(capture) => Ok(capture.moment),
+            Self::Spooled(_, moment) => Ok(*moment),
+            Self::Scanned(torn) => Err(torn.clone()),
+            Self::Merged(_) => Err(Torn::Merged),
+        }
+    }
+
+    /// Passes each key to `sink`.
+    pub(crate) fn read(
+        self,
+        client: &mut ClusterClient,
+        earlier: &Unmet,
+        sink: Sink<'_>,
+    ) -> Result<(), BackupError> {
+        match self {
+            Self::Captured(mut capture) => capture.pass(sink),
+            Self::Spooled(spool, _) => spool.replay(sink),
+            Self::Scanned(_) => KeyReader::new(client, earlier).scan(Spaces::DATABASES, sink, &mut || Ok(())),
+            Self::Merged(keys) => {
+                keys.iter().try_for_each(|saved| sink(Change::Value(&saved.key, saved.cell())))
+            }
+        }
+    }
+}
+
+/// A source whose changes are read again and again.
+pub(crate) enum FollowedKeys<'r> {
+    Captured(Box<CaptureReader>),
+    /// The copy, and whether all keys were read.
+    Ring(Box<RingCopy<'r>>, bool),
+}
+
+impl<'r> FollowedKeys<'r> {
+    pub(crate) fn begin(client: &'r mut ClusterClient, none: &'r Unmet) -> Result<Self, BackupError> {
+        Ok(match ring_of(client)? {
+            Some(ring) => Self::Ring(Box::new(RingCopy::begin(KeyReader::new(client, none), ring)?), false),
+            None => Self::Captured(CaptureReader::begin(Commands::beside(client), true)?.into()),
+        })
+    }
+
+    /// Passes on all keys, or what has changed since the last call. Returns a time: what was acknowledged before it is
+    /// included. Except in a ring, nothing later is.
+    pub(crate) fn pass(&mut self, sink: Sink<'_>) -> Result<WallTime, BackupError> {
+        match self {
+            Self::Captured(capture) => capture.pass(sink).map(|()| capture.moment),
+            Self::Ring(copy, is_scanned) => {
+                let begun = copy.moment();
+                match std::mem::replace(is_scanned, true) {
+                    true => copy.pass(sink).map(|_| copy.moment()),
+                    false => copy.scan(Spaces::DATABASES, sink).map(|()| begun),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The settings in a backup: those that all nodes of a cluster share, or what a standalone node has of them.
+//!
+//! Invariant: they have the names and values of `annulus cluster settings`, and are changed with CONFIG SET, so the
+//! node checks the permission and the value.
+
+use std::collections::BTreeMap;
+
+use crate::cli::output::CliError;
+use crate::cli::target::Target;
+use crate::client::{CommandReply, Operations};
+use crate::message::description::Cluster;
+use crate::message::notification::EventClasses;
+use crate::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
+
+/// The values by their names.
+pub(super) type SavedSettings = BTreeMap<String, String>;
+
+/// The settings of a cluster, or those that a standalone node tells this user.
+pub(super) fn read(target: &Target, cluster: Option<&Cluster>) -> SavedSettings {
+    if let Some(cluster) = cluster {
+        let value = |it: &crate::message::settings::ClusterRow| it.row.unit.text((it.get)(&cluster.settings));
+        return CLUSTER_ROWS.iter().map(|it| (it.row.name.into(), value(it))).collect();
+    }
+    let ask = |name: &str| {
+        target.commands().ok()?.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.item(1).parse()
+    };
+    let events = ask(NOTIFY_KEYSPACE_EVENTS).and_then(|it: String| EventClasses::parse(it.as_bytes()));
+    let found =
+        [(NOTIFY_KEYSPACE_EVENTS, events.map(|it| it.to_string())), ("value-max", ask("proto-max-bulk-len"))];
+    found.into_iter().filter_map(|(name, value)| Some((name.into(), value?))).collect()
+}
+
+/// What a restoration has done with the settings of a backup.
+#[derive(Default)]
+pub(super) struct RestoredSettings {
+    pub(super) written: Vec<String>,
+    /// The names of those that the target has refused.
+    pub(super) refused: Vec<String>,
+    /// Lines that follow a first one.
+    pub(super) remarks: String,
+}
+
+/// Gives the target those settings that it has with other values; unless `writes`, only names them.
+pub(super) fn restore(
+    saved: &SavedSettings,
+    target: &Target,
+    writes: bool,
+) -> Result<RestoredSettings, CliError> {
+    let mut restored = RestoredSettings::default();
+    if saved.is_empty() {
+        let none = || CliError::NotDone("the source has no settings: leave out --settings".into());
+        return if writes { Err(none()) } else { Ok(restored) };
+    }
+    let cluster = match target.connect()?.cluster() {
+        Err(_) if !writes => return Ok(restored),
+        cluster => cluster?,
+    };
+    let present = read(target, cluster.as_ref());
+    let mut differing =
+        saved.iter().filter(|(name, value)| present.get(*name).is_some_and(|own| own != *value));
+    if !writes {
+        let listed: Vec<_> = differing.map(|(name, value)| format!("{name} {value:?}")).collect();
+        if !listed.is_empty() {
+            restored.remarks =
+                format!("\nthe backup has other settings, which --settings restores: {}", listed.join(", "));
+        }
+        return Ok(restored);
+    }
+    differing.try_for_each(|(name, value)| {
+        let given = match (&cluster, &name[..]) {
+            (Some(_), _) => format!("cluster-{name}"),
+            (None, "value-max") => "proto-max-bulk-len".into(),
+            (None, _) => name.clone(),
+        };
+        match target.commands()?.call(&[b"CONFIG", b"SET", given.as_bytes(), value.as_bytes()])? {
+            CommandReply::Error(why) => {
+                restored.remarks += &format!("\nthe setting {name} {value:?} was refused: {why}");
+                restored.refused.push(name.clone());
+            }
+            _ => {
+                restored.remarks += &format!("\nthe setting {name} is now {value:?}");
+                restored.written.push(name.clone());
+            }
+        }
+        Ok::<_, CliError>(())
+    })?;
+    Ok(restored)
+}

@@ -1,0 +1,96 @@
+//! The values that the directories of nodes had at an earlier time, for `--until`.
+//!
+//! Invariant: a time is used only if every directory reaches back to it. The time of a flush means the state just
+//! before that flush, in every directory.
+
+use std::path::{Path, PathBuf};
+
+use jiff::tz::TimeZone;
+
+use super::progress::Progress;
+use crate::cli::clock::wall_time;
+use crate::cli::output::CliError;
+use crate::cli::times::{TypedTime, in_utc};
+use crate::durability::{Loaded, LogCut, LoggedFlush};
+use crate::server::ValuesError;
+use crate::server::disk::inspect::PastValues;
+use crate::store::Store;
+use crate::types::WallTime;
+
+/// The nodes of a ring carry out one flush within so many milliseconds of each other.
+const SAME_FLUSH_MS: u64 = 5000;
+
+/// The log of a directory, and what it reaches over.
+pub(crate) struct Timeline {
+    pub(crate) values: PastValues,
+    pub(crate) earliest: WallTime,
+    /// The present, or the time of the last flush if that is later. A stamp may be a little ahead of the clock.
+    latest: WallTime,
+    pub(crate) flushes: Vec<LoggedFlush>,
+}
+
+impl Timeline {
+    /// Reads the whole log, and passes the records of each group to `each`.
+    pub(crate) fn read(
+        data_dir: &Path,
+        progress: &mut Progress,
+        mut each: impl FnMut(&[u8]),
+    ) -> Result<Self, CliError> {
+        let (mut bytes, failed) = (0, |error: ValuesError| CliError::NotDone(error.to_string()));
+        let values = PastValues::open(data_dir).map_err(failed)?;
+        let flushes = values.read(|records| {
+            bytes += records.len();
+            let _ = progress.show(|| format!("{} MiB of the log read so far", bytes >> 20));
+            each(records);
+        });
+        let (flushes, now) = (flushes.map_err(failed)?, wall_time());
+        let latest = flushes.iter().map(|flush| flush.time).fold(now, WallTime::max);
+        Ok(Self { earliest: values.earliest().map_err(failed)?.unwrap_or(now), values, latest, flushes })
+    }
+}
+
+/// An earlier time in some directories.
+pub(crate) struct Past {
+    pub(crate) time: WallTime,
+    timelines: Vec<Timeline>,
+    is_flush: bool,
+    /// The range of times, for a refusal.
+    kept: String,
+}
+
+impl Past {
+    pub(crate) fn find(
+        directories: &[PathBuf],
+        until: &TypedTime,
+        progress: &mut Progress,
+    ) -> Result<Self, CliError> {
+        let read = |directory: &PathBuf| Timeline::read(directory, progress, |_| {});
+        let timelines = directories.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        let last_of = |time: fn(&Timeline) -> WallTime| timelines.iter().map(time).max().unwrap_or_default();
+        let range = last_of(|it| it.earliest)..=last_of(|it| it.latest);
+        let kept = format!("the log reaches from {} to {}", in_utc(*range.start()), in_utc(*range.end()));
+        let time = until
+            .within(&range, &TimeZone::system())
+            .map_err(|why| CliError::NotDone(format!("{why}; {kept}")))?;
+        let is_flush = timelines.iter().flat_map(|it| &it.flushes).any(|flush| flush.time == time);
+        Ok(Self { time, timelines, is_flush, kept })
+    }
+
+    /// The values of the directory with this index.
+    pub(crate) fn values(&self, index: usize) -> Result<(Store, Loaded), ValuesError> {
+        let Timeline { values, flushes, .. } = &self.timelines[index];
+        let distance = |flush: &&LoggedFlush| flush.time.0.abs_diff(self.time.0);
+        let flush =
+            flushes.iter().min_by_key(distance).filter(|it| self.is_flush && distance(it) <= SAME_FLUSH_MS);
+        let store = values.load(flush.map_or(LogCut::At(self.time), |flush| LogCut::Before(*flush)))?;
+        let refused =
+            || ValuesError::NotKept(format!("{} is not kept any more; {}", in_utc(self.time), self.kept));
+        store.map(|store| (store, Loaded::default())).ok_or_else(refused)
+    }
+
+    /// A line that follows a first one.
+    pub(crate) fn remark(&self) -> String {
+        let before = if self.is_flush { "just before the flush " } else { "" };
+        format!("\nthis is the state {before}at {}", in_utc(self.time))
+    }
+}
