@@ -218,10 +218,13 @@ fn the_files_of_protocol_21_open() {
 }
 
 #[test]
-fn the_mirrors_of_protocols_18_to_21_open_whole() {
-    ["protocol-18/mirror", "protocol-19/mirror", "protocol-20/mirror", "protocol-21/mirror"]
-        .into_iter()
-        .for_each(mirror_opens_whole);
+fn the_files_of_protocol_22_open() {
+    opens("protocol-22", 22, Stores::Collections);
+}
+
+#[test]
+fn the_mirrors_of_protocols_18_to_22_open_whole() {
+    (18..=22).for_each(|protocol| mirror_opens_whole(&format!("protocol-{protocol}/mirror")));
 }
 
 fn mirror_opens_whole(name: &str) {
