@@ -1,8 +1,8 @@
 //! Finds the largest keys without a walk through all cells.
 //!
 //! Invariant: no cell of a shard with [`LARGE_BYTES_MIN`] or more is larger than the shard's note. Writers only raise
-//! the note, and a walk sets it to what it has found. So the shards are walked by their notes, until no other can have a
-//! larger key.
+//! the note, and a walk sets it to what it has found. So the shards are walked by their notes, until no other can have
+//! a larger key.
 
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ use crate::store::Store;
 use crate::types::ValueType;
 
 /// A stored key, with its type and the length of its name and value.
-pub type LargeCell = (Vec<u8>, ValueType, usize);
+type LargeCell = (Vec<u8>, ValueType, usize);
 
 impl Store {
     /// The `count` largest keys of the databases that have at least [`LARGE_BYTES_MIN`], the largest first.

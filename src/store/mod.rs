@@ -16,6 +16,7 @@ mod announcements;
 mod announcing;
 mod arcs;
 mod capture;
+mod capturing;
 mod cell;
 mod changes;
 mod claiming;
@@ -76,7 +77,6 @@ pub use evict::{Evictor, Pressure, Victim};
 #[cfg(feature = "simulation")]
 pub use journal::swap_thread_state;
 pub use journal::{Journal, Records};
-pub use largest::LargeCell;
 pub use load::{Followed, Loader};
 pub use locked_shards::{Entitlement, LockedShards};
 pub use memory::OutOfMemory;

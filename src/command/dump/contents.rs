@@ -6,10 +6,10 @@ use crate::collection::{Collection, Meter};
 use crate::command::collections::{Call, Change, CollectionCells, Keys, Replies, Run};
 use crate::command::events::Events;
 use crate::command::parse::Bounds;
-use crate::command::words::Words;
 use crate::command::{CommandError, hash, list, set, sorted_set, stream};
 use crate::patch::View;
 use crate::protocol::resp::RespVersion;
+use crate::protocol::resp::request::{Argument, Arguments};
 use crate::types::{ValueType, WallTime};
 
 /// One value, which every key has.
@@ -43,10 +43,13 @@ pub(crate) fn listing(value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, Co
         ValueType::List => (list::lrange, "LRANGE key 0 -1"),
         ValueType::Stream => (stream::xinfo, "XINFO STREAM key FULL COUNT 0"),
     };
-    let (mut words, mut bytes) = (Words::default(), Vec::new());
-    command.split(' ').for_each(|word| words.push(word.as_bytes()));
+    let (mut words, mut start, mut bytes) = (Vec::new(), 0, Vec::new());
+    for word in command.split(' ') {
+        words.push(Argument::of_input(start..start + word.len()));
+        start += word.len() + 1;
+    }
     run(&mut Call {
-        arguments: words.arguments(),
+        arguments: Arguments::new(command.as_bytes(), &[], &words),
         keys: Keys(&mut Only(value_type, value), &Meter::new(None), &Events::default()),
         out: Replies { bytes: &mut bytes, version: RespVersion::Two, bytes_max: usize::MAX },
         now: WallTime(0),

@@ -4,7 +4,7 @@
 
 use std::mem;
 
-use super::crc64;
+use super::crc64::crc64;
 use super::encode::{RdbFormat, put_number, put_string, put_value};
 use crate::command::CommandError;
 use crate::command::hash::times;

@@ -7,6 +7,7 @@ use crate::message::description::survey::{AwaitedKey, Culprits, KeyName, LargeKe
 use crate::server::shared::Shared;
 use crate::server::shared::slow_log::cut;
 use crate::space::Space;
+use crate::types::ValueType;
 
 fn name_of(key: &[u8]) -> KeyName {
     let (space, name) = Space::of(key);
@@ -15,7 +16,7 @@ fn name_of(key: &[u8]) -> KeyName {
 
 /// The culprits of this node.
 pub(crate) fn own_culprits(shared: &Shared) -> Culprits {
-    let large = |(key, value_type, bytes): crate::store::LargeCell| LargeKey {
+    let large = |(key, value_type, bytes): (Vec<u8>, ValueType, usize)| LargeKey {
         key: name_of(&key),
         value_type: value_type.name().into(),
         bytes: bytes as u64,
