@@ -77,7 +77,7 @@ impl CaptureReader {
         let (begun, since) = (time_in(&begun).ok()?.0.to_string(), Instant::now());
         let mut client = CommandClient::connect_with(&[follower], options).ok()?;
         while since.elapsed() < FOLLOWER_WAIT_MAX {
-            thread::sleep(TICK);
+            thread::sleep(TICK); // No event tells that a follower has caught up.
             time_in(&primary.call(&mark).ok()?).ok()?;
             if let Ok(reader) = time_in(&client.call(&[b"CAPTURE", b"LOCAL", begun.as_bytes()]).ok()?) {
                 time_in(&primary.call(&mark).ok()?).ok()?;

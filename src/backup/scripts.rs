@@ -29,7 +29,7 @@ fn stored_scripts(commands: &mut Commands) -> Vec<Vec<u8>> {
         if items().all(|it| *it != CommandReply::Null) {
             break;
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(PAUSE); // No event tells that a lock is resolved.
     }
     sources
 }

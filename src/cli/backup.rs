@@ -278,7 +278,8 @@ impl Backup {
             count => format!("\n{count} loaded scripts"),
         };
         let words = format!(
-            "{keys} keys, {size}{new}: restore them with `annulus restore {file}`{no_users}{libraries}{scripts}{remarks}"
+            "{keys} keys, {size}{new}: restore them with `annulus restore {file}`{no_users}\
+             {libraries}{scripts}{remarks}"
         );
         match destination {
             Destination::Stream(stream) if stream.is_standard_output() => {

@@ -172,7 +172,8 @@ impl Inspect {
         let (keys, expiring) = (store.live_len(), store.expiring_len());
         let counted = format!("{keys} keys, {expiring} of them with an expiry time{}", types.remark());
         if let Some(past) = past {
-            let values = json!({ "keys": keys, "keys_expiring": expiring, "types": types, "moment": in_utc(past.time) });
+            let moment = in_utc(past.time);
+            let values = json!({ "keys": keys, "keys_expiring": expiring, "types": types, "moment": moment });
             return print(self.json, &values, || counted + &past.remark());
         }
         // The old files are no part of the values, so their state does not decide the exit code.

@@ -72,7 +72,7 @@ fn a_lock_that_stays_is_named() {
         }
         others(Signal::STOP);
         clients.push(client);
-        std::thread::sleep(Duration::from_millis(1200));
+        std::thread::sleep(Duration::from_millis(1200)); // The node counts its locks once a second.
         watcher.info("transaction_locks") > 0
     });
     wait_until("the status names it", || {

@@ -201,7 +201,7 @@ impl Restore {
         Ok(restored)
     }
 
-    /// Loads the scripts of a source, and returns their number. Clients can load them too, so a failure is only a remark.
+    /// Loads the scripts of a source, and returns their number. Clients load them too, so a failure is a remark.
     fn write_scripts(&self, scripts: &[SavedLibrary], remarks: &mut String) -> usize {
         let load = || Ok::<_, CliError>(restore_scripts(&self.target.connect()?, scripts)?);
         match if scripts.is_empty() { Ok(()) } else { load() } {

@@ -43,9 +43,10 @@ pub struct Export {
     /// Which node to ask, and how.
     #[command(flatten)]
     target: Target,
-    /// Write no file, but copy all keys to this empty Redis, Valkey or Annulus, and then their changes. SIGINT or SIGTERM
-    /// ends that, after the last changes.
-    #[arg(long, value_name = "URL", conflicts_with_all = ["file", "from", "format", "allow_torn"], help_heading = FOLLOWING)]
+    /// Write no file, but copy all keys to this empty Redis, Valkey or Annulus, and then their changes. SIGINT or
+    /// SIGTERM ends that, after the last changes.
+    #[arg(long, value_name = "URL", conflicts_with_all = ["file", "from", "format", "allow_torn"])]
+    #[arg(help_heading = FOLLOWING)]
     follow: Option<GivenAddress>,
     /// File with the password of that destination, unless its URL has it.
     #[arg(long, value_name = "FILE", requires = "follow", help_heading = FOLLOWING)]
@@ -54,7 +55,8 @@ pub struct Export {
     #[arg(long, value_name = "FILE", requires = "follow", help_heading = FOLLOWING)]
     destination_tls_ca: Option<PathBuf>,
     /// Certificate to present to the destination.
-    #[arg(long, value_name = "FILE", requires_all = ["destination_tls_ca", "destination_tls_key"], help_heading = FOLLOWING)]
+    #[arg(long, value_name = "FILE", requires_all = ["destination_tls_ca", "destination_tls_key"])]
+    #[arg(help_heading = FOLLOWING)]
     destination_tls_cert: Option<PathBuf>,
     /// Its private key.
     #[arg(long, value_name = "FILE", requires = "destination_tls_cert", help_heading = FOLLOWING)]

@@ -198,7 +198,8 @@ mod tests {
         let name = &[b'*'; PATTERN_BYTES_MAX + 1];
         let pattern = Relayed::Count { kind: Subscription::Pattern, name, subscribers: 1 };
         let prefix = Relayed::Follow { prefix: &[0; PREFIX_BYTES_MAX + 1], follows: true };
-        for relayed in [part(3, 2), part(1, 1), part(1, u32::MAX), part(5000, 5000), pattern, prefix] {
+        let long = ANNOUNCING_NAME_BYTES_MAX as u32 + 1;
+        for relayed in [part(3, 2), part(1, 1), part(1, u32::MAX), part(long, long), pattern, prefix] {
             let mut frame = Vec::new();
             encode_relayed(&relayed, &mut frame);
             assert_eq!(decoded(&frame), None, "{relayed:?}");

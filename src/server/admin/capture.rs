@@ -133,7 +133,7 @@ fn begin(
     Ok(())
 }
 
-/// Replies with the moment of the pass, whether this is its end, and its next bytes. After the end, the next pass begins.
+/// Replies with the moment of the pass, whether this is its end, and its next bytes. Then the next pass begins.
 fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut capturing = context.session.capturing.take().ok_or(SavingError::NoCapture)?;
     let (store, Capturing { capture, moment, unsent, is_read, .. }) =
