@@ -96,7 +96,6 @@ use shared::holds::Holds;
 use shared::messages::ToWorker;
 use shared::mirror::MirrorHandle;
 use shared::saving::Saving;
-pub(crate) use shared::slots::slot_of;
 use shared::users::UserRegistry;
 pub use start_error::StartError;
 use user_file::UserFile;

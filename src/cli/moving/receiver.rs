@@ -13,7 +13,7 @@ use crate::client::CommandReply;
 use crate::command::hash::times::Outlook;
 use crate::command::rdb::RdbFormat;
 use crate::message::peer::Content;
-use crate::server::slot_of;
+use crate::protocol::resp::slot::slot_of;
 use crate::space::{Space, Spaces};
 use crate::types::ValueType;
 

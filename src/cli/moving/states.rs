@@ -11,7 +11,7 @@ use super::server::{Server, Session};
 use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
 use crate::client::CommandReply;
-use crate::server::slot_of;
+use crate::protocol::resp::slot::slot_of;
 
 /// Before version 7 a server tells only the time that a key has left, which gives its expiry time within so much.
 const INEXACT_MS: u64 = 2000;

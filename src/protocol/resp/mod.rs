@@ -6,6 +6,7 @@
 pub(crate) mod inline;
 pub mod reply;
 pub mod request;
+pub mod slot;
 
 use serde::{Deserialize, Serialize};
 

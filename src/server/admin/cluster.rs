@@ -9,10 +9,10 @@ use crate::message::description::Cluster;
 use crate::message::topology::{Denial, TopologyChange};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
+use crate::protocol::resp::slot::slot_of;
 use crate::server::admin::{cells, ring, slots};
 use crate::server::execute::context::Context;
 use crate::server::execute::pause::Pause;
-use crate::server::shared::slots::slot_of;
 use crate::types::NodeNumber;
 
 const HELP: &[&str] = &[

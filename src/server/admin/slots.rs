@@ -10,7 +10,8 @@ use std::ops::RangeInclusive;
 
 use crate::command::Reply;
 use crate::message::description::{Cluster, ClusterNode};
-use crate::server::shared::slots::{SLOTS, shares};
+use crate::protocol::resp::slot::SLOTS;
+use crate::server::shared::slots::shares;
 
 /// The id of a node, in forty hexadecimal digits.
 pub(super) fn id(cluster: &Cluster, node: &ClusterNode) -> String {
