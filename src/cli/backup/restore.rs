@@ -229,14 +229,14 @@ impl Restore {
         let (mut progress, selection) = (Progress::until_signal(self.target.json)?, self.selection());
         let mut restorer = Restorer::new(&mut client, self.existing(), wall_time());
         let mut write_all = || -> Result<(), Box<dyn Error>> {
-            for found in source.keys(&selection)? {
-                let FileEntry::Key(key) = found? else { continue };
+            source.read_ahead(&selection, |key| -> Result<(), Box<dyn Error>> {
                 restorer.add(key)?;
                 let Restored { written, kept, expired, too_large, .. } = restorer.restored();
                 if progress.note("restored", written + kept + expired + too_large, Some(total)).is_break() {
                     return Err("it was interrupted".into());
                 }
-            }
+                Ok(())
+            })?;
             Ok(restorer.finish()?)
         };
         let (written, restored) = (write_all(), restorer.restored());

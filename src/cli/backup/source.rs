@@ -4,11 +4,12 @@
 //! copied to a temporary file for that.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::{fmt, mem, thread};
 
 use serde_json::{Value, json};
 
@@ -29,6 +30,9 @@ use crate::message::peer::Cell;
 use crate::space::Space;
 use crate::store::Store;
 use crate::types::{Token, ValueType, WallTime};
+
+/// About so many bytes of keys are read while earlier ones are written.
+const AHEAD_BYTES: usize = 256 << 10;
 
 /// Something with keys.
 pub(crate) enum KeySource {
@@ -278,6 +282,35 @@ impl KeySource {
         ))
     }
 
+    /// Passes its keys to `take`, until an error. A thread reads the next ones while `take` waits for a server.
+    pub(crate) fn read_ahead<E: From<CliError>>(
+        &self,
+        selection: &Selection,
+        mut take: impl FnMut(SavedKey) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (give, batches) = mpsc::sync_channel(0);
+        let read = move || {
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            for found in self.keys(selection)? {
+                let FileEntry::Key(key) = found? else { continue };
+                bytes += key.key.len() + key.value.len();
+                batch.push(key);
+                if bytes >= AHEAD_BYTES {
+                    bytes = 0;
+                    // Nobody receives after an error.
+                    let Ok(()) = give.send(mem::take(&mut batch)) else { break };
+                }
+            }
+            let _ = give.send(batch);
+            Ok(())
+        };
+        thread::scope(|scope| {
+            let reader = scope.spawn(read);
+            batches.into_iter().flatten().try_for_each(&mut take)?;
+            reader.join().expect("it does not panic").map_err(|error: CliError| error.into())
+        })
+    }
+
     /// Reads all of it, and so checks it.
     pub(crate) fn check(&self, selection: &Selection, json: bool) -> Result<FileContents, CliError> {
         let (chosen, mut progress) = (selection.chosen, Progress::new(json));
@@ -285,7 +318,7 @@ impl KeySource {
         (contents.libraries, contents.scripts) = match (self, &mut contents.description) {
             _ if !selection.patterns.is_empty() => Default::default(),
             (Self::Directories { libraries, scripts, .. }, _) => (libraries.clone(), scripts.clone()),
-            (_, Some(it)) => (std::mem::take(&mut it.libraries), std::mem::take(&mut it.scripts)),
+            (_, Some(it)) => (mem::take(&mut it.libraries), mem::take(&mut it.scripts)),
             (_, None) => Default::default(),
         };
         let mut left_out = BTreeMap::<LeftOut, u64>::new();
