@@ -50,9 +50,10 @@ pub(crate) fn is_refused_of_monitor(id: CommandId, arguments: &Arguments<'_>) ->
 }
 
 /// Appends the line of a RESP request whose command `id` stands at the index `name_at`, behind AT and its level.
+/// Without an origin, the line lacks its head.
 pub(crate) fn write_command(
     out: &mut Vec<u8>,
-    origin: Origin,
+    origin: Option<Origin>,
     id: CommandId,
     name_at: usize,
     arguments: &Arguments<'_>,
@@ -63,7 +64,9 @@ pub(crate) fn write_command(
             && (name == "auth" || name == "hello" && !is_public_in_hello(&own, index - name_at));
         if is_secret { REDACTED } else { argument }
     });
-    write_line(out, origin, arguments.len(), shown);
+    let start = out.len();
+    origin.into_iter().for_each(|origin| write_head(out, origin));
+    write_arguments(out, start, arguments.len(), shown);
 }
 
 /// Whether an argument of HELLO is certainly not a user or a password, even if the command is malformed.

@@ -1,8 +1,8 @@
 //! The trace of a node: when it read, ran and answered the requests of each connection, and what it waited for.
 //!
 //! Invariant: a request is known by where it and its reply end in the bytes of its connection, so a trace is the same
-//! for every protocol, and contains no key or value. Times are those of the node's monotonic clock. `LATENCY TRACE`
-//! returns the records, and `annulus-load --explain` joins them with its own times.
+//! for every protocol. It contains no value, and only the keys that programs have contended for. Times are those of the
+//! node's monotonic clock. `LATENCY TRACE` returns the records, and `annulus-load --explain` joins them with its own.
 
 mod lookout;
 
@@ -15,8 +15,8 @@ use crate::types::{NodeNumber, Timestamp};
 
 pub use lookout::Lookout;
 
-/// The first byte of a reply to `LATENCY TRACE`. It changes whenever the encoding of a record does.
-pub const FORMAT: u8 = 1;
+/// The first byte of a reply to `LATENCY TRACE`. It changes whenever the records do. Format 1 only lacks a step.
+pub const FORMAT: u8 = 2;
 
 /// What precedes the records in a reply.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -79,6 +79,13 @@ pub enum ConnectionStep {
         /// The time of the system call.
         time: Range<Timestamp>,
     },
+    /// A program waited for others that use one of its keys. This time is the beginning of a wait that follows.
+    Contended {
+        /// The time.
+        time: Range<Timestamp>,
+        /// The name of the key, which is cut if it is long.
+        key: String,
+    },
 }
 
 /// Why a worker did not attend to its connections.
@@ -137,7 +144,7 @@ impl TraceRecord {
 /// It has another format, or is no trace.
 pub fn decode(reply: &[u8]) -> Result<(Head, Vec<TraceRecord>), Unreadable> {
     let (head, mut rest) = match reply.split_first() {
-        Some((&FORMAT, rest)) => postcard::take_from_bytes(rest).map_err(|_| Unreadable::Malformed)?,
+        Some((1..=FORMAT, rest)) => postcard::take_from_bytes(rest).map_err(|_| Unreadable::Malformed)?,
         Some((&other, _)) => return Err(Unreadable::Format(other)),
         None => return Err(Unreadable::Malformed),
     };

@@ -1,6 +1,6 @@
-//! The commands that the scripts of a monitored program have called.
+//! The commands that the scripts of a monitored program have called, or that a monitored transaction has queued.
 //!
-//! Invariant: they are an effect of the program, so monitors see those of the evaluation that counts, once. They take
+//! Invariant: calls are an effect of the program, so monitors see those of the evaluation that counts, once. They take
 //! no more memory than a monitor may have waiting, and do not count against the limits of the program.
 
 use crate::command::monitor::write_arguments;
@@ -23,17 +23,22 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    pub(super) fn new(lot: u32) -> Self {
+    pub(crate) fn new(lot: u32) -> Self {
         Self { lot, ..Self::default() }
     }
 
     pub(super) fn add(&mut self, database: Space, command: &Arguments<'_>) {
+        self.add_line(database, |line| write_arguments(line, 0, command.len(), command.iter_from(0, 1)));
+    }
+
+    /// Adds the end of a line, which `write` appends.
+    pub(crate) fn add_line(&mut self, database: Space, write: impl FnOnce(&mut Vec<u8>)) {
         if self.bytes >= BACKLOG_BYTES_MAX / 2 {
             self.dropped += 1;
             return;
         }
         let mut line = Vec::new();
-        write_arguments(&mut line, 0, command.len(), command.iter_from(0, 1));
+        write(&mut line);
         self.bytes += HEAD_BYTES + line.len();
         self.lines.push((database, line));
     }

@@ -76,6 +76,11 @@ impl Batches {
         let mut owners: HashMap<KeyHash, Option<usize>> = HashMap::new();
         for mut job in std::mem::take(&mut self.waiting) {
             let place = self.place_for(&job, &forming, &owners).filter(|_| job.not_before <= now);
+            if place.is_none() {
+                let is_taken = |key: &&KeyHash| self.claimed.contains(*key) || owners.contains_key(*key);
+                job.met = job.met.or_else(|| job.declared.iter().find(is_taken).copied());
+            }
+            job.met_until = now;
             if place == Some(forming.len()) {
                 forming.push(Forming { jobs: Vec::new(), keys: Vec::new() });
             }

@@ -36,6 +36,8 @@ pub(crate) enum Output {
     Scan { task: usize, tag: ProgramTag, scan: Box<Scan> },
     /// Repair the key at all its replicas.
     Repair { key: Vec<u8> },
+    /// Tell the trace that the program which is answered next has waited for others at this key.
+    Contended { tag: ProgramTag, key: Vec<u8>, until: Timestamp },
     /// Reply to the client.
     Reply { tag: ProgramTag, result: Result<Outcome, CommandError> },
     /// Answer the worker that has sent a program here; `None` if its outcome is unknown.

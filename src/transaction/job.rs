@@ -89,6 +89,9 @@ pub(super) struct Job {
     /// The time that its size adds to its attempts.
     pub(super) allowance: Duration,
     pub(super) not_before: Timestamp,
+    /// For traces: a key at which it has waited for other programs, and until when.
+    pub(super) met: Option<KeyHash>,
+    pub(super) met_until: Timestamp,
 }
 
 impl Job {
@@ -131,6 +134,8 @@ impl Job {
             has_failed: false,
             begun: surroundings.now,
             not_before: Timestamp::default(),
+            met: None,
+            met_until: Timestamp::default(),
         };
         // It asks for no values, so another program would find its keys absent.
         job.is_alone = job.is_watch();
@@ -160,6 +165,15 @@ impl Job {
         let has_moved =
             |home: &Route| home.node(surroundings).is_some_and(|it| it != surroundings.placement.own());
         self.home.filter(|_| self.may_travel(surroundings)).filter(has_moved)
+    }
+
+    /// The first of its keys that is `wanted`.
+    pub(super) fn find_key(&self, wanted: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
+        let mut found = self.first.as_ref().map(|(key, _)| key.to_vec()).filter(|key| wanted(key));
+        self.program.for_each_declared(&mut Vec::new(), |key| {
+            found = found.take().or_else(|| wanted(key).then(|| key.to_vec()));
+        });
+        found
     }
 
     pub(super) fn declares(&self, hash: KeyHash) -> bool {
@@ -222,7 +236,11 @@ impl Job {
     ) {
         let mut error: CommandError = ProgramError::Contended.into();
         match setback {
-            Setback::Conflict => self.conflicts += 1,
+            Setback::Conflict => {
+                self.conflicts += 1;
+                let first = self.first.as_ref().map(|(key, _)| KeyHash::of(key, surroundings.hash_seed));
+                (self.met, self.met_until) = (first.or(self.declared.first().copied()), surroundings.now);
+            }
             Setback::Elsewhere(route) => self.route = Some(route),
             Setback::Late => {
                 self.doublings += 1;

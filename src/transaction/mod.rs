@@ -48,7 +48,7 @@ use crate::message::failure::{Doubt, Failure};
 use crate::program::Program;
 use crate::program::evaluate::{Environment, Evaluator};
 use crate::seeded_bug::seeded_bug;
-use crate::types::Timestamp;
+use crate::types::{KeyHash, Timestamp};
 use attempt::Attempt;
 use batches::Batches;
 pub(crate) use interface::{
@@ -156,7 +156,16 @@ impl Transactions {
         let found = job.route.take().filter(|_| job.may_travel(surroundings));
         match found.or_else(|| job.moved_home(surroundings)).or_else(|| self.home_of(&job, surroundings)) {
             Some(route) if job.is_visitor() => self.sink.answer(&job, &Answer::Moved(route)),
-            Some(route) => self.start(Task::Shipped(Shipped::to_home(job, route))),
+            Some(route) => {
+                // A home does not tell what a program has waited for, so all of a visit for contention counts.
+                if let Some(seed) = self.sink.traced_seed
+                    && let Some(key) = job.find_key(|key| homes::Route::of_contended(key) == route)
+                {
+                    (job.met, job.met_until) =
+                        (job.met.or(Some(KeyHash::of(&key, seed))), Timestamp(u64::MAX));
+                }
+                self.start(Task::Shipped(Shipped::to_home(job, route)));
+            }
             None => {
                 let homes = &self.sink.homes;
                 let script = (!homes.is_empty()).then(|| job.script()).flatten();
@@ -305,6 +314,11 @@ impl Transactions {
             let (tag, task) = (job.tag, self.tasks.insert(Task::Listing(job, name)));
             self.sink.outputs.push(Output::Scan { task, tag, scan });
         }
+    }
+
+    /// Has [`Output::Contended`] told while there is a seed, which is that of the hashes of keys.
+    pub(crate) const fn trace(&mut self, hash_seed: Option<u64>) {
+        self.sink.traced_seed = hash_seed;
     }
 
     /// Takes what the caller must do.

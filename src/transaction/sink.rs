@@ -9,6 +9,7 @@ use crate::transaction::homes::{Notes, Route};
 use crate::transaction::interface::{Counts, Output};
 use crate::transaction::job::Job;
 use crate::transaction::step::{Answer, AnswerTail};
+use crate::types::KeyHash;
 
 /// What tasks leave behind in a turn.
 #[derive(Default)]
@@ -23,11 +24,17 @@ pub(super) struct Sink {
     /// The keys that have changed under an attempt that only read them.
     pub(super) restless: Notes<()>,
     pub(super) counts: Counts,
+    /// The seed of the hashes of keys, while the node is traced.
+    pub(super) traced_seed: Option<u64>,
 }
 
 impl Sink {
     pub(super) fn reply(&mut self, job: &Job, result: Result<Outcome, CommandError>) {
         if !job.is_visitor() {
+            if let Some((seed, met)) = self.traced_seed.zip(job.met) {
+                let key = job.find_key(|key| KeyHash::of(key, seed) == met).unwrap_or_default();
+                self.outputs.push(Output::Contended { tag: job.tag, key, until: job.met_until });
+            }
             return self.outputs.push(Output::Reply { tag: job.tag, result });
         }
         match result {

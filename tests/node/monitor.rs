@@ -67,6 +67,9 @@ pub(crate) fn assert_commands_are_shown(address: SocketAddr) {
             ("GET;NOTHING 1;SLOWLOG LEN;CLIENT LIST;CLIENT ID", "0 CLIENT ID"),
             ("MULTI;INCR k;HSET h f 1;EXEC", "0 MULTI;0 INCR k;0 HSET h f 1;0 EXEC"),
             ("MULTI;INCR k;CLIENT ID;EXEC", "0 MULTI;0 INCR k;0 CLIENT ID;0 EXEC"),
+            ("MULTI;INCR k;DISCARD;MULTI;INCR k;GET;EXEC", "0 MULTI;0 DISCARD;0 MULTI;0 EXEC"),
+            ("WATCH k;INCR k;MULTI;DECR k;EXEC", "0 WATCH k;0 INCR k;0 MULTI;0 EXEC"),
+            ("WATCH k;MULTI;DECR k;EXEC", "0 WATCH k;0 MULTI;0 DECR k;0 EXEC"),
             (
                 "MULTI;SELECT 3;GET k;EXEC;GET k;SELECT 0",
                 "0 MULTI;3 SELECT 3;3 GET k;3 EXEC;3 GET k;0 SELECT 0",
@@ -116,7 +119,7 @@ fn secrets_are_never_shown() {
     for (commands, expected) in [
         ("ACL SETUSER u on >secret +@all;CONFIG SET requirepass secret x;ACL SETUSR u >secret", ""),
         ("AT one ACL SETUSER u >secret;AT none AUTH secret;AT one AT one AUTH secret;AUHT secret", ""),
-        ("MULTI;ACL SETUSER u >secret;AUTH u secret;DISCARD", "0 MULTI;0 AUTH * *;0 DISCARD"),
+        ("MULTI;ACL SETUSER u >secret;AUTH u secret;EXEC", "0 MULTI;0 AUTH * *;0 EXEC"),
         ("AUTH secret;AUTH u secret;AT one AUTH u secret", "0 AUTH *;0 AUTH * *;0 AT one AUTH * *"),
         ("HELLO 2 AUTH u secret SETNAME me", "0 HELLO 2 AUTH * * SETNAME me"),
         ("HELLO AUTH u secret;HELLO 2 u secret", "0 HELLO * * *;0 HELLO 2 * *"),

@@ -221,6 +221,7 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
         return Ok(());
     }
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
+    session.monitoring.note_exec(result.is_ok().then_some(outcome));
     let transaction = session.transaction.insert(transaction);
     let selected = outcome.selected.filter(|_| result.is_ok());
     if result.is_ok() && !transaction.own_commands.is_empty() {
@@ -274,7 +275,7 @@ pub(crate) fn publish(engine: &mut Engine, effects: &[(usize, Effect)]) {
                 engine.publish_events(&mut events);
             }
             Effect::Calls(calls) => {
-                engine.publishing.show_calls(&engine.shared, engine.time, calls);
+                engine.publishing.show_calls(&engine.shared, engine.time, calls, None);
                 engine.wake_receivers();
             }
         }

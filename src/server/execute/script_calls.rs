@@ -5,6 +5,7 @@
 use std::num::NonZeroU32;
 
 use crate::command::monitor::{Origin, write_gap, write_head};
+use crate::message::address::Address;
 use crate::program::Effect;
 use crate::program::calls::Calls;
 use crate::server::execute::publishing::Publishing;
@@ -31,15 +32,21 @@ impl Publishing {
             if self.monitored.holds_calls {
                 self.monitored.held = Some(calls);
             } else {
-                self.show_calls(shared, clock, &calls);
+                self.show_calls(shared, clock, &calls, None);
             }
         }
     }
 
     /// Gives the lines to the monitors. The caller then wakes their workers, as for messages.
     #[cold]
-    pub(crate) fn show_calls(&mut self, shared: &Shared, clock: Clock, calls: &Calls) {
-        let origin = |database| Origin { at_us: clock.wall_us(), database, client: None };
+    pub(crate) fn show_calls(
+        &mut self,
+        shared: &Shared,
+        clock: Clock,
+        calls: &Calls,
+        client: Option<Address>,
+    ) {
+        let origin = |database| Origin { at_us: clock.wall_us(), database, client };
         let mut wake = |worker| self.unwoken.push(worker);
         for (database, line) in &calls.lines {
             let write = |out: &mut Vec<u8>| {

@@ -38,6 +38,7 @@ use crate::config::link::TICK_INTERVAL;
 use crate::config::recovery::RETRY_PAUSE;
 use crate::config::{CoordinatorConfig, DRIFT_MAX_DEFAULT, Limits, work};
 use crate::hybrid_clock::HybridClock;
+use crate::message::trace::ConnectionStep;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::clock::Clock;
@@ -503,6 +504,11 @@ impl Replication {
         self.programs.take_listings(&mut self.operations);
         let Replies { finished, bytes } = std::mem::take(&mut self.operations.outbox.replies);
         (finished, bytes)
+    }
+
+    /// Takes the waits of programs for each other, which are noted while the node is traced.
+    pub(crate) fn take_contended(&mut self) -> Vec<(ConnectionId, ConnectionStep)> {
+        std::mem::take(&mut self.programs.contended)
     }
 
     /// Returns the buffers for reuse.

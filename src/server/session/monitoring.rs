@@ -1,12 +1,15 @@
 //! A session's part in MONITOR: whether it is a monitor, and whether its requests are shown to monitors.
 
+use crate::program::Outcome;
+use crate::program::calls::Calls;
 use crate::server::session::Session;
 use crate::space::Space;
 
 /// What the lines of one transaction have in common, so that a sample has all of them or none.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct ShownTransaction {
-    pub(crate) lot: u32,
+    /// The queued commands, which are shown when they have run.
+    pub(crate) queued: Calls,
     /// The database in which the next queued command will run.
     pub(crate) database: Space,
 }
@@ -19,7 +22,19 @@ pub(crate) struct Monitoring {
     /// Whether the node has a monitor.
     pub(super) is_monitored: bool,
     /// The transaction that is being queued, if its MULTI was shown.
-    pub(crate) transaction: Option<ShownTransaction>,
+    pub(crate) transaction: Option<Box<ShownTransaction>>,
+}
+
+impl Monitoring {
+    /// Forgets the queued commands, unless this outcome of EXEC says that they have run.
+    #[inline]
+    pub(crate) fn note_exec(&mut self, outcome: Option<&Outcome>) {
+        if let Some(transaction) = &mut self.transaction
+            && !outcome.is_some_and(|it| it.reply.starts_with(b"*") && !it.reply.starts_with(b"*-"))
+        {
+            transaction.queued = Calls::new(transaction.queued.lot);
+        }
+    }
 }
 
 impl Session {

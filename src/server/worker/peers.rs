@@ -118,6 +118,7 @@ fn attend_cluster(
     if finished.is_empty() && searching.is_empty() {
         return replication.give_back(finished, bytes);
     }
+    replication.take_contended().into_iter().for_each(|(client, step)| connections.trace_step(client, step));
     if connections.tracer.is_some() {
         connections.trace_replies(&finished);
     }

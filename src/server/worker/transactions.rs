@@ -151,6 +151,9 @@ pub(super) fn reply_to_exec(
 ) -> Option<Box<Pause>> {
     let (mark, is_sent) = (out.mark(), session.replies() == Replies::All);
     let mut transaction = session.transaction.take().unwrap_or_default();
+    if transaction.unsent.effects == 0 {
+        session.monitoring.note_exec(Some(&transaction.unsent.outcome));
+    }
     let pause = run_effects(engine, session, out, &mut transaction, is_sent);
     session.transaction = Some(transaction);
     if !is_sent {

@@ -21,6 +21,7 @@ use crate::config::program::{
 };
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Proposal, ProposalOutcome, ReplicaResult};
+use crate::message::trace::ConnectionStep;
 use crate::message::{Condition, ExpiryChange, Refusal};
 use crate::program::evaluate::Environment;
 use crate::program::scripts::{compile, concerns_cells, key_of};
@@ -41,9 +42,11 @@ use crate::server::replication::clients::series::{AllSeries, SeriesCommand};
 use crate::server::replication::clients::visitors::Visitors;
 use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::Waiting;
+use crate::server::session::ConnectionId;
 use crate::server::session::readiness::Until;
 use crate::server::session::transaction::Stage;
 use crate::server::shared::Shared;
+use crate::server::shared::slow_log::cut;
 use crate::space::Space;
 use crate::store::Store;
 use crate::transaction::{self, LocalCells, LocalValue, ProgramTag, Surroundings, Transactions};
@@ -79,6 +82,8 @@ pub(crate) struct Programs {
     pub(crate) visitors: Visitors,
     /// The results of tries that the worker has not taken yet.
     pub(super) tried: Vec<Tried>,
+    /// The same for the waits that a trace is to get.
+    pub(crate) contended: Vec<(ConnectionId, ConnectionStep)>,
     /// The number of the last attempt; `None` until the worker knows its writer.
     pub(super) last_number: Option<Version>,
     /// Number of scans in progress for programs.
@@ -165,8 +170,10 @@ impl Dispatcher<'_, '_> {
         }
         let transaction = self.client.session.transaction.get_or_insert_default();
         let (program, has_own) = (transaction.take_program(), !transaction.own_commands.is_empty());
-        let started = self.start(program, given, form, self.client.silent || has_own);
-        if started.is_ok() && has_own {
+        // Monitors see the commands only if they have run.
+        let waits = has_own || self.client.session.monitoring.transaction.is_some();
+        let started = self.start(program, given, form, self.client.silent || waits);
+        if started.is_ok() && waits {
             // The reply is written when EXEC runs again.
             self.client.session.set_stage(Stage::Running);
             return Dispatch::AFTER_ALL;
@@ -439,8 +446,14 @@ impl Programs {
     /// Does what the transactions have asked for.
     fn carry_out(&mut self, operations: &mut Operations, scans: &mut ClusterScans, shared: &Shared) {
         let (store, begun) = (&shared.store, operations.turn_at);
+        self.transactions.trace(shared.traces.is_on().then(|| store.seed()));
         for output in self.transactions.take_outputs() {
             match output {
+                transaction::Output::Contended { tag, key, until } => {
+                    let ReplyTo { client, begun: since, .. } = self.clients[tag.0];
+                    let (time, key) = (since..until.min(begun), String::from_utf8_lossy(&cut(&key)).into());
+                    self.contended.push((client, ConnectionStep::Contended { time, key }));
+                }
                 transaction::Output::Change { ticket, key, change, durable, adds } => {
                     let waiting = ticket.map_or(Waiting::Nobody, Waiting::Step);
                     propose(operations, store, waiting, &key, change, durable, adds);

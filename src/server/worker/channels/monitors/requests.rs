@@ -1,7 +1,7 @@
 //! Shows requests to the monitors of the node.
 //!
 //! Invariant: a request is shown once, when it has run or begun, and before its reply is sent. A request that was
-//! refused for its user or for the state of its connection is not shown.
+//! refused for its user or for the state of its connection is not shown, nor is one that was queued and has not run.
 
 use std::num::NonZeroU32;
 
@@ -9,11 +9,14 @@ use crate::command::monitor::{Origin, is_shown, words_of, write_command, write_w
 use crate::command::parse::database;
 use crate::command::spec::{CommandId, entry, find, named};
 use crate::message::Request as NativeRequest;
+use crate::message::address::Address;
+use crate::program::calls::Calls;
 use crate::protocol::client::decode_request;
 use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::pause::Pause;
+use crate::server::execute::programs::obstacle;
 use crate::server::net::output::Output;
 use crate::server::replication::Replication;
 use crate::server::session::Session;
@@ -42,40 +45,44 @@ impl Ran<'_> {
         let before = connection.session.stage();
         let is_admitted = self.is_admitted(engine, &connection.session, request);
         let lot = match before {
-            Stage::Queuing => connection.session.monitoring.transaction.map(|transaction| transaction.lot),
-            _ => Some(fastrand::u32(1..)),
+            Stage::None => Some(fastrand::u32(1..)),
+            _ => connection.session.monitoring.transaction.as_ref().map(|transaction| transaction.queued.lot),
         };
+        let may_run = obstacle(&connection.session).is_ok();
         let has_calls =
             |lot: &u32| self.runs_scripts(&connection.session, request) && engine.shared.monitors.want(*lot);
         let script = lot.filter(has_calls).and_then(NonZeroU32::new);
-        // As in Valkey, the calls of a transaction stand before its EXEC.
-        (engine.publishing.monitored.lot, engine.publishing.monitored.holds_calls) =
-            (script, before == Stage::None);
+        (engine.publishing.monitored.lot, engine.publishing.monitored.holds_calls) = (script, true);
         let result = match connection.session.tracking() {
             None => self.run_checked(engine, replication, connection, output, request),
             Some(_) => self.run_tracked(engine, replication, connection, output, request),
         };
-        let calls = std::mem::take(&mut engine.publishing.monitored).held;
-        // An EXEC may begin, and then run again until its reply is complete.
-        let has_begun = match before {
-            Stage::None => result.is_ok(),
-            Stage::Queuing => result.is_ok() || connection.session.stage() != before,
-            _ => false,
-        };
-        match request.kind {
-            _ if !is_admitted || !has_begun => {}
-            Kind::Command(id) => {
-                let (session, arguments) = (&mut connection.session, self.arguments(request));
-                // Without a lot, the transaction began before anyone monitored.
-                lot.into_iter().for_each(|lot| show_command(engine, session, (before, lot), id, &arguments));
+        let (session, mut calls) =
+            (&mut connection.session, std::mem::take(&mut engine.publishing.monitored).held);
+        // EXEC runs again until its reply is complete.
+        let ends = before != Stage::None && session.stage() == Stage::None;
+        let has_run = ends || result.is_ok() && (before == Stage::None || session.stage() == Stage::Queuing);
+        match (request.kind, lot) {
+            _ if !is_admitted || !has_run => {}
+            (Kind::Command(id), Some(lot)) => {
+                let arguments = self.arguments(request);
+                let is_exec = matches!(behind_level(id, &arguments), Ok((EXEC, ..)));
+                if ends && is_exec && (may_run || before != Stage::Queuing) {
+                    // As in Valkey, what a transaction has run stands before its EXEC.
+                    let client = Some(engine.shared.origin_of(engine.peer));
+                    show_calls(engine, session.monitoring.transaction.as_ref().map(|it| &it.queued), client);
+                    show_calls(engine, calls.take().as_deref(), None);
+                }
+                show_command(engine, session, lot, id, &arguments);
             }
-            Kind::Frame => self.show_frame(engine, request),
-            Kind::UnknownCommand | Kind::Preamble => {}
+            (Kind::Frame, _) => self.show_frame(engine, request),
+            // Without a lot, the transaction began before anyone monitored.
+            _ => {}
         }
-        if let Some(calls) = calls {
-            engine.publishing.show_calls(&engine.shared, engine.time, &calls);
-            engine.wake_receivers();
+        if session.stage() == Stage::None {
+            session.monitoring.transaction = None;
         }
+        show_calls(engine, calls.as_deref(), None);
         result
     }
 
@@ -111,28 +118,41 @@ impl Ran<'_> {
     }
 }
 
-/// Shows a command that has found its session in the stage `before`.
+fn show_calls(engine: &mut Engine, calls: Option<&Calls>, client: Option<Address>) {
+    if let Some(calls) = calls {
+        engine.publishing.show_calls(&engine.shared, engine.time, calls, client);
+        engine.wake_receivers();
+    }
+}
+
+/// Shows a command, or keeps its line for the EXEC of its transaction.
 fn show_command(
     engine: &mut Engine,
     session: &mut Session,
-    (before, lot): (Stage, u32),
+    lot: u32,
     id: CommandId,
     arguments: &Arguments<'_>,
 ) {
     let Ok((id, own, _)) = behind_level(id, arguments) else { return };
-    let mut context = match (before, session.monitoring.transaction) {
-        (Stage::Queuing, Some(transaction)) => transaction,
-        _ => ShownTransaction { lot, database: session.database() },
-    };
     if !is_shown(id, &own) {
         return;
     }
+    let (at, is_queuing) = (arguments.len() - own.len(), session.stage() == Stage::Queuing);
+    let mut space = session.monitoring.transaction.as_ref().map_or(session.database(), |it| it.database);
     if id == SELECT {
-        context.database = database(&own[1]).unwrap_or(context.database);
+        space = database(&own[1]).unwrap_or(space);
     }
-    session.monitoring.transaction = Some(context).filter(|_| session.stage() == Stage::Queuing);
-    let at = arguments.len() - own.len();
-    show(engine, context.lot, context.database, |out, origin| write_command(out, origin, id, at, arguments));
+    match &mut session.monitoring.transaction {
+        Some(transaction) if is_queuing => {
+            transaction.database = space;
+            transaction.queued.add_line(space, |line| write_command(line, None, id, at, arguments));
+        }
+        transaction => {
+            let begun = || Box::new(ShownTransaction { queued: Calls::new(lot), database: space });
+            *transaction = is_queuing.then(begun);
+            show(engine, lot, space, |out, origin| write_command(out, Some(origin), id, at, arguments));
+        }
+    }
 }
 
 /// Gives the line of the running request to the monitors whose samples have `lot`.
