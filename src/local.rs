@@ -7,6 +7,8 @@
     reason = "other processes are waited for: there is nothing to simulate"
 )]
 
+mod delay;
+
 use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -24,6 +26,8 @@ use crate::config::local::{LOG_LINES_SHOWN, OPENS_WITHIN, PAUSE, STOPS_WITHIN};
 use crate::config::mirror::MEMBERS_MAX;
 use crate::message::description::Cluster;
 use crate::message::topology::ClusterLayout;
+
+pub use delay::Delay;
 
 /// The addresses of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -18,9 +18,10 @@ use super::cluster::status;
 use super::options::OptionsError;
 use super::output::CliError;
 use super::output::print;
+use super::values::Microseconds;
 use crate::config::local::TICK_INTERVAL;
 use crate::config::mirror::MEMBERS_MAX;
-use crate::local::{LocalAddresses, Nodes, Plan, workers_each};
+use crate::local::{Delay, LocalAddresses, Nodes, Plan, workers_each};
 use crate::message::topology::{ClusterLayout, RedisMode, Settings};
 
 /// Options of the `local` command.
@@ -53,6 +54,10 @@ pub struct Local {
     /// Event loops per node [default: the cores divided by the nodes, at least one].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=64))]
     workers: Option<u16>,
+
+    /// Add this time to each round trip between two nodes, as in 1ms; clients are not delayed.
+    #[arg(long, value_name = "TIME")]
+    delay: Option<Microseconds<0, 200_000>>,
 
     /// Directory for logs and metadata [default: a temporary directory, removed at the end].
     #[arg(long)]
@@ -94,7 +99,7 @@ impl Local {
             let peers = at(self.peer_port, node);
             LocalAddresses { clients: at(self.port, node), peers, advertised: peers }
         };
-        let plan = Plan {
+        let mut plan = Plan {
             program: std::env::current_exe()?,
             places: (0..self.nodes).map(place).collect(),
             prefix: "n",
@@ -105,7 +110,15 @@ impl Local {
         };
         // All are held at once, so that ports which two nodes would share are found too.
         let addresses = plan.places.iter().flat_map(|place| [place.clients, place.peers]);
-        drop(addresses.map(listen).collect::<Result<Vec<_>, _>>()?);
+        let (held, mut delays) = (addresses.map(listen).collect::<Result<Vec<_>, _>>()?, Vec::new());
+        if let Some(round_trip) = self.delay.map(Microseconds::duration).filter(|time| !time.is_zero()) {
+            for place in &mut plan.places {
+                let delay = Delay::start(place.peers, round_trip)?;
+                place.advertised = delay.address();
+                delays.push(delay);
+            }
+        }
+        drop(held);
         let mut nodes = Nodes::new(plan)?;
         if let Some(mode) = self.redis_mode {
             nodes.add_option("--redis-mode", RedisMode::NAMES[mode as usize]);

@@ -40,14 +40,19 @@ fn free_port() -> u16 {
 impl Local {
     /// One that has come up: a test beside this one may have taken a port meanwhile.
     fn start() -> Self {
-        (0..5).find_map(|_| Self::try_start()).expect("it comes up")
+        Self::start_with(&[])
     }
 
-    fn try_start() -> Option<Self> {
+    fn start_with(options: &[&str]) -> Self {
+        (0..5).find_map(|_| Self::try_start(options)).expect("it comes up")
+    }
+
+    fn try_start(options: &[&str]) -> Option<Self> {
         let port = free_port();
         let ports = [port.to_string(), (port + 8).to_string()];
         let mut child = Command::new(env!("CARGO_BIN_EXE_annulus"))
             .args(["local", "--port", &ports[0], "--peer-port", &ports[1]])
+            .args(options)
             .stdout(Stdio::piped())
             .spawn()
             .expect("it starts");

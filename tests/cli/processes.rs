@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
+use support::harness::{Client, Reply, wait_until};
 
 use crate::cli::{Local, annulus};
 
@@ -137,4 +138,17 @@ fn a_cluster_on_ports_that_are_in_use_says_so() {
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.code() == Some(1) && told.contains(&format!("127.0.0.1:{port}")), "{told}");
     assert!(told.contains("--port"), "{told}");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "a busy machine can only add to the delay")]
+fn a_local_cluster_has_a_delay_between_its_nodes() {
+    for layout in ["ring", "mirror"] {
+        let local = Local::start_with(&["--layout", layout, "--delay", "30ms"]);
+        let mut client = Client::connect(local.target.parse().unwrap());
+        wait_until("it takes writes", || client.call(&["SET", "k", "v"]) == Reply::ok());
+        let begun = std::time::Instant::now();
+        assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok());
+        assert!(begun.elapsed().as_millis() >= 30, "{layout}");
+    }
 }

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs, io};
 
 use annulus::cli::Durability;
-use annulus::local::{LocalAddresses, LocalError, Nodes, Plan, free_addresses};
+use annulus::local::{Delay, LocalAddresses, LocalError, Nodes, Plan, free_addresses};
 use annulus::message::topology::ClusterLayout;
 use thiserror::Error;
 
@@ -74,6 +74,8 @@ pub struct Setup {
     pub directory: Option<PathBuf>,
     /// The address at which the others reach each node of a cluster, if a proxy stands between them.
     pub advertised: Vec<SocketAddr>,
+    /// The time that is added to each round trip between two servers. Clients are not delayed.
+    pub delay: Duration,
 }
 
 /// Servers could not be started.
@@ -115,6 +117,7 @@ impl Setup {
             under: Vec::new(),
             directory: None,
             advertised: Vec::new(),
+            delay: Duration::ZERO,
         }
     }
 
@@ -150,7 +153,17 @@ impl Setup {
             let advertised = self.advertised.get(node).copied().unwrap_or(three[1]);
             LocalAddresses { clients: three[0], peers: three[1], advertised }
         };
-        let places: Vec<_> = addresses.chunks_exact(3).enumerate().map(place).collect();
+        let (mut places, mut delays): (Vec<_>, _) =
+            (addresses.chunks_exact(3).enumerate().map(place).collect(), Vec::new());
+        for place in places.iter_mut().filter(|_| !self.delay.is_zero()) {
+            // The replicas of other servers connect to the port for clients.
+            let delay = Delay::start(
+                if self.software == Software::Annulus { place.advertised } else { place.clients },
+                self.delay,
+            )?;
+            place.advertised = delay.address();
+            delays.push(delay);
+        }
         let targets = addresses.chunks_exact(3).map(|three| three[if self.tls { 2 } else { 0 }]).collect();
         let (program, workers) = (self.program.clone(), self.workers);
         let plan = Plan {
@@ -165,7 +178,7 @@ impl Setup {
         let nodes = Nodes::new(plan)?;
         let names = (0..self.count).map(|node| nodes.name(node));
         let tls = self.tls.then(|| TlsFiles::create(nodes.directory(), names)).transpose()?;
-        Ok(Servers { nodes, setup: self, places, targets, tls, scratch })
+        Ok(Servers { nodes, setup: self, places, targets, tls, scratch, delays })
     }
 }
 
@@ -179,6 +192,7 @@ pub struct Servers {
     tls: Option<TlsFiles>,
     /// It comes after `nodes`, so that it is removed when the processes have ended.
     scratch: Option<Scratch>,
+    delays: Vec<Delay>,
 }
 
 impl Deref for Servers {

@@ -9,6 +9,7 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
 use annulus::cli::Durability;
+use annulus::local::Delay;
 use annulus::message::description::Cluster;
 
 use super::Servers;
@@ -113,7 +114,8 @@ impl Servers {
             &[&"", &self.data_directory(node)],
         ));
         if node > 0 {
-            arguments.extend(words(&format!("--replicaof 127.0.0.1 {}", self.address(0).port()), &[]));
+            let primary = self.delays.first().map_or(self.address(0), Delay::address);
+            arguments.extend(words(&format!("--replicaof 127.0.0.1 {}", primary.port()), &[]));
         }
         if let Some(tls) = &self.tls {
             let [certificate, key] = &tls.servers[node];
