@@ -1,7 +1,8 @@
 //! Real nodes under load over sockets: throughput, and the servers' CPU time for an operation.
 //!
-//! Each case of `cases` is measured twice, as `throughput/…` and as `server_cpu/…`. This program is also the node: it
-//! starts itself with the argument `node`, so what is measured is always the code that was just built.
+//! Each case of `cases` is measured twice, as `throughput/…` and as `server_cpu/…`. The cases `p99/…` are open
+//! loops. This program is also the node: it starts itself with the argument `node`, so what is measured is always the
+//! code that was just built.
 //!
 //! A run of the generator opens its connections anew, which takes as long as thousands of operations. Criterion would
 //! count that time when it plans its samples, and make them far too short. So an iteration is a [`SLICE`] of load
@@ -55,6 +56,15 @@ fn main() -> ExitCode {
             });
         }
     }
+    let mut tails = wall.benchmark_group("p99");
+    tails.sampling_mode(SamplingMode::Flat);
+    for (case, rate) in cases::open_loops() {
+        tails.bench_function(BenchmarkId::new(&case.line, &case.parameter), |bencher| {
+            testbed.prepare(&case);
+            bencher.iter_custom(|slices| testbed.p99(&case, rate, SLICE * slices as u32) * slices as u32);
+        });
+    }
+    tails.finish();
     wall.final_summary();
     ExitCode::SUCCESS
 }

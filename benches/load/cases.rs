@@ -1,6 +1,9 @@
 //! The cases of the bench, in one group for each dimension. Each differs little from [`Case::usual`].
 
+use std::time::Duration;
+
 use annulus::cli::Durability;
+use annulus::message::topology::ClusterLayout;
 use criterion::Throughput;
 
 /// The servers of a case.
@@ -9,6 +12,10 @@ pub(crate) struct Shape {
     pub(crate) nodes: usize,
     pub(crate) durability: Option<Durability>,
     pub(crate) tls: bool,
+    pub(crate) layout: ClusterLayout,
+    pub(crate) workers: usize,
+    /// What a round trip between two nodes takes beyond loopback.
+    pub(crate) delay: Duration,
 }
 
 /// One load on one kind of servers.
@@ -34,13 +41,26 @@ const COMMANDS: [(&str, &str); 3] = [
     ("collection", "HSET hash {key} {value}"),
 ];
 
+const ON_A_NETWORK: [(&str, &str); 3] = [
+    ("set", "SET {key} {value}"),
+    ("queue", "LPUSH jobs {value} ; RPOP jobs"),
+    ("contended", "MULTI ; DECR account:{number:1..10} ; INCR account:{number:1..10} ; EXEC"),
+];
+
 impl Case {
     /// Nine gets to one set of 64 bytes over RESP, on 50 connections with pipelines of 16.
     fn usual((line, nodes): (&str, usize), parameter: &dyn ToString) -> Self {
         Self {
             line: line.to_owned(),
             parameter: parameter.to_string(),
-            shape: Shape { nodes, durability: None, tls: false },
+            shape: Shape {
+                nodes,
+                durability: None,
+                tls: false,
+                layout: ClusterLayout::Ring,
+                workers: 1,
+                delay: Duration::ZERO,
+            },
             connections: 50,
             pipeline: 16,
             value_bytes: 64,
@@ -69,8 +89,29 @@ fn on_both<T: Copy>(parameters: &[T], case: impl Fn((&str, usize), T) -> Case) -
     each.map(|(kind, parameter)| case(kind, parameter)).collect()
 }
 
+/// Three nodes of this layout with two workers each, a millisecond apart.
+fn on_a_network(layout: ClusterLayout, parameter: &str) -> Case {
+    let case = Case::usual((&layout.to_string(), 3), &parameter);
+    Case {
+        shape: Shape { layout, workers: 2, delay: Duration::from_millis(1), ..case.shape },
+        pipeline: 1,
+        ..case
+    }
+}
+
+const LAYOUTS: [ClusterLayout; 2] = [ClusterLayout::Mirror, ClusterLayout::Ring];
+
+/// The cases whose p99 is measured in an open loop, each with its requests per second.
+pub(crate) fn open_loops() -> Vec<(Case, u64)> {
+    let on_loopback = KINDS.map(|kind| (Case::usual(kind, &"loopback"), 10_000));
+    on_loopback.into_iter().chain(LAYOUTS.map(|layout| (on_a_network(layout, "1ms"), 5000))).collect()
+}
+
 /// All groups, with their names.
-pub(crate) fn groups() -> [(&'static str, Vec<Case>); 7] {
+pub(crate) fn groups() -> [(&'static str, Vec<Case>); 8] {
+    let network = LAYOUTS.into_iter().flat_map(|layout| {
+        ON_A_NETWORK.map(|(name, command)| on_a_network(layout, name).with("command", command))
+    });
     let pipelines = on_both(&[1, 16, 64], |kind, pipeline| Case {
         pipeline,
         iteration: Throughput::Elements(pipeline),
@@ -115,5 +156,6 @@ pub(crate) fn groups() -> [(&'static str, Vec<Case>); 7] {
         ("command", commands),
         ("protocol", protocols),
         ("durability", durabilities),
+        ("network", network.collect()),
     ]
 }

@@ -54,9 +54,15 @@ impl Testbed {
             return;
         }
         self.running = None;
-        let Shape { nodes, durability, tls } = case.shape;
-        let mut setup =
-            Setup { durability, tls, ..Setup::annulus(env::current_exe().expect("Linux"), nodes) };
+        let Shape { nodes, durability, tls, layout, workers, delay } = case.shape;
+        let mut setup = Setup {
+            durability,
+            tls,
+            layout,
+            workers,
+            delay,
+            ..Setup::annulus(env::current_exe().expect("Linux"), nodes)
+        };
         if nodes > 1 {
             // A slow disk or a busy machine is to be measured, and not to cause errors.
             setup = setup.with(&["--operation-timeout-ms", "8000"]);
@@ -86,6 +92,14 @@ impl Testbed {
     /// Runs a case for about this time, if its operations cost as much as they did `before`.
     pub(crate) fn run_for(&mut self, case: &Case, time: Duration, before: Cost) -> Cost {
         self.run(case, (time.as_nanos() as f64 / before.wall_ns) as u64)
+    }
+
+    /// The p99 of an open loop at this rate, which runs for this time.
+    pub(crate) fn p99(&mut self, case: &Case, rate: u64, time: Duration) -> Duration {
+        let options = [format!("--rate={rate}"), format!("--duration={}ms", time.as_millis())];
+        Duration::from_secs_f64(
+            self.measure(case, &options).measured.expect("it has run").latency_us.p99 / 1e6,
+        )
     }
 
     fn measure(&mut self, case: &Case, options: &[String]) -> annulus_tools::report::Report {

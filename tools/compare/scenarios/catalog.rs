@@ -57,6 +57,8 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "CPU time of rings of three and of six nodes for pipelined requests"),
         Scenario::new("mirror", VALKEY, Procedure(super::mirror::costs),
             "CPU time of a mirror of three for the most common requests, and the time of one connection's write"),
+        Scenario::new("network", VALKEY, Procedure(super::network::latencies),
+            "Latency of a node, a mirror and a ring with two workers, on loopback and with 1 ms between nodes"),
         Scenario::new("sweep", VALKEY, Procedure(sweep::on_one_node),
             "CPU time of one node for every command, by connections x pipeline and on one hot key"),
         Scenario::new("cluster-sweep", VALKEY, Procedure(sweep::on_three_nodes),

@@ -18,6 +18,7 @@ mod headline;
 mod latency;
 mod load;
 mod mirror;
+mod network;
 mod resident;
 mod rows;
 mod saving;
