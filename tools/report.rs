@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use against::{Against, Finding, Paired, PairedFigure};
+pub use against::{Against, Finding, Paired, PairedFigure, Pooled};
 pub use explanation::{Explanation, NodeEvent, RequestGroup, SlowRequest, Stages};
 
 /// Time, machine and command line of a run.
@@ -125,6 +125,12 @@ pub struct LoadSettings {
     /// Gets per second of the probe; absent without a probe.
     #[serde(default)]
     pub probes_per_second: Option<f64>,
+    /// Whether the connections speak RESP3.
+    #[serde(default)]
+    pub resp3: bool,
+    /// The number of operations after which a connection is replaced, if it is.
+    #[serde(default)]
+    pub reconnect_every: Option<u32>,
 }
 
 /// The result of a phase: of the requests that were due within it, whenever they were answered.
@@ -152,6 +158,12 @@ pub struct Phase {
     /// Latency from sending a request to its reply; in an open loop, from its scheduled time. Unanswered requests
     /// are included with their ages, and error replies are not.
     pub latency_us: Latency,
+    /// The least part of the mean latency in which the generator had got replies, and was busy with these or others.
+    #[serde(default)]
+    pub generator_latency_us: f64,
+    /// What the consumers of `--consume` have received.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delivery: Option<Delivery>,
     /// Latency of error replies; absent without any.
     #[serde(default)]
     pub error_latency_us: Option<Latency>,
@@ -229,6 +241,17 @@ pub struct Probe {
     pub latency_us: Latency,
     /// Latency from sending it.
     pub service_us: Latency,
+}
+
+/// The messages that have gone from producers to consumers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Delivery {
+    /// Number of successful operations with a `{time}`.
+    pub produced: u64,
+    /// Number of times that consumers have received. Each subscriber of a channel receives each.
+    pub received: u64,
+    /// Latency from the scheduled time of the producer's request to the consumer's reply.
+    pub latency_us: Latency,
 }
 
 /// Lost connections to one server.

@@ -71,6 +71,12 @@ impl Connection {
         Ok(connection)
     }
 
+    /// The socket of the system.
+    #[must_use]
+    pub fn stream(&self) -> &std::net::TcpStream {
+        self.0.get_ref().stream()
+    }
+
     /// Sends the commands as one pipeline, and returns a reply for each.
     pub fn call<Word: AsRef<[u8]>>(&mut self, commands: &[Vec<Word>]) -> io::Result<Vec<Reply>> {
         let mut bytes = Vec::new();

@@ -5,9 +5,13 @@
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
+use fastrand::Rng;
 use thiserror::Error;
 
 use crate::load::dialect::push_head;
+
+/// The greatest `{number}`.
+const NUMBER_MAX: u64 = 999_999;
 
 /// A part of an argument.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,6 +22,20 @@ enum Part {
     /// The placeholder for the key before it.
     SameKey,
     Value,
+    /// A random number within these bounds.
+    Number(u64, u64),
+    /// When the request was due, for a consumer.
+    Time,
+}
+
+/// What stands in the places of an operation, other than its keys.
+#[derive(Default)]
+pub(crate) struct Filling<'a> {
+    pub(crate) key_bytes: usize,
+    pub(crate) value: &'a [u8],
+    pub(crate) time: &'a [u8],
+    /// The seed of its numbers.
+    pub(crate) seed: u64,
 }
 
 /// One operation, such as `SET {key} {value} EX 60` or `pay=20: MULTI ; INCR {key} ; DECR {key} ; EXEC`.
@@ -29,6 +47,10 @@ pub(crate) struct Template {
     pub(crate) weight: f64,
     /// Its commands, their arguments, and the parts of these.
     commands: Vec<Vec<Vec<Part>>>,
+    /// Whether it has a `{number}`, a `{time}`, and any place.
+    pub(crate) has_number: bool,
+    pub(crate) has_time: bool,
+    pub(crate) has_places: bool,
 }
 
 /// The text is not a command.
@@ -36,7 +58,9 @@ pub(crate) struct Template {
 pub(crate) enum NoCommand {
     #[error("expected a command with places for keys and values, as in 'SET {{key}} {{value}} EX 60'")]
     Empty,
-    #[error("the places in a command are {{key}}, {{same-key}} and {{value}}")]
+    #[error(
+        "the places in a command are {{key}}, {{same-key}}, {{value}}, {{number}}, {{number:1..100}} and {{time}}"
+    )]
     Place,
     #[error(
         "expected a weight of at least 0 before the colon, as in '80: GET {{key}}' or 'read=80: GET {{key}}'"
@@ -59,7 +83,7 @@ impl FromStr for Template {
 
     fn from_str(text: &str) -> Result<Self, NoCommand> {
         let (name, weight, mut rest) = weighted(text.trim_start())?;
-        let mut commands = vec![Vec::new()];
+        let mut commands: Vec<Vec<Vec<Part>>> = vec![Vec::new()];
         while let Some((word, is_quoted, behind)) = word(rest) {
             rest = behind;
             let command = commands.last_mut().expect("there is one from the start");
@@ -72,7 +96,10 @@ impl FromStr for Template {
         if commands.iter().any(Vec::is_empty) {
             return Err(NoCommand::Empty);
         }
-        Ok(Self { text: text.to_owned(), name, weight, commands })
+        let has = |is: fn(&Part) -> bool| commands.iter().flatten().flatten().any(is);
+        let (has_number, has_time) = (has(|it| matches!(it, Part::Number(..))), has(|it| *it == Part::Time));
+        let has_places = has(|it| !matches!(it, Part::Text(_)));
+        Ok(Self { text: text.to_owned(), name, weight, commands, has_number, has_time, has_places })
     }
 }
 
@@ -122,11 +149,18 @@ fn parts(mut word: &str) -> Result<Vec<Part>, NoCommand> {
     let (mut parts, mut text) = (Vec::new(), String::new());
     while let Some((before, inner)) = word.split_once('{') {
         text.push_str(before);
-        let behind = inner.trim_start_matches(|letter: char| letter.is_ascii_lowercase() || letter == '-');
+        let mut behind =
+            inner.trim_start_matches(|letter: char| letter.is_ascii_lowercase() || letter == '-');
         let part = match (&inner[..inner.len() - behind.len()], behind.chars().next()) {
             ("key", Some('}')) => Part::Key,
             ("same-key", Some('}')) => Part::SameKey,
             ("value", Some('}')) => Part::Value,
+            ("time", Some('}')) => Part::Time,
+            ("number", Some('}')) => Part::Number(0, NUMBER_MAX),
+            ("number", Some(':')) if let Some((least, most, rest)) = bounds(&behind[1..]) => {
+                behind = rest;
+                (least <= most).then_some(Part::Number(least, most)).ok_or(NoCommand::Place)?
+            }
             (name, Some('}') | None) if !name.is_empty() => return Err(NoCommand::Place),
             _ => {
                 text.push('{');
@@ -141,6 +175,13 @@ fn parts(mut word: &str) -> Result<Vec<Part>, NoCommand> {
     text.push_str(word);
     parts.extend((!text.is_empty()).then_some(Part::Text(text)));
     Ok(parts)
+}
+
+/// Reads `1..100` before a closing brace, and returns the text from that on.
+fn bounds(text: &str) -> Option<(u64, u64, &str)> {
+    let (range, rest) = text.split_at(text.find('}')?);
+    let (least, most) = range.split_once("..")?;
+    Some((least.parse().ok()?, most.parse().ok()?, rest))
 }
 
 impl Display for Template {
@@ -163,30 +204,56 @@ impl Template {
         }
     }
 
-    /// Appends the commands with `value`, and with keys of `key_bytes` that `push_key` appends. Its first argument says
-    /// whether the key is to be another one than the last.
+    /// Replaces `name` by the argument that is most likely the first key, if the first `{key}` is `key`.
+    pub(crate) fn first_key(&self, key: &[u8], name: &mut Vec<u8>) -> Option<()> {
+        let words = self.commands.iter().find(|words| words.len() > 1)?;
+        let starts =
+            |verb: &str, with: &str| verb.get(..with.len()).is_some_and(|it| it.eq_ignore_ascii_case(with));
+        let is_script =
+            matches!(&words[0][..], [Part::Text(verb)] if starts(verb, "eval") || starts(verb, "fcall"));
+        name.clear();
+        words.get(if is_script { 3 } else { 1 })?.iter().try_for_each(|part| {
+            name.extend_from_slice(match part {
+                Part::Text(text) => text.as_bytes(),
+                Part::Key | Part::SameKey => key,
+                Part::Value | Part::Number(..) | Part::Time => return None,
+            });
+            Some(())
+        })
+    }
+
+    /// Appends the commands, with the keys that `push_key` appends. Its first argument says whether the key is to be
+    /// another one than the last.
     pub(crate) fn encode(
         &self,
-        value: &[u8],
-        key_bytes: usize,
+        filling: &Filling<'_>,
         mut push_key: impl FnMut(bool, &mut Vec<u8>),
         output: &mut Vec<u8>,
     ) {
-        let length = |part: &Part| match part {
+        let Filling { key_bytes, value, time, seed } = *filling;
+        // Each number is drawn twice: for the length of its argument, and for its digits.
+        let ([mut measured, mut written], mut digits) = ([seed; 2].map(Rng::with_seed), itoa::Buffer::new());
+        let mut length = |part: &Part| match part {
             Part::Text(text) => text.len(),
             Part::Key | Part::SameKey => key_bytes,
             Part::Value => value.len(),
+            Part::Number(least, most) => measured.u64(least..=most).max(1).ilog10() as usize + 1,
+            Part::Time => time.len(),
         };
         for words in &self.commands {
             push_head(output, b'*', words.len());
             for word in words {
-                push_head(output, b'$', word.iter().map(length).sum());
+                push_head(output, b'$', word.iter().map(&mut length).sum());
                 for part in word {
                     match part {
                         Part::Text(text) => output.extend_from_slice(text.as_bytes()),
                         Part::Key => push_key(true, output),
                         Part::SameKey => push_key(false, output),
                         Part::Value => output.extend_from_slice(value),
+                        Part::Number(least, most) => {
+                            output.extend_from_slice(digits.format(written.u64(least..=most)).as_bytes());
+                        }
+                        Part::Time => output.extend_from_slice(time),
                     }
                 }
                 output.extend_from_slice(b"\r\n");
@@ -206,7 +273,11 @@ mod tests {
             key += u8::from(is_another);
             output.push(key);
         };
-        text.parse::<Template>().unwrap().encode(b"xy", 1, push_key, &mut output);
+        text.parse::<Template>().unwrap().encode(
+            &Filling { key_bytes: 1, value: b"xy", time: b"now", seed: 1 },
+            push_key,
+            &mut output,
+        );
         String::from_utf8(output).unwrap().replace("\r\n", "|")
     }
 
@@ -214,6 +285,19 @@ mod tests {
     fn keys_and_values_stand_in_their_places() {
         assert_eq!(sent("MSET {key} a{value}b user:{key} 1"), "*5|$4|MSET|$1|1|$4|axyb|$6|user:2|$1|1|");
         assert_eq!(sent("GET {key} ; DEL {{same-key}} {key}"), "*2|$3|GET|$1|1|*3|$3|DEL|$3|{1}|$1|2|");
+    }
+
+    #[test]
+    fn numbers_are_within_their_bounds_and_have_their_lengths() {
+        assert_eq!(sent("ZADD {number:7..7} a{number:10..10}{time}"), "*3|$4|ZADD|$1|7|$6|a10now|");
+        let lines = sent(&format!("ECHO{}", " {number:0..200}".repeat(50)));
+        let numbers: Vec<&str> = lines.split('|').skip(3).collect();
+        assert!(
+            numbers
+                .chunks_exact(2)
+                .all(|it| it[0] == format!("${}", it[1].len()) && it[1].parse::<u8>().is_ok())
+        );
+        assert_eq!("ECHO {number:2..1}".parse::<Template>(), Err(NoCommand::Place));
     }
 
     #[test]

@@ -80,7 +80,7 @@ impl ReadBuffer {
     pub(crate) fn new<D: Dialect>(value_bytes_mean: f64, replies: Option<usize>) -> Self {
         let reply_bytes = value_bytes_mean as usize + D::REPLY_OVERHEAD_BYTES;
         let read_bytes = replies.map_or(READ_BYTES_MAX, |replies| READ_BYTES_MAX.min(replies * reply_bytes));
-        Self { bytes: vec![0; COPIED_BYTES_MAX + read_bytes], long: Vec::new(), read_bytes, filled: 0 }
+        Self { bytes: vec![0; COPIED_BYTES_MAX + READ_BYTES_MAX], long: Vec::new(), read_bytes, filled: 0 }
     }
 
     pub(crate) fn filled(&self) -> &[u8] {
@@ -110,8 +110,23 @@ pub(crate) struct UnderWay {
     pub(crate) index: u64,
     /// Position of the operation in the mix.
     pub(crate) place: usize,
-    /// Whether this is the read of a read-modify-write, whose write follows.
-    pub(crate) writes_next: bool,
+    pub(crate) kind: Kind,
+}
+
+/// What is special about a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    Plain,
+    /// The read of a read-modify-write, whose write follows.
+    WritesNext,
+    /// A recorded command that blocks. Its time is no latency.
+    Wait,
+}
+
+impl UnderWay {
+    pub(crate) const fn new(times: Times, index: u64, place: usize) -> Self {
+        Self { times, index, place, kind: Kind::Plain }
+    }
 }
 
 /// A connection.
@@ -191,6 +206,31 @@ impl<D: Dialect> Connection<D> {
         self.under_way.iter().flatten()
     }
 
+    /// Whether the oldest outstanding request is one that blocks.
+    pub(crate) fn waits(&self) -> bool {
+        self.lost().next().is_some_and(|oldest| oldest.kind == Kind::Wait)
+    }
+
+    /// Whether any outstanding request is not one that blocks.
+    pub(crate) fn lacks_reply(&self) -> bool {
+        self.lost().any(|request| request.kind != Kind::Wait)
+    }
+
+    /// Lets the requests behind one that has blocked until `now` count from then.
+    pub(crate) fn end_wait(&mut self, now: Instant) {
+        for request in self.under_way.iter_mut().flatten() {
+            request.times = Times::both(now);
+            if request.kind == Kind::Wait {
+                break;
+            }
+        }
+    }
+
+    /// Number of requests that it has been given.
+    pub(crate) fn given(&self) -> usize {
+        self.first as usize + self.under_way.len()
+    }
+
     /// The reason for the failure: the last error reply, if the server closed the connection after it.
     pub(crate) fn explained(&mut self, reason: Broken) -> Broken {
         match self.error.take() {
@@ -238,7 +278,9 @@ impl<D: Dialect> Connection<D> {
         let kept = if is_long { 0 } else { self.partial.len() };
         buffer.long.clear();
         buffer.bytes[..kept].copy_from_slice(&self.partial[..kept]);
-        let room = &mut buffer.bytes[kept..kept + buffer.read_bytes];
+        // Reads grow with a long reply, because its beginning is copied for each.
+        let read_bytes = buffer.read_bytes.max(self.partial.len()).min(READ_BYTES_MAX);
+        let room = &mut buffer.bytes[kept..kept + read_bytes];
         loop {
             match self.socket.read(room) {
                 Ok(0) => return Err(Broken::Closed),
@@ -248,7 +290,7 @@ impl<D: Dialect> Connection<D> {
                         self.partial.extend_from_slice(&buffer.bytes[..read]);
                         std::mem::swap(&mut self.partial, &mut buffer.long);
                     }
-                    return Ok(if read == buffer.read_bytes { Read::Full } else { Read::Short });
+                    return Ok(if read == read_bytes { Read::Full } else { Read::Short });
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Read::Nothing),
@@ -285,8 +327,11 @@ impl<D: Dialect> Connection<D> {
         }
     }
 
-    /// Keeps the last `rest` bytes of the buffer, an incomplete reply, for the next read.
+    /// Keeps the last `rest` bytes of the buffer, an incomplete reply, as far as the next read needs them.
     pub(crate) fn keep(&mut self, rest: usize, buffer: &mut ReadBuffer) -> Result<(), Broken> {
+        let forgotten = self.dialect.forget_beginning();
+        self.tap.iter_mut().for_each(|tap| tap.add_part(forgotten));
+        let rest = rest - forgotten;
         if rest > REPLY_BYTES_MAX {
             return Err(Broken::TooLong(REPLY_BYTES_MAX));
         }
@@ -323,7 +368,7 @@ mod tests {
 
     fn request(index: u64) -> UnderWay {
         let now = Instant::now();
-        UnderWay { times: Times { due: now, sent: now }, index, place: 0, writes_next: false }
+        UnderWay::new(Times::both(now), index, 0)
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::report::{Latency, Part};
 use hdrhistogram::Histogram;
 
-use crate::load::connection::UnderWay;
+use crate::load::connection::{Kind, UnderWay};
 use crate::load::dialect::Outcome;
 
 /// Longer latencies are recorded as this value.
@@ -114,6 +114,8 @@ pub(crate) struct Counters {
     pub(crate) late_max: Duration,
     /// Number of reads that returned replies.
     pub(crate) reads: u64,
+    /// The sum of the times for which replies were there, and had to wait for the generator.
+    pub(crate) unread: Duration,
     /// Server and text of the first error reply.
     pub(crate) first_error: Option<(usize, String)>,
 }
@@ -129,6 +131,7 @@ impl Counters {
             sent_late: 0,
             late_max: Duration::ZERO,
             reads: 0,
+            unread: Duration::ZERO,
             first_error: None,
         }
     }
@@ -151,7 +154,7 @@ impl Counters {
                 .error_latency_ns
                 .get_or_insert_with(histogram)
                 .saturating_record(nanos(now - request.times.due));
-        } else {
+        } else if request.kind != Kind::Wait {
             self.record_latency(target, request, now);
         }
     }
@@ -213,6 +216,7 @@ impl Counters {
         self.sent_late += other.sent_late;
         self.late_max = self.late_max.max(other.late_max);
         self.reads += other.reads;
+        self.unread += other.unread;
         self.first_error = self.first_error.take().or_else(|| other.first_error.clone());
     }
 
@@ -223,7 +227,7 @@ impl Counters {
             service_ns.reset();
         }
         (self.due, self.sent_late, self.late_max, self.reads) = (0, 0, Duration::ZERO, 0);
-        (self.unsent, self.first_error) = (None, None);
+        (self.unsent, self.first_error, self.unread) = (None, None, Duration::ZERO);
     }
 
     /// The sum of all replies.
@@ -264,7 +268,7 @@ fn add(own: &mut Histogram<u64>, others: &Histogram<u64>) {
     }
 }
 
-fn histogram() -> Histogram<u64> {
+pub(crate) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_NS_MAX, LATENCY_DIGITS)
         .expect("the bounds and the digits are constants that fit each other")
 }
@@ -312,7 +316,7 @@ mod tests {
         let due = Instant::now();
         let at = |us| due + Duration::from_micros(us);
         let times = Times { due, sent: at(1) };
-        let request = |place| UnderWay { times, index: 0, place, writes_next: false };
+        let request = |place| UnderWay::new(times, 0, place);
         one.record(0, &request(0), Outcome::Hit, at(100), false);
         one.record(1, &request(2), Outcome::Stored, at(200), false);
         other.record(1, &request(0), Outcome::Miss, at(300), false);

@@ -42,6 +42,13 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
         marks
             .push("nothing was measured: no request was both sent after the warm-up and answered".to_owned());
     }
+    if let Some(delivery) = phase.delivery.as_ref().filter(|it| it.received < it.produced) {
+        marks.push(format!(
+            "consumers received only {} of {}",
+            count(delivery.received),
+            count(delivery.produced)
+        ));
+    }
     if let Some(open) = phase.open_loop {
         if open.short_of_rate {
             let in_time = phase.operations_per_second * phase.duration_ms / 1e3;

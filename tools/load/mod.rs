@@ -13,7 +13,8 @@
 //! which `sides` has grouped.
 //!
 //! `run_file` adds the options of a TOML file, `rates` describes ramps and bursts, `replay` supplies recorded requests
-//! instead of generated ones, and `objective` judges a result.
+//! instead of generated ones, and `objective` judges a result. `primary` and `shards` find the servers of a mirror or a
+//! Redis Cluster, and `consumers` receive what the load produces.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
@@ -27,6 +28,7 @@ mod collect;
 mod command;
 mod comparison;
 mod connection;
+mod consumers;
 mod cores;
 mod counters;
 mod dialect;
@@ -45,6 +47,7 @@ mod plan;
 mod pool;
 mod primary;
 pub(crate) mod process;
+mod protocols;
 mod random;
 mod rates;
 mod reconnect;
@@ -56,6 +59,7 @@ mod search;
 mod sections;
 mod served;
 mod settings;
+mod shards;
 mod sheet;
 mod sides;
 mod stage;
@@ -73,13 +77,11 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use crate::Protocol;
 use crate::report::{Against, Report};
 use crate::targets::without_logins;
 use clap::{CommandFactory, Parser};
 
 pub use crate::load::background::Background;
-use crate::load::dialect::{Memcached, Native, Resp};
 use crate::load::options::{Options, OutputOptions, RunOptions, Subcommand};
 use crate::load::settings::Settings;
 use crate::load::sides::Side;
@@ -186,14 +188,9 @@ fn watched(
     let log_path = output.hdr_log.as_deref().unwrap_or_default();
     let mut log = output.hdr_log.as_deref().map(LogFile::create).transpose().map_err(unwritable(log_path))?;
     let mut watch = Watch::new(settings, log.as_mut()).map_err(unwritable(log_path))?;
-    let user = settings.user.as_deref();
-    let report = match (&settings.against, settings.protocol) {
-        (Some(against), _) => against::run(settings, against, stop, &mut watch),
-        (None, Protocol::Resp) => {
-            run::run(settings, &Resp::new(settings.level, settings.wait).of_user(user), stop, &mut watch)
-        }
-        (None, Protocol::Memcached) => run::run(settings, &Memcached, stop, &mut watch),
-        (None, Protocol::Native) => run::run(settings, &Native::new(settings.level, user), stop, &mut watch),
+    let report = match &settings.against {
+        Some(against) => against::run(settings, against, stop, &mut watch),
+        None => run::run(settings, stop, &mut watch),
     };
     let failed = watch.end().or_else(|| log.and_then(|log| log.end().err()).map(|error| error.to_string()));
     Ok((report, failed.map_or(Ok(()), Err).map_err(unwritable(log_path))))

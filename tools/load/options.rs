@@ -108,6 +108,22 @@ pub(crate) struct ServerOptions {
     /// its successors.
     #[arg(long)]
     pub(crate) primary: bool,
+    /// Ask the targets, which are Sentinels, for the primary with this name, and connect to that; with --keep-going
+    /// also to its successors.
+    #[arg(long, value_name = "NAME", conflicts_with = "primary")]
+    pub(crate) sentinel: Option<String>,
+    /// The target is a node of a Redis Cluster: connect to all its primaries, send each request to that of its key, and
+    /// follow MOVED.
+    #[arg(long, conflicts_with_all = [
+        "primary", "sentinel", "keep_going", "reconnect_every", "probe", "replay", "consume", "explain", "slowest",
+    ])]
+    pub(crate) cluster: bool,
+    /// Speak RESP3.
+    #[arg(long)]
+    pub(crate) resp3: bool,
+    /// The database to select.
+    #[arg(long, default_value_t = 0, value_name = "NUMBER", conflicts_with = "replay")]
+    pub(crate) database: u32,
     /// Protocol.
     #[arg(long, value_enum, default_value_t = Protocol::Resp)]
     pub(crate) protocol: Protocol,
@@ -137,6 +153,9 @@ pub(crate) struct SendingOptions {
     /// Number of connections, over all servers and threads [default: 50, or one for each client of --replay].
     #[arg(long, value_parser = count(1..=65_536_u32))]
     pub(crate) connections: Option<u32>,
+    /// Close each connection after so many requests, and open another one.
+    #[arg(long, value_name = "REQUESTS", value_parser = count(1..=u32::MAX), conflicts_with = "replay")]
+    pub(crate) reconnect_every: Option<u32>,
     /// Maximum number of outstanding requests per connection.
     #[arg(long, short = 'P', default_value_t = 1, value_parser = count(1..=65_536_u32))]
     pub(crate) pipeline: u32,
@@ -202,9 +221,16 @@ pub(crate) struct WorkOptions {
     /// Send this command over RESP instead. Each {key} is replaced by another key, and {value} by a value, for example
     /// 'SET {key} {value} EX 60' or 'MGET {key} {key}'. Repeat the option for several commands, each with its own
     /// results and a weight, as in '80: GET {key}' or 'read=80: GET {key}'. Commands with ' ; ' between them are one
-    /// operation.
+    /// operation. {number} is random, as is {number:1..100}, and {time} is for --consume.
     #[arg(long, conflicts_with_all = ["workload", "mix", "read_ratio"])]
     pub(crate) command: Vec<Template>,
+    /// Have further connections repeat this command, as in 'BRPOP jobs 0', or subscribe with it, and measure how long
+    /// the {time} of each --command takes to reach them.
+    #[arg(long, value_name = "COMMAND", requires = "command")]
+    pub(crate) consume: Option<Template>,
+    /// Number of these connections, each with a thread.
+    #[arg(long, default_value_t = 4, value_parser = count(1..=1024_u32), requires = "consume")]
+    pub(crate) consumers: u32,
     /// Number of keys.
     #[arg(long, default_value_t = 1_000_000, value_parser = count(1..=1_u64 << 40))]
     pub(crate) keys: u64,
@@ -229,6 +255,9 @@ pub(crate) struct WorkOptions {
     /// before it writes them.
     #[arg(long)]
     pub(crate) preload: bool,
+    /// Preload each key with this command instead, as in 'HSET user:{key} name {value}'; implies --preload.
+    #[arg(long, value_name = "COMMAND", conflicts_with = "replay")]
+    pub(crate) preload_command: Option<Template>,
     /// Set every key once on each server, and exit.
     #[arg(long)]
     pub(crate) preload_only: bool,
@@ -304,7 +333,8 @@ pub(crate) struct OutputOptions {
     /// Write a self-contained HTML page with plots to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<String>,
-    /// Write the latencies of each interval to this file as an HdrHistogram log, tagged by operation.
+    /// Write the latencies of each interval to this file as an HdrHistogram log: tagged by operation, and
+    /// without a tag for all.
     #[arg(long, value_name = "FILE")]
     pub(crate) hdr_log: Option<String>,
     /// Length of an interval in the report's series, the HdrHistogram log and the live line. By default 1/120 of the

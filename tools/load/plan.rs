@@ -3,12 +3,17 @@
 //! Invariant: a connection gets no more requests than its pipeline has room for, and nothing is allocated in steady
 //! state. This module does not send.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use annulus::protocol::resp::slot::slot_of;
+
 use crate::Sending;
 
-use crate::load::connection::{Connection, Times, UnderWay};
+use crate::load::command::{Filling, Template};
+use crate::load::connection::{Connection, Kind, Times, UnderWay};
+use crate::load::consumers::Stamps;
 use crate::load::dialect::{Dialect, Request};
 use crate::load::inserts::Inserts;
 use crate::load::keys::KeyText;
@@ -29,6 +34,8 @@ pub(crate) enum Plan {
     Mix,
     /// The same, until the number of operations shared by all threads is reached.
     MixOf,
+    /// The same with the operations of later stages, while a stage waits for a stalled server.
+    Borrowed,
     /// The requests of a recording, which are not drawn here.
     Replay,
 }
@@ -38,15 +45,23 @@ pub(crate) struct Shared {
     pub(crate) inserts: Inserts,
     /// Number of remaining operations for a plan with a limit.
     pub(crate) budget: AtomicU64,
+    /// Number of those that may be borrowed.
+    pub(crate) later: AtomicU64,
+    pub(crate) stamps: Arc<Stamps>,
 }
 
 impl Shared {
-    /// Takes up to `wanted` operations, and returns their number.
-    fn take(&self, wanted: usize) -> usize {
-        let left = |left: u64| Some(left.saturating_sub(wanted as u64));
-        let (Ok(before) | Err(before)) = self.budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
-        usize::try_from(before).unwrap_or(usize::MAX).min(wanted)
+    /// The state at the start of a run with so many keys.
+    pub(crate) fn new(keys: u64) -> Self {
+        Self { inserts: Inserts::from(keys), budget: 0.into(), later: 0.into(), stamps: Stamps::new().into() }
     }
+}
+
+/// Takes up to `wanted` operations, and returns their number.
+fn take(budget: &AtomicU64, wanted: usize) -> usize {
+    let left = |left: u64| Some(left.saturating_sub(wanted as u64));
+    let (Ok(before) | Err(before)) = budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
+    usize::try_from(before).unwrap_or(usize::MAX).min(wanted)
 }
 
 /// Encodes requests.
@@ -56,6 +71,8 @@ pub(crate) struct Requests<'a> {
     shared: &'a Shared,
     keys: KeyText,
     counters: KeyText,
+    /// A stamp, or the name of a key.
+    scratch: Vec<u8>,
     pub(crate) plan: Plan,
 }
 
@@ -63,64 +80,80 @@ impl<'a> Requests<'a> {
     /// Requests of `mix`, which may differ from that in the settings.
     pub(crate) fn new(settings: &'a Settings, mix: &'a Mix, shared: &'a Shared) -> Self {
         let (keys, counters) = (settings.key_text.clone(), settings.counter_text.clone());
-        Self { settings, mix, shared, keys, counters, plan: Plan::Drain }
+        Self { settings, mix, shared, keys, counters, scratch: Vec::new(), plan: Plan::Drain }
+    }
+
+    /// The remaining operations, if the plan has a limit.
+    const fn budget(&self) -> Option<&AtomicU64> {
+        match self.plan {
+            Plan::MixOf => Some(&self.shared.budget),
+            Plan::Borrowed => Some(&self.shared.later),
+            _ => None,
+        }
     }
 
     /// Whether further operations are drawn.
     pub(crate) fn more(&self) -> bool {
-        match self.plan {
-            Plan::Drain | Plan::Preload | Plan::Replay => false,
-            Plan::Mix => true,
-            Plan::MixOf => self.shared.budget.load(Ordering::Relaxed) > 0,
-        }
+        self.budget().map_or(self.plan == Plan::Mix, |budget| budget.load(Ordering::Relaxed) > 0)
     }
 
     /// Takes an operation from the remaining ones, if the plan has a limit.
     pub(crate) fn take(&self) -> bool {
-        self.plan != Plan::MixOf || self.shared.take(1) == 1
+        self.budget().is_none_or(|budget| take(budget, 1) == 1)
+    }
+
+    pub(crate) const fn pipeline(&self) -> usize {
+        self.settings.load.pipeline
+    }
+
+    /// Takes the operations that so many `clients` of a closed loop may send now, with `outstanding` ones together.
+    #[inline]
+    pub(crate) fn batch<D>(
+        &self,
+        connection: &Connection<D>,
+        outstanding: usize,
+        clients: usize,
+        sending: Option<Sending>,
+    ) -> usize {
+        let room = |pipeline| room(sending.unwrap_or(self.settings.sending), outstanding, clients * pipeline);
+        match self.plan {
+            Plan::Drain | Plan::Replay | Plan::Borrowed => 0,
+            Plan::Preload => {
+                let left = connection.to_preload.end - connection.to_preload.start;
+                room(self.pipeline().max(PRELOAD_PIPELINE_MIN))
+                    .min(usize::try_from(left).unwrap_or(usize::MAX))
+            }
+            Plan::Mix => room(self.pipeline()),
+            Plan::MixOf => match room(self.pipeline()) {
+                0 => 0,
+                room => take(&self.shared.budget, room),
+            },
+        }
     }
 
     /// Encodes the next requests of `connection` in a closed loop, and returns their number; 0 if it must wait or the
     /// plan is finished.
     pub(crate) fn fill<D: Dialect>(&mut self, connection: &mut Connection<D>) -> usize {
-        let pipeline = self.settings.load.pipeline;
-        let sending = self.settings.sending;
-        let batch = match self.plan {
-            Plan::Drain | Plan::Replay => 0,
-            Plan::Preload => {
-                let left = connection.to_preload.end - connection.to_preload.start;
-                let left = usize::try_from(left).unwrap_or(usize::MAX);
-                room(sending, connection.outstanding, pipeline.max(PRELOAD_PIPELINE_MIN)).min(left)
-            }
-            Plan::Mix => room(sending, connection.outstanding, pipeline),
-            Plan::MixOf => match room(sending, connection.outstanding, pipeline) {
-                0 => 0,
-                room => self.shared.take(room),
-            },
-        };
+        let batch = self.batch(connection, connection.outstanding, 1, None);
         if batch == 0 {
             return 0;
         }
         // A placeholder until the batch is encoded and its send time is known.
         let encoding = Times::both(connection.heard_at);
         for _ in 0..batch {
-            match self.plan {
-                Plan::Preload => self.preload(connection, encoding),
-                _ => self.draw(connection, encoding),
-            }
+            let request = self.choose(connection, encoding);
+            self.encode(connection, request);
         }
         connection.stamp(batch, Times::both(Instant::now()));
         batch
     }
 
-    fn preload<D: Dialect>(&mut self, connection: &mut Connection<D>, times: Times) {
-        let index = connection.to_preload.start;
-        connection.to_preload.start += 1;
-        self.write(connection, UnderWay { times, index, place: 0, writes_next: false });
-    }
-
-    /// Encodes a random operation.
-    pub(crate) fn draw<D: Dialect>(&mut self, connection: &mut Connection<D>, times: Times) {
+    /// The next key to preload, or a random operation.
+    #[inline]
+    pub(crate) fn choose<D>(&self, connection: &mut Connection<D>, times: Times) -> UnderWay {
+        if self.plan == Plan::Preload {
+            return UnderWay::new(times, connection.to_preload.next().unwrap_or_default(), 0);
+        }
         let stream = &mut connection.stream;
         let place = self.mix.draw(&mut stream.rng);
         let operation = self.mix.operations()[place];
@@ -128,29 +161,67 @@ impl<'a> Requests<'a> {
             Operation::Insert => self.shared.inserts.take(),
             _ => stream.next_index(&self.settings.distribution, self.shared.inserts.answered()),
         };
-        let mut under_way = UnderWay { times, index, place, writes_next: false };
-        let at = self.settings.load.first_key + index;
-        let request = match operation {
-            Operation::Set | Operation::Insert => return self.write(connection, under_way),
-            Operation::Get => Request::Get { key: self.keys.of(at) },
-            Operation::ReadModifyWrite => {
-                under_way.writes_next = true;
+        let kind = if operation == Operation::ReadModifyWrite { Kind::WritesNext } else { Kind::Plain };
+        UnderWay { times, index, place, kind }
+    }
+
+    /// The operation of a request, and its commands if it has any.
+    #[inline]
+    fn operation(&self, request: &UnderWay) -> (Operation, Option<&'a Template>) {
+        if self.plan == Plan::Preload {
+            return (Operation::Set, self.settings.preload_command.as_ref());
+        }
+        match self.mix.operations()[request.place] {
+            operation @ Operation::Command(number) => (operation, self.settings.commands.get(number)),
+            operation => (operation, None),
+        }
+    }
+
+    /// The slot of a request's key in a Redis Cluster, if that is known.
+    pub(crate) fn slot(&mut self, request: &UnderWay) -> Option<u16> {
+        let at = self.settings.load.first_key + request.index;
+        Some(match self.operation(request) {
+            (_, Some(commands)) => {
+                commands.first_key(self.keys.of(at), &mut self.scratch).map(|()| slot_of(&self.scratch))?
+            }
+            (Operation::Increment, _) => slot_of(self.counters.of(at)),
+            _ => slot_of(self.keys.of(at)),
+        })
+    }
+
+    /// Encodes a request.
+    #[inline]
+    pub(crate) fn encode<D: Dialect>(&mut self, connection: &mut Connection<D>, under_way: UnderWay) {
+        let at = self.settings.load.first_key + under_way.index;
+        let request = match self.operation(&under_way) {
+            (_, Some(commands)) => return self.command(commands, connection, under_way),
+            (operation, _) if operation == Operation::Get || under_way.kind == Kind::WritesNext => {
                 Request::Get { key: self.keys.of(at) }
             }
-            Operation::Delete => Request::Delete { key: self.keys.of(at) },
-            Operation::Increment => Request::Increment { key: self.counters.of(at) },
-            Operation::Command(number) => return self.command(number, connection, under_way),
+            (Operation::Delete, _) => Request::Delete { key: self.keys.of(at) },
+            (Operation::Increment, _) => Request::Increment { key: self.counters.of(at) },
+            _ => return self.write(connection, under_way),
         };
         connection.dialect.encode(request, &mut connection.output);
         connection.push(under_way);
     }
 
-    /// Encodes the `--command` with this number. The first key was already drawn; further ones are drawn here.
-    fn command<D: Dialect>(&mut self, number: usize, connection: &mut Connection<D>, under_way: UnderWay) {
-        let Settings { commands, values, distribution, load, .. } = self.settings;
+    /// Encodes a `--command`. The first key was already drawn; further ones are drawn here.
+    fn command<D: Dialect>(
+        &mut self,
+        commands: &Template,
+        connection: &mut Connection<D>,
+        under_way: UnderWay,
+    ) {
+        let Settings { values, distribution, load, .. } = self.settings;
         let (keys, inserts) = (&mut self.keys, &self.shared.inserts);
         let Connection { stream, output, dialect, .. } = connection;
         let value = values.draw(&mut stream.rng);
+        let seed = if commands.has_number { stream.rng.u64(..) } else { 0 };
+        if commands.has_time {
+            let Times { due, sent } = under_way.times;
+            self.shared.stamps.make(if due == sent { Instant::now() } else { due }, &mut self.scratch);
+        }
         let (mut index, mut is_used) = (under_way.index, false);
         let push_key = |is_another: bool, output: &mut Vec<u8>| {
             if std::mem::replace(&mut is_used, true) && is_another {
@@ -158,14 +229,13 @@ impl<'a> Requests<'a> {
             }
             output.extend_from_slice(keys.of(load.first_key + index));
         };
-        commands[number].encode(value, load.key_bytes, push_key, output);
-        dialect.expect(commands[number].replies());
+        commands.encode(
+            &Filling { key_bytes: load.key_bytes, value, time: &self.scratch, seed },
+            push_key,
+            output,
+        );
+        dialect.expect(commands.replies());
         connection.push(under_way);
-    }
-
-    /// Encodes the write of a read-modify-write operation.
-    pub(crate) fn write_read<D: Dialect>(&mut self, connection: &mut Connection<D>, read: UnderWay) {
-        self.write(connection, UnderWay { writes_next: false, ..read });
     }
 
     fn write<D: Dialect>(&mut self, connection: &mut Connection<D>, under_way: UnderWay) {
@@ -219,7 +289,7 @@ mod tests {
 
     #[test]
     fn a_budget_is_spent_once() {
-        let shared = Shared { inserts: Inserts::from(0), budget: AtomicU64::new(10) };
-        assert_eq!([4, 4, 4, 4].map(|wanted| shared.take(wanted)), [4, 4, 2, 0]);
+        let budget = AtomicU64::new(10);
+        assert_eq!([4, 4, 4, 4].map(|wanted| take(&budget, wanted)), [4, 4, 2, 0]);
     }
 }

@@ -16,6 +16,7 @@ use thiserror::Error;
 
 use crate::load::collect::{Collected, collect};
 use crate::load::connection::{Broken, Connection, ReadBuffer};
+use crate::load::consumers::Consumers;
 use crate::load::cores::{Unpinnable, core, pin};
 use crate::load::counters::{Counters, Shape};
 use crate::load::dialect::{Dialect, Outcome};
@@ -58,6 +59,20 @@ fn other_protocol(error: &Broken, answered: u64) -> &'static str {
     if is_likely { "; check --protocol, and that the port is that for clients" } else { "" }
 }
 
+/// What to do about a redirection.
+fn cluster_advice(error: &str) -> &'static str {
+    match error.split(' ').next() {
+        Some("-MOVED") => {
+            "; for a Redis Cluster give --cluster, which follows MOVED between the primaries of the start"
+        }
+        Some("-ASK" | "-TRYAGAIN") => {
+            "; if slots of a Redis Cluster are moving, allow for that with --errors-max"
+        }
+        Some("-CROSSSLOT") => "; in a Redis Cluster, give the keys of a command one tag, as in {{same-key}}",
+        _ => "",
+    }
+}
+
 /// Why a run ended early, or why its results are not reliable.
 #[derive(Debug, Error)]
 pub(crate) enum Failure {
@@ -67,12 +82,18 @@ pub(crate) enum Failure {
     Broken { target: String, source: Broken, answered: u64 },
     #[error("every connection broke, the last to {target}: {reason}, {answered} operations into the phase")]
     NoneLeft { target: String, reason: String, answered: u64 },
-    #[error("{target}: {errors} error replies, the first: {first}{}", password_advice(first))]
+    #[error(
+        "{target}: {errors} error replies, the first: {first}{}{}",
+        password_advice(first),
+        cluster_advice(first)
+    )]
     Refused { target: String, errors: u64, first: String },
     #[error("interrupted; what was measured until then is reported")]
     Interrupted,
     #[error("{0}")]
     Recording(String),
+    #[error("a consumer has failed: {0}")]
+    Consumer(io::Error),
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
     #[error(transparent)]
@@ -89,8 +110,22 @@ pub(crate) struct StagePlan {
     pub(crate) warm_up: Duration,
     /// Length of the measurement; `None` for a plan that ends by itself.
     pub(crate) length: Option<Duration>,
+    /// For how long an open loop may go on beyond that, while the server is behind.
+    pub(crate) overrun: Duration,
     /// Latency objective. The stage ends early if it cannot be met any more.
     pub(crate) objective: Option<Objective>,
+}
+
+impl StagePlan {
+    /// A stage without a warm-up that ends by itself.
+    pub(crate) const fn new(plan: Plan, rate: Option<f64>) -> Self {
+        Self { plan, rate, warm_up: Duration::ZERO, length: None, overrun: Duration::ZERO, objective: None }
+    }
+
+    /// A stage that is only a warm-up.
+    pub(crate) const fn warming_up(warm_up: Duration, rate: Option<f64>) -> Self {
+        Self { warm_up, length: Some(Duration::ZERO), ..Self::new(Plan::Mix, rate) }
+    }
 }
 
 /// The result of a stage.
@@ -121,6 +156,7 @@ pub(crate) struct WorkerPool<'a, D> {
     /// Replaces lost connections, with `--keep-going`.
     reconnector: Option<Reconnector<D>>,
     explainer: Explainer,
+    consumers: Option<Consumers>,
 }
 
 /// The server and the thread of connection `number`, distributed evenly: for each server, the threads' numbers of
@@ -147,13 +183,19 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
         reconnector: &mut Option<Reconnector<D>>,
     ) -> io::Result<Worker<'a, D>> {
         let settings = self.settings;
-        let connection_limits = ConnectionLimits { outstanding_max, reply_timeout: settings.reply_timeout };
+        let Settings { reply_timeout, keep_going: keeps_going, ref load, .. } = *settings;
+        let requests_max = load.reconnect_every.filter(|_| number < load.threads);
+        let connection_limits =
+            ConnectionLimits { outstanding_max, reply_timeout, keeps_going, requests_max };
         let lengths = &settings.values.lengths;
         let replies = replies_per_read(settings.sending, settings.load.pipeline);
         let buffer = ReadBuffer::new::<D>(lengths.mean(), replies);
         let requests = Requests::new(settings, mix, self.shared);
         let replacements = reconnector.as_mut().map(Reconnector::worker);
-        Worker::new(number, connection_limits, requests, buffer, replacements, self.stop.flag())
+        let mut worker =
+            Worker::new(number, connection_limits, requests, buffer, replacements, self.stop.flag())?;
+        settings.shards.iter().for_each(|shards| worker.shard(shards.clone()));
+        Ok(worker)
     }
 
     /// Connection `number`, to the server with the index `target`.
@@ -193,7 +235,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         let Settings { load, targets, .. } = settings;
         let explainer = Explainer::start(settings);
         let maker = Maker { settings, shared, stop, dialect, explainer: &explainer };
-        let mut reconnector = settings.keep_going.then(|| Reconnector::new(dialect.clone()));
+        let mut reconnector = (settings.keep_going || load.reconnect_every.is_some())
+            .then(|| Reconnector::new(dialect.clone()));
         let mut workers = Vec::new();
         for number in 0..load.threads {
             workers.push(maker.worker(number, &settings.mix, OUTSTANDING_MAX, &mut reconnector)?);
@@ -210,6 +253,9 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             worker.add(maker.connection(load.connections, 0)?)?;
             probe = Some(worker);
         }
+        let consume =
+            |(command, count): &(_, usize)| Consumers::start(settings, command, *count, &shared.stamps);
+        let consumers = settings.consume.as_ref().map(consume);
         let feeds_of = |replay: &Option<Replay>| {
             replay.as_ref().map_or(Ok(Vec::new()), |replay| replay.feeds(load.threads, routes.clone()))
         };
@@ -225,6 +271,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             replaced: Vec::new(),
             reconnector,
             explainer,
+            consumers: consumers.transpose().map_err(Failure::Consumer)?,
         })
     }
 
@@ -273,6 +320,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             shape,
             count_from,
             until: stage_plan.length.map(|length| count_from + length),
+            overrun: stage_plan.overrun,
             interval: self.settings.interval.unwrap_or(interval),
             enough: &enough,
             served: &served,
@@ -296,6 +344,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         for (worker, feed) in self.workers.iter_mut().zip(feeds.drain(..)) {
             worker.replay(feed, begin, outstanding_max);
         }
+        self.consumers.iter().for_each(|consumers| consumers.begin(count_from));
         watch.begin(stage_plan, count_from);
         self.run_lanes(stage_plan, &stage, begin, &mut collected, watch);
         for worker in self.workers.iter_mut().chain(&mut self.probe) {
@@ -383,7 +432,13 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             end => end?,
         };
         let explanation = self.explainer.end_stage(count_from, mix.names());
-        let sum = timeline.sum;
+        let patience = if self.stop.flag().load(Ordering::Relaxed) {
+            Duration::ZERO
+        } else {
+            self.settings.reply_timeout
+        };
+        let consumers = self.consumers.as_ref().filter(|_| stage_plan.plan != Plan::Preload);
+        let (sum, delivery) = (timeline.sum, consumers.map(|consumers| consumers.end(patience)).transpose());
         let phase = start.filter(|_| ended_at > count_from).map(|start| {
             let ends =
                 Ends { start: &start, end: &end, count_from, duration: ended_at - count_from, drained_at };
@@ -396,13 +451,16 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             let phase = Phase {
                 probe: probed.map(|counters| summary::probe(&counters)),
                 explanation: explanation.filter(|_| stage_plan.plan != Plan::Preload),
+                delivery: delivery.as_ref().ok().and_then(Clone::clone),
                 series: watch.take_series(),
                 longest_gap_ms: served.longest_gap(ended_at - count_from).as_secs_f64() * 1e3,
                 ..phase
             };
             Phase { outages: served.outages(&phase), ..phase }
         });
-        Ok(StageResult { phase, cut_short, failure: self.judged(stage_plan, &sum, failed).err(), sum })
+        let failure =
+            self.judged(stage_plan, &sum, failed).err().or_else(|| delivery.err().map(Failure::Consumer));
+        Ok(StageResult { phase, sum, cut_short, failure })
     }
 
     /// Whether a finished stage counts as failed, and why.

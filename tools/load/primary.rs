@@ -1,28 +1,35 @@
-//! Finds the primary of a mirror, for `--primary`.
+//! Finds the primary of a mirror, or the one that Sentinels name.
 //!
 //! Invariant: nothing here is measured. A node's answer may be outdated; a follower then passes the connection on.
 
+use std::io;
 use std::net::ToSocketAddrs;
 
 use annulus::client::{Client, ClientOptions, Operations};
 use annulus::message::address::Address;
 
+use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
 
-/// The nodes of a mirror, and how to log in to them.
+/// The nodes of a mirror or the Sentinels, and how to log in to them.
 pub(crate) struct PrimaryFinder {
     nodes: Vec<Address>,
-    options: ClientOptions,
+    login: Login,
+    /// The name by which Sentinels know the primary.
+    name: Option<String>,
 }
 
 impl PrimaryFinder {
     /// Asks the targets for the primary. Returns it, and a finder that knows all nodes of its mirror.
-    pub(crate) fn start(targets: &[Target], login: &Login) -> Result<(Self, Target), String> {
-        let Login { user, password, tls } = login.clone();
-        let options =
-            ClientOptions { user: user.unwrap_or_default(), password, tls, ..ClientOptions::default() };
-        let mut finder = Self { nodes: targets.iter().map(|target| target.address).collect(), options };
-        let (primary, nodes) = finder.ask().map_err(|why| format!("--primary: {why}"))?;
+    pub(crate) fn start(
+        targets: &[Target],
+        login: &Login,
+        name: Option<String>,
+    ) -> Result<(Self, Target), String> {
+        let option = if name.is_some() { "--sentinel" } else { "--primary" };
+        let nodes = targets.iter().map(|target| target.address).collect();
+        let mut finder = Self { nodes, login: login.clone(), name };
+        let (primary, nodes) = finder.ask().map_err(|why| format!("{option}: {why}"))?;
         finder.nodes.extend(nodes);
         Ok((finder, primary))
     }
@@ -34,10 +41,18 @@ impl PrimaryFinder {
 
     /// The primary that the first node names, and the addresses of all nodes.
     fn ask(&self) -> Result<(Target, Vec<Address>), String> {
-        let mut why = String::new();
+        let (Login { user, password, tls }, mut why) = (self.login.clone(), String::new());
+        let options =
+            ClientOptions { user: user.unwrap_or_default(), password, tls, ..ClientOptions::default() };
         for node in &self.nodes {
-            let described =
-                Client::connect_to(&[*node], self.options.clone()).and_then(|mut it| it.cluster());
+            if let Some(name) = &self.name {
+                match self.ask_sentinel(*node, name) {
+                    Ok(primary) => return Ok((primary, Vec::new())),
+                    Err(error) => why = format!("{node}: {error}"),
+                }
+                continue;
+            }
+            let described = Client::connect_to(&[*node], options.clone()).and_then(|mut it| it.cluster());
             let cluster = match described {
                 Ok(Some(cluster)) if cluster.mirror.is_some() => cluster,
                 Ok(_) => return Err(format!("{node} is no node of a mirror")),
@@ -56,5 +71,25 @@ impl PrimaryFinder {
             why = format!("{node} knows no primary");
         }
         Err(why)
+    }
+
+    fn ask_sentinel(&self, sentinel: Address, name: &str) -> io::Result<Target> {
+        let question = [vec!["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]];
+        let ask =
+            |login: &Login| Ok::<_, io::Error>(Connection::open(sentinel, login)?.call(&question)?.remove(0));
+        // A Sentinel often has no password although its servers have one.
+        let reply = match ask(&Login { tls: self.login.tls.clone(), ..Login::default() })? {
+            Reply::Error(_) if self.login.password.is_some() => ask(&self.login)?,
+            reply => reply,
+        };
+        let found = match &reply {
+            Reply::Array(pair) if let [host, port] = &pair[..] => {
+                (host.text(), port.text().parse().unwrap_or(0)).to_socket_addrs()?.next()
+            }
+            Reply::Error(error) => return Err(io::Error::other(error.escape_debug().to_string())),
+            _ => None,
+        };
+        let address = found.ok_or_else(|| io::Error::other(format!("it knows no primary {name:?}")))?;
+        Ok(Target { name: address.to_string(), address: Address::Tcp(address) })
     }
 }

@@ -2,53 +2,33 @@
 //!
 //! Invariant: a report is created even after an error, and contains it; a failed stage is the last one.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
-use crate::report::{Bound, Environment, Objectives, Phase, Report, SearchReport, Step, Verdict};
+use crate::report::{Bound, Objectives, Phase, Report, SearchReport, Step, Verdict};
 
 use crate::load::cores::can_pin;
-use crate::load::dialect::Dialect;
 use crate::load::environment::Beginning;
-use crate::load::inserts::Inserts;
 use crate::load::mix::Mix;
 use crate::load::plan::{Plan, Shared};
-use crate::load::pool::{Failure, StagePlan, StageResult, WorkerPool};
+use crate::load::pool::{Failure, StagePlan, StageResult};
+use crate::load::protocols::{Pool, connect};
 use crate::load::search::Search;
 use crate::load::settings::{SearchSettings, Settings, Until};
 use crate::load::stop::Stop;
 use crate::load::watch::Watch;
 
 /// Runs all stages of `settings`. Returns a report even if they fail.
-pub(crate) fn run<D: Dialect>(
-    settings: &Settings,
-    dialect: &D,
-    stop: &Stop,
-    watch: &mut Watch<'_>,
-) -> Report {
+pub(crate) fn run(settings: &Settings, stop: &Stop, watch: &mut Watch<'_>) -> Report {
     let beginning = Beginning::now();
-    let mut report = Report {
-        label: settings.label.clone(),
-        environment: Environment::default(),
-        load: settings.load.clone(),
-        preload: None,
-        measured: None,
-        search: None,
-        objectives: None,
-        replay: None,
-        against: None,
-        losses: Vec::new(),
-        interrupted: false,
-        failure: None,
-    };
-    let shared = Shared { inserts: Inserts::from(settings.load.keys), budget: AtomicU64::new(0) };
+    let mut report =
+        Report { label: settings.label.clone(), load: settings.load.clone(), ..Report::default() };
+    let shared = Shared::new(settings.load.keys);
     let gets = Mix::gets();
     let mut run = Run { settings, shared: &shared, watch, report: &mut report };
-    let pool = can_pin(&settings.pins)
-        .map_err(Failure::from)
-        .and_then(|()| WorkerPool::connect(settings, dialect, &shared, &gets, stop));
+    let pool =
+        can_pin(&settings.pins).map_err(Failure::from).and_then(|()| connect(settings, &shared, &gets, stop));
     let outcome = pool.and_then(|mut pool| {
-        let outcome = run.stages(&mut pool);
+        let outcome = run.stages(&mut *pool);
         run.report.losses = pool.losses();
         outcome
     });
@@ -66,17 +46,11 @@ struct Run<'a, 'w> {
 }
 
 impl Run<'_, '_> {
-    fn stages<D: Dialect>(&mut self, pool: &mut WorkerPool<'_, D>) -> Result<(), Failure> {
+    fn stages(&mut self, pool: &mut dyn Pool) -> Result<(), Failure> {
         let Settings { warm_up, .. } = *self.settings;
-        let stage_plan = StagePlan {
-            plan: Plan::Mix,
-            rate: self.settings.load.rate_per_second,
-            warm_up: Duration::ZERO,
-            length: None,
-            objective: None,
-        };
+        let stage_plan = StagePlan::new(Plan::Mix, self.settings.load.rate_per_second);
         if self.settings.preload {
-            let staged = pool.run(&StagePlan { plan: Plan::Preload, rate: None, ..stage_plan }, self.watch);
+            let staged = pool.run(&StagePlan::new(Plan::Preload, None), self.watch);
             self.report.preload = staged.phase;
             staged.failure.map_or(Ok(()), Err)?;
         }
@@ -92,7 +66,7 @@ impl Run<'_, '_> {
                 if !warm_up.is_zero() {
                     // A separate stage without a measurement, so that replies during the warm-up do not count toward
                     // `--requests`.
-                    let warm_up = StagePlan { warm_up, length: Some(Duration::ZERO), ..stage_plan };
+                    let warm_up = StagePlan::warming_up(warm_up, stage_plan.rate);
                     pool.run(&warm_up, self.watch).failure.map_or(Ok(()), Err)?;
                 }
                 self.shared.budget.store(requests, Ordering::Relaxed);
@@ -127,11 +101,7 @@ impl Run<'_, '_> {
         failure.or_else(too_short).map(Failure::Recording).map_or(Ok(()), Err)
     }
 
-    fn search<D: Dialect>(
-        &mut self,
-        pool: &mut WorkerPool<'_, D>,
-        settings: &SearchSettings,
-    ) -> Result<(), Failure> {
+    fn search(&mut self, pool: &mut dyn Pool, settings: &SearchSettings) -> Result<(), Failure> {
         let SearchSettings { length, start_rate, precision } = *settings;
         let objective = self.settings.objective;
         let bounds = objective.bounds().map(|(_, percentile, bound)| Bound {
@@ -144,11 +114,10 @@ impl Run<'_, '_> {
         let mut search = Search::new(start_rate, objective.least_rate(length), precision);
         while let Some(rate) = search.next() {
             let stage_plan = StagePlan {
-                plan: Plan::Mix,
-                rate: Some(rate),
                 warm_up: self.settings.warm_up,
                 length: Some(length),
                 objective: Some(objective),
+                ..StagePlan::new(Plan::Mix, Some(rate))
             };
             let staged = pool.run(&stage_plan, self.watch);
             let objectives = self.judge(&staged);

@@ -24,6 +24,7 @@ use crate::load::primary::PrimaryFinder;
 use crate::load::rates::Rates;
 use crate::load::replay::{Preloading, Replay, Speed};
 use crate::load::schedule::Arrivals;
+use crate::load::shards::Shards;
 use crate::load::values::{Lengths, Values};
 
 /// Room for inserted keys: more than a day with a million per second.
@@ -64,9 +65,12 @@ pub(crate) struct Settings {
     /// The command line for the report, with the options of `--config`.
     pub(crate) arguments: Vec<String>,
     pub(crate) targets: Vec<Target>,
-    /// With `--primary`, finds the address that replaces that of the only target after a failover.
+    /// Finds the address that replaces that of the only target after a failover.
     pub(crate) primary: Option<PrimaryFinder>,
+    /// With `--cluster`, the slots of the targets.
+    pub(crate) shards: Option<Shards>,
     pub(crate) protocol: Protocol,
+    pub(crate) database: u32,
     pub(crate) level: Option<Level>,
     pub(crate) wait: Option<u8>,
     pub(crate) user: Option<String>,
@@ -84,6 +88,9 @@ pub(crate) struct Settings {
     pub(crate) mix: Mix,
     /// The values of `--command`.
     pub(crate) commands: Vec<Template>,
+    /// The command of the consumers, and their number.
+    pub(crate) consume: Option<(Template, usize)>,
+    pub(crate) preload_command: Option<Template>,
     /// The rate over time, if it is not steady.
     pub(crate) rates: Option<Rates>,
     pub(crate) replay: Option<Replay>,
@@ -163,7 +170,9 @@ impl RunOptions {
         {
             return Err(Refused::NotSpoken);
         }
-        if !work.command.is_empty() && (!speaks_resp || servers.wait.is_some()) {
+        if (!work.command.is_empty() || work.preload_command.is_some())
+            && (!speaks_resp || servers.wait.is_some())
+        {
             return Err(Refused::NoCommands);
         }
         let (is_replay, length) = (self.replay.replay.is_some(), &self.length);
@@ -195,6 +204,16 @@ impl RunOptions {
             (
                 work.preload_only && self.objectives.meant(false) != Objective::default(),
                 "--preload-only measures nothing that could meet an objective; give --preload",
+            ),
+            (
+                !speaks_resp && (servers.resp3 || servers.database > 0 || servers.cluster),
+                "--resp3, --database and --cluster are for RESP",
+            ),
+            (
+                work.consume
+                    .as_ref()
+                    .is_some_and(|it| it.has_places || !work.command.iter().any(|it| it.has_time)),
+                "--consume takes a command without places, and needs a --command with {time}",
             ),
             (work.command.len() > COMMANDS_MAX, "--command can be given up to 64 times"),
         ];
@@ -241,7 +260,12 @@ impl RunOptions {
     }
 
     /// The number of connections to so many `targets`.
-    fn connections(&self, targets: usize, replay: Option<&Replay>) -> Result<usize, Refused> {
+    fn connections(
+        &self,
+        targets: usize,
+        replay: Option<&Replay>,
+        is_sharded: bool,
+    ) -> Result<usize, Refused> {
         let threads = self.sending.threads as usize;
         // More clients may appear behind the beginning of a long recording.
         let for_clients = |replay: &Replay| {
@@ -253,7 +277,8 @@ impl RunOptions {
         if connections < targets * threads {
             return Err(Refused::TooFewConnections { connections, targets, threads });
         }
-        Ok(connections)
+        // In a Redis Cluster, they are used in groups with one to each primary.
+        Ok(connections - if is_sharded { connections % targets } else { 0 })
     }
 
     /// Converts the options to settings.
@@ -277,46 +302,60 @@ impl RunOptions {
         replay.preload(&preloading, &mut || settings.values.draw(&mut rng).len()).map_err(Refused::Recording)
     }
 
+    /// The part of the report's settings that repeats options.
+    fn as_given(&self, servers: &ServerOptions) -> LoadSettings {
+        let Self { sending, work, .. } = self;
+        LoadSettings {
+            protocol: servers.protocol.name().to_owned(),
+            resp3: servers.resp3,
+            threads: sending.threads as usize,
+            level: servers.level.map(|level| level.name().to_owned()),
+            wait: servers.wait,
+            pipeline: sending.pipeline as usize,
+            send: sending.send.name().to_owned(),
+            keys: work.keys,
+            first_key: work.first_key,
+            key_bytes: work.key_bytes as usize,
+            seed: work.seed,
+            arrivals: self.arrivals().map(String::from),
+            probes_per_second: sending.probe,
+            reconnect_every: sending.reconnect_every,
+            ..LoadSettings::default()
+        }
+    }
+
     /// The settings of this load for `servers`.
     pub(crate) fn settings_for(&self, servers: &ServerOptions) -> Result<Settings, Refused> {
         let Self { sending, length, work, search, output, .. } = self;
-        let (targets, primary, Login { user, password, tls }) = servers.resolve()?;
         self.check_together(servers)?;
+        let Resolved { targets, primary, shards, login: Login { user, password, tls } } =
+            servers.resolve()?;
         let Pace { duration, until, mean, rates } = self.pace()?;
         let replay = self.recording()?;
         let Work { mix, mix_text, shape, lengths, key_text, counter_text } = work.meant(replay.as_ref())?;
-        let target = targets.iter().map(|target| &*target.name).collect::<Vec<_>>().join(",");
         let (find_max, start_rate, precision) = (search.find_max, search.start_rate, search.precision);
+        let load = LoadSettings {
+            target: targets.iter().map(|target| &*target.name).collect::<Vec<_>>().join(","),
+            connections: self.connections(targets.len(), replay.as_ref(), shards.is_some())?,
+            tls: tls.is_some(),
+            value_bytes: lengths.to_string(),
+            mix: mix_text,
+            distribution: shape.clone(),
+            rate_per_second: mean,
+            rates: rates.as_ref().map(Rates::to_string),
+            replay_speed: replay.as_ref().map(|replay| replay.speed.to_string()),
+            ..self.as_given(servers)
+        };
         Ok(Settings {
-            load: LoadSettings {
-                target: target.clone(),
-                protocol: servers.protocol.name().to_owned(),
-                connections: self.connections(targets.len(), replay.as_ref())?,
-                threads: sending.threads as usize,
-                tls: tls.is_some(),
-                level: servers.level.map(|level| level.name().to_owned()),
-                wait: servers.wait,
-                pipeline: sending.pipeline as usize,
-                send: sending.send.name().to_owned(),
-                keys: work.keys,
-                first_key: work.first_key,
-                key_bytes: work.key_bytes as usize,
-                value_bytes: lengths.to_string(),
-                mix: mix_text,
-                distribution: shape.clone(),
-                seed: work.seed,
-                rate_per_second: mean,
-                rates: rates.as_ref().map(Rates::to_string),
-                replay_speed: replay.as_ref().map(|replay| replay.speed.to_string()),
-                arrivals: self.arrivals().map(String::from),
-                probes_per_second: sending.probe,
-            },
-            label: output.label.clone().unwrap_or(target),
+            label: output.label.clone().unwrap_or_else(|| load.target.clone()),
+            load,
             is_program: true,
             arguments: Vec::new(),
             targets,
             primary,
+            shards,
             protocol: servers.protocol,
+            database: servers.database,
             level: servers.level,
             wait: servers.wait,
             user,
@@ -330,6 +369,8 @@ impl RunOptions {
             pins: sending.pin.clone(),
             mix,
             commands: work.command.clone(),
+            consume: work.consume.clone().map(|command| (command, work.consumers as usize)),
+            preload_command: work.preload_command.clone(),
             rates,
             objective: self.objectives.meant(search.find_max),
             distribution: Distribution::new(shape.parse()?, work.keys),
@@ -344,7 +385,7 @@ impl RunOptions {
             replay,
             replay_preload: None,
             reply_timeout: length.reply_timeout,
-            preload: work.preload || work.preload_only,
+            preload: work.preload || work.preload_only || work.preload_command.is_some(),
             preload_only: work.preload_only,
             against: None,
             search: find_max.then_some(SearchSettings { length: duration, start_rate, precision }),
@@ -352,17 +393,30 @@ impl RunOptions {
     }
 }
 
+/// The servers that get the load.
+struct Resolved {
+    targets: Vec<Target>,
+    primary: Option<PrimaryFinder>,
+    shards: Option<Shards>,
+    login: Login,
+}
+
 impl ServerOptions {
-    fn resolve(&self) -> Result<(Vec<Target>, Option<PrimaryFinder>, Login), Refused> {
-        let (targets, login) = resolve(&self.targets, &self.login).map_err(Refused::Targets)?;
+    fn resolve(&self) -> Result<Resolved, Refused> {
+        let (mut targets, login) = resolve(&self.targets, &self.login).map_err(Refused::Targets)?;
         if login.password.is_some() && self.protocol == Protocol::Memcached {
             return Err(Refused::NoPasswords);
         }
-        if !self.primary {
-            return Ok((targets, None, login));
+        let (mut primary, mut shards) = (None, None);
+        if self.cluster {
+            let (slots, primaries) = Shards::ask(&targets[0], &login).map_err(Refused::Targets)?;
+            (shards, targets) = (Some(slots), primaries);
+        } else if self.primary || self.sentinel.is_some() {
+            let (finder, found) =
+                PrimaryFinder::start(&targets, &login, self.sentinel.clone()).map_err(Refused::Targets)?;
+            (primary, targets) = (Some(finder), vec![found]);
         }
-        let (finder, primary) = PrimaryFinder::start(&targets, &login).map_err(Refused::Targets)?;
-        Ok((vec![primary], Some(finder), login))
+        Ok(Resolved { targets, primary, shards, login })
     }
 }
 

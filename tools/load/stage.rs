@@ -20,6 +20,8 @@ pub(crate) struct Stage<'a> {
     pub(crate) count_from: Instant,
     /// End of the measurement; `None` if the plan ends by itself.
     pub(crate) until: Option<Instant>,
+    /// For how long an open loop may go on beyond its end, while the server is behind.
+    pub(crate) overrun: Duration,
     /// Length of the intervals in which counters are reported.
     pub(crate) interval: Duration,
     /// Set to end the stage early.
@@ -72,6 +74,11 @@ impl Measurement {
 
     pub(crate) const fn end(&mut self, at: Instant) {
         self.until = Some(at);
+    }
+
+    /// Whether a server that has taken this time for the outstanding requests is not behind.
+    pub(crate) fn is_usual(&self, time: Duration) -> bool {
+        time <= Duration::from_millis(1) + 2 * self.least_latency.unwrap_or_default()
     }
 
     /// Whether a request that was due at this time counts.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::report::{BANDS_PER_DECADE, OpenLoop, Part, Phase, Probe, Slice};
+use crate::report::{BANDS_PER_DECADE, OpenLoop, Part, Phase, Probe, Slice, samples_min};
 use hdrhistogram::Histogram;
 
 use crate::load::counters::{Counters, Replies, latency_us, percentiles_us};
@@ -89,6 +89,7 @@ pub(crate) fn counted(sum: &Counters, duration: Duration, operations: &[String],
             short_of_rate: (all.in_time() as f64) < ANSWERED_MIN * sum.due as f64,
         }),
         percentiles_us: percentiles_us(&all.latency_ns),
+        generator_latency_us: sum.unread.as_secs_f64() * 1e6 / all.latency_ns.len().max(1) as f64,
         ..Phase::default()
     }
 }
@@ -121,6 +122,15 @@ pub(crate) fn slice(all: &Replies, at: Duration, length: Duration, server_cpu_us
         errors: all.of(Outcome::Error),
         server_cpu_us_per_operation: server_cpu_us,
     }
+}
+
+/// A percentile of latencies that are given with their counts: the highest one with its share of them above it.
+pub(crate) fn percentile_us(mut latencies_ns: Vec<(u64, u64)>, quantile: f64) -> f64 {
+    latencies_ns.sort();
+    let mut above = latencies_ns.iter().map(|(_, count)| count).sum::<u64>() / samples_min(quantile);
+    let at =
+        latencies_ns.iter().rfind(|(_, count)| above.checked_sub(*count).map(|rest| above = rest).is_none());
+    at.map_or(0.0, |(nanos, _)| *nanos as f64 / 1e3)
 }
 
 /// The numbers of latencies by the upper ends of their bands.

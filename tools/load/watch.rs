@@ -78,7 +78,7 @@ impl<'w> Watch<'w> {
         let log = log.map(|LogFile { file, serializer }| {
             let now = SystemTime::now();
             IntervalLogWriterBuilder::new()
-                .add_comment("[Latencies in nanoseconds, by operation, written by annulus-load]")
+                .add_comment("[Latencies in nanoseconds, by operation and in all, written by annulus-load]")
                 .with_start_time(now)
                 .with_base_time(now)
                 .with_max_value_divisor(MAX_VALUE_DIVISOR)
@@ -163,14 +163,13 @@ impl<'w> Watch<'w> {
 
     fn log_interval(&mut self, length: Duration, counters: &Counters) {
         let Some(log) = &mut self.log else { return };
-        for (place, name) in self.operations.iter().enumerate() {
-            let replies = counters.of_operation(place);
-            let written = log.write_histogram(
-                &replies.latency_ns,
-                self.seen_until - self.began,
-                length,
-                Tag::new(name),
-            );
+        let each = self
+            .operations
+            .iter()
+            .enumerate()
+            .map(|(place, it)| (counters.of_operation(place), Tag::new(it)));
+        for (replies, tag) in each.chain([(counters.all(), None)]) {
+            let written = log.write_histogram(&replies.latency_ns, self.seen_until - self.began, length, tag);
             if let Err(error) = written {
                 self.log_failed.get_or_insert(match error {
                     IntervalLogWriterError::IoError(error) => error.to_string(),

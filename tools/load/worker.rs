@@ -6,6 +6,7 @@
 //! connection ends the stage, or is left out until it is replaced; earlier counters are kept.
 
 mod recorded;
+mod sharded;
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 use mio::event::Event;
 use mio::{Events, Poll, Registry, Token};
 
-use crate::load::connection::{Broken, Connection, Read, ReadBuffer, Times};
+use crate::load::connection::{Broken, Connection, Kind, Read, ReadBuffer, Times, UnderWay};
 use crate::load::counters::{Counters, Shape};
 use crate::load::dialect::{Dialect, Outcome};
 use crate::load::explain::Absences;
@@ -26,8 +27,10 @@ use crate::load::plan::{Plan, Requests};
 use crate::load::reconnect::{Missing, Replacements};
 use crate::load::schedule::{LATE, Schedule};
 use crate::load::served::Served;
+use crate::load::shards::Shards;
 use crate::load::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
 use recorded::Replaying;
+use sharded::Sharded;
 
 /// Maximum number of reads from one connection before others have their turn.
 const READS_PER_TURN_MAX: usize = 16;
@@ -44,6 +47,10 @@ pub(crate) struct ConnectionLimits {
     /// Maximum number of outstanding requests per connection in an open loop.
     pub(crate) outstanding_max: usize,
     pub(crate) reply_timeout: Duration,
+    /// Whether a lost connection is replaced.
+    pub(crate) keeps_going: bool,
+    /// Number of requests after which a connection is closed and replaced, if it is.
+    pub(crate) requests_max: Option<u32>,
 }
 
 /// A thread's share of the connections, and its counters.
@@ -86,6 +93,14 @@ pub(crate) struct Worker<'a, D> {
     pub(crate) replaced: Vec<usize>,
     /// When the last connection was lost.
     idle_since: Option<Instant>,
+    /// Number of the connections that were closed on purpose, and are being replaced.
+    renewing: usize,
+    /// With `--cluster`.
+    sharded: Option<Sharded>,
+    /// During an overrun, the time before which all requests must be answered.
+    awaited: Option<Instant>,
+    /// When the loop last learnt of replies.
+    polled_at: Instant,
 }
 
 impl<'a, D: Dialect> Worker<'a, D> {
@@ -125,7 +140,16 @@ impl<'a, D: Dialect> Worker<'a, D> {
             replacements,
             replaced: Vec::new(),
             idle_since: None,
+            renewing: 0,
+            sharded: None,
+            awaited: None,
+            polled_at: Instant::now(),
         })
+    }
+
+    /// Lets it send each request to the primary of its key.
+    pub(crate) fn shard(&mut self, shards: Shards) {
+        self.sharded = Some(Sharded { shards, moved: Vec::new() });
     }
 
     /// Adds a connection.
@@ -151,9 +175,12 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.counters = Counters::new(stage.shape);
         self.measurement = Measurement::from(stage.count_from);
         (self.counting, self.interval, self.cut_at) = (false, 0, Some(stage.count_from));
-        let driven = self.drive(stage, tell);
+        let (mut driven, mut until) = (self.drive(stage, tell), stage.until);
+        if driven.is_ok() && self.outstanding > 0 && !stage.overrun.is_zero() {
+            (driven, until) = (self.overrun(stage, tell), None);
+        }
         let now = Instant::now();
-        let at = stage.until.map_or(now, |until| until.min(now));
+        let at = until.map_or(now, |until| until.min(now));
         self.measurement.end(at);
         // Requests that came due during the last turn are still sent, but none that is due at the end itself.
         let driven = driven.and_then(|()| self.send_due(at - Duration::from_micros(1), now));
@@ -177,6 +204,23 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let _ = tell.send(WorkerMessage::Ended { worker, at, drained_at, failed });
     }
 
+    /// Goes on with the schedule until the server has caught up. Otherwise the requests that would be due during a
+    /// stall at the end of a short stage would be omitted.
+    fn overrun(&mut self, stage: &Stage<'_>, tell: &Sender<WorkerMessage>) -> Result<(), Failed> {
+        let stage = Stage { until: Some(Instant::now() + stage.overrun), ..*stage };
+        if stage.plan == Plan::MixOf {
+            self.requests.plan = Plan::Borrowed;
+        }
+        loop {
+            let since = *self.awaited.insert(Instant::now());
+            let driven = self.drive(&stage, tell);
+            self.awaited = None;
+            if driven.is_err() || self.measurement.is_usual(since.elapsed()) {
+                return driven;
+            }
+        }
+    }
+
     /// Waits for the outstanding replies, which are the slowest of a stage, unless the run is aborted.
     fn drain(&mut self, stage: &Stage<'_>, tell: &Sender<WorkerMessage>) -> Result<(), Failed> {
         if self.outstanding == 0 || self.abort.load(Ordering::Relaxed) {
@@ -197,6 +241,12 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let mut events = Events::with_capacity(1024);
         loop {
             let now = Instant::now();
+            if self.renewing > 0 && self.is_given_up(now) {
+                return Err(Failed::Target(
+                    0,
+                    Broken::Silent(self.connection_limits.reply_timeout.as_millis()),
+                ));
+            }
             if self.is_over(stage, now) {
                 return Ok(());
             }
@@ -212,6 +262,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(Failed::Loop(error)),
             }
+            self.polled_at = Instant::now();
             if events.is_empty() {
                 // Yields, so that a server on the same core is not delayed by this busy loop.
                 thread::yield_now();
@@ -230,11 +281,21 @@ impl<'a, D: Dialect> Worker<'a, D> {
             return true;
         }
         if let Some(replaying) = &self.replaying {
-            return self.outstanding == 0 && replaying.is_finished()
+            return replaying.is_finished() && self.is_answered(now)
                 || stage.until.is_some_and(|until| now >= until);
         }
-        let more_due = self.schedule.is_some() && self.requests.more();
-        stage.until.map_or(self.outstanding == 0 && !more_due, |until| now >= until)
+        let is_awaited = |since| {
+            self.connections
+                .iter()
+                .flatten()
+                .any(|it| it.lost().next().is_some_and(|it| it.times.due < since))
+        };
+        if self.awaited.is_some_and(|since| !is_awaited(since)) {
+            return true;
+        }
+        let more_due = (self.schedule.is_some() || self.renewing > 0) && self.requests.more();
+        let may_overrun = self.schedule.is_some() && !stage.overrun.is_zero();
+        stage.until.map_or_else(|| !more_due && (may_overrun || self.is_answered(now)), |until| now >= until)
     }
 
     /// Whether all connections are lost, and none was replaced within the reply timeout.
@@ -251,7 +312,10 @@ impl<'a, D: Dialect> Worker<'a, D> {
         {
             let registered = connection.socket.register(&self.registry, Token(number));
             registered.map_err(Failed::Loop)?;
-            self.replaced.push(connection.target);
+            match self.renewing {
+                0 => self.replaced.push(connection.target),
+                _ => self.renewing -= 1,
+            }
             self.connections[number] = Some(connection);
             self.live += 1;
             let sent = self.send(number);
@@ -267,6 +331,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let wait = wake_at.map_or(WAIT_MAX, |wake_at| WAIT_MAX.min(wake_at.saturating_duration_since(now)));
         let due = self.schedule.as_ref().map(|schedule| schedule.due().saturating_duration_since(now));
         match due.or_else(|| Some(self.replaying.as_ref()?.pause(now, self.outstanding))) {
+            _ if self.renewing > 0 => Duration::ZERO,
             Some(pause) if pause < TIMER => Duration::ZERO,
             Some(pause) => wait.min(pause - TIMER / 2),
             None => wait,
@@ -300,14 +365,27 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.outstanding -= connection.outstanding;
         connection.lost().for_each(|lost| self.requests.settle(lost));
         give_up(&connection, &self.measurement, &mut self.counters, Instant::now());
-        let Some(replacements) = &self.replacements else { return Err(Failed::Target(target, reason)) };
+        if !self.connection_limits.keeps_going {
+            return Err(Failed::Target(target, reason));
+        }
         self.losses.push(Loss { target, reason, requests: connection.outstanding });
-        self.idle_since = Some(Instant::now());
-        let Connection { stream, to_preload, .. } = connection;
-        // The receiver exists as long as the run.
-        let _ =
-            replacements.missing.send(Missing { worker: self.number, number, target, stream, to_preload });
+        self.replace(number, connection);
         Ok(())
+    }
+
+    /// Closes a connection that has left its place, and asks for another.
+    fn replace(&mut self, number: usize, Connection { target, stream, to_preload, .. }: Connection<D>) {
+        self.idle_since = Some(Instant::now());
+        if let Some(replacements) = &self.replacements {
+            // The receiver exists as long as the run.
+            let _ = replacements.missing.send(Missing {
+                worker: self.number,
+                number,
+                target,
+                stream,
+                to_preload,
+            });
+        }
     }
 
     fn look_for_silence(&mut self, now: Instant) -> Result<(), Failed> {
@@ -318,8 +396,12 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let timeout = self.connection_limits.reply_timeout;
         self.look_at = now + LOOK_MAX.min(timeout / 8);
         for number in 0..self.connections.len() {
-            let Some(connection) = &self.connections[number] else { continue };
-            if connection.outstanding > 0 && now.saturating_duration_since(connection.heard_at) >= timeout {
+            let Some(connection) = &mut self.connections[number] else { continue };
+            // What it waits for may be still to come.
+            if connection.waits() && self.replaying.as_ref().is_some_and(|it| !it.is_finished()) {
+                connection.heard_at = now;
+            }
+            if connection.lacks_reply() && now.saturating_duration_since(connection.heard_at) >= timeout {
                 self.tend(number, Err(Broken::Silent(timeout.as_millis())))?;
             }
         }
@@ -358,7 +440,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
     /// Processes the replies that were read from a connection, and prepares the requests that follow.
     fn take_replies(&mut self, number: usize, served: &Served) -> Result<(), Broken> {
         let now = Instant::now();
-        let (mut succeeded, mut counted) = (false, false);
+        let (mut succeeded, mut counted) = (false, 0);
         let Some(connection) = &mut self.connections[number] else { return Ok(()) };
         let outstanding = connection.outstanding;
         let mut rest = self.buffer.filled();
@@ -380,9 +462,21 @@ impl<'a, D: Dialect> Worker<'a, D> {
                     &self.absences,
                 );
             }
-            if answered.writes_next && reply.outcome != Outcome::Error {
-                self.requests.write_read(connection, answered);
-                continue;
+            match (answered.kind, reply.outcome) {
+                (_, Outcome::Error) => {
+                    // Two primaries may name each other for a while.
+                    let is_young = now - answered.times.sent < self.connection_limits.reply_timeout;
+                    let sharded = self.sharded.as_mut().filter(|_| is_young);
+                    if sharded.is_some_and(|it| it.redirects(answered, &connection.dialect.describe(bytes))) {
+                        continue;
+                    }
+                }
+                (Kind::Plain, _) => {}
+                (Kind::WritesNext, _) => {
+                    self.requests.encode(connection, UnderWay { kind: Kind::Plain, ..answered });
+                    continue;
+                }
+                (Kind::Wait, _) => connection.end_wait(now),
             }
             self.requests.settle(&answered);
             succeeded |= reply.outcome != Outcome::Error;
@@ -390,7 +484,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             if !self.measurement.counts(answered.times.due) {
                 continue;
             }
-            counted = true;
+            counted += 1;
             let is_overdue = self.measurement.is_overdue(answered.times.due, now);
             self.counters.record(connection.target, &answered, reply.outcome, now, is_overdue);
             if self.counters.first_error.is_none()
@@ -403,25 +497,42 @@ impl<'a, D: Dialect> Worker<'a, D> {
             served.note(now);
         }
         self.outstanding -= outstanding - connection.outstanding;
-        self.counters.reads += u64::from(counted);
+        self.counters.reads += u64::from(counted > 0);
+        self.counters.unread += (now - self.polled_at) * counted;
+        if self.counting && rest.len() == self.buffer.filled().len() {
+            // A long reply waits for the work on its earlier parts.
+            let began = std::mem::replace(&mut self.polled_at, Instant::now());
+            self.counters.unread += self.polled_at - began;
+        }
         parsed?;
         connection.keep(rest.len(), &mut self.buffer)
     }
 
     /// Writes the output of a connection. In a closed loop, encodes the next requests first.
     fn send(&mut self, number: usize) -> Result<(), Broken> {
+        self.fill_group(number);
         let Some(connection) = &mut self.connections[number] else { return Ok(()) };
-        if self.schedule.is_none() {
+        let is_spent =
+            self.connection_limits.requests_max.is_some_and(|most| connection.given() >= most as usize);
+        if is_spent && self.requests.more() {
+            if let Some(connection) = self.connections[number].take_if(|it| it.outstanding == 0) {
+                (self.live, self.renewing) = (self.live - 1, self.renewing + 1);
+                self.replace(number, connection);
+            }
+        } else if self.schedule.is_none() && self.sharded.is_none() {
             let encoded = self.requests.fill(connection);
             self.outstanding += encoded;
         }
-        if connection.output.is_empty() { Ok(()) } else { connection.flush() }
+        self.connections[number].as_mut().filter(|it| !it.output.is_empty()).map_or(Ok(()), Connection::flush)
     }
 
     /// Sends the requests that are scheduled `until` this time, regardless of outstanding ones.
     fn send_due(&mut self, until: Instant, now: Instant) -> Result<(), Failed> {
-        let Some(schedule) = &mut self.schedule else { return self.send_recorded(until, now) };
-        while schedule.due() <= until && self.touched.len() < DUE_PER_TURN_MAX && self.live > 0 {
+        self.send_recorded(until, now)?;
+        while let Some(schedule) = self.schedule.as_mut().filter(|schedule| schedule.due() <= until)
+            && self.touched.len() < DUE_PER_TURN_MAX
+            && self.live > 0
+        {
             let number = self.next_connection % self.connections.len();
             let Some(connection) = &mut self.connections[number] else {
                 self.next_connection = number + 1;
@@ -432,14 +543,13 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 break;
             }
             let times = Times { due: schedule.due(), sent: now };
-            self.requests.draw(connection, times);
-            self.outstanding += 1;
+            let request = self.requests.choose(connection, times);
             if self.measurement.counts(times.due) {
                 let late = now - times.due;
                 self.counters.sent(late, late > LATE);
             }
             schedule.advance();
-            self.touched.push(number);
+            self.enqueue(number, request, None);
             self.next_connection = number + 1;
         }
         self.send_touched()
@@ -447,8 +557,9 @@ impl<'a, D: Dialect> Worker<'a, D> {
 
     /// Writes the new requests, all of a connection in one write.
     fn send_touched(&mut self) -> Result<(), Failed> {
-        for touch in 0..self.touched.len() {
-            let number = self.touched[touch];
+        let mut touch = 0;
+        while let Some(&number) = self.touched.get(touch) {
+            touch += 1;
             let sent = self.send(number);
             self.tend(number, sent)?;
         }
@@ -464,7 +575,7 @@ fn give_up<D: Dialect>(
     counters: &mut Counters,
     now: Instant,
 ) {
-    for request in connection.lost().filter(|request| measurement.counts(request.times.due)) {
+    for request in connection.lost().filter(|it| measurement.counts(it.times.due) && it.kind != Kind::Wait) {
         counters.record_unanswered(connection.target, request, now);
     }
 }

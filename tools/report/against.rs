@@ -34,6 +34,20 @@ pub struct PairedFigure {
     pub fails: bool,
     /// The measurement; absent if there were too few samples.
     pub paired: Option<Paired>,
+    /// The percentile of all requests, if that has decided the verdict and the pairs have not.
+    #[serde(default)]
+    pub pooled: Option<Pooled>,
+}
+
+/// A percentile of all requests of each side, which stalls raise although they hit few slices.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Pooled {
+    /// That of A, in microseconds.
+    pub a: f64,
+    /// That of B.
+    pub b: f64,
+    /// The change.
+    pub change: f64,
 }
 
 /// The change of a figure within pairs of slices.
@@ -92,7 +106,9 @@ impl Against {
     /// The changes of some figures as a list, such as `p50 +9.8%, rate -8.9%`.
     pub(crate) fn changes(&self, is_wanted: impl Fn(&PairedFigure) -> bool) -> String {
         let named = |figure: &PairedFigure| {
-            Some(format!("{} {}", figure.title(), crate::readable::change(figure.paired.as_ref()?.change)))
+            let change =
+                figure.pooled.map(|it| it.change).or_else(|| Some(figure.paired.as_ref()?.change))?;
+            Some(format!("{} {}", figure.title(), crate::readable::change(change)))
         };
         self.figures
             .iter()

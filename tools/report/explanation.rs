@@ -31,6 +31,9 @@ pub struct Stages {
     pub queue: f64,
     /// It executed this request, earlier ones of its connection, or a long command of any client.
     pub execution: f64,
+    /// It was a transaction or a script, and waited for others that use one of its keys.
+    #[serde(default)]
+    pub contention: f64,
     /// It waited for other nodes.
     pub replicas: f64,
     /// It waited for its commit log.
@@ -44,12 +47,13 @@ pub struct Stages {
 impl Stages {
     /// The stages with their names, in the order of the fields.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, f64); 8] {
+    pub const fn named(&self) -> [(&'static str, f64); 9] {
         [
             ("generator", self.generator),
             ("socket", self.socket),
             ("queue", self.queue),
             ("execution", self.execution),
+            ("contention", self.contention),
             ("replicas", self.replicas),
             ("disk", self.disk),
             ("reply", self.reply),
@@ -98,6 +102,9 @@ pub struct SlowRequest {
     pub replica: Option<String>,
     /// The long command, its own or another client's, that took most of the stage `execution`.
     pub command: Option<String>,
+    /// The key that it waited for longest in the stage `contention`.
+    #[serde(default)]
+    pub key: Option<String>,
 }
 
 /// Something that happened on a node.

@@ -1,11 +1,12 @@
 //! Decides from pairs of slices whether B differs from A.
 //!
-//! Invariant: if the sides are alike, the probability that any figure is called different is at most [`CHANCE_MAX`],
-//! because the figures share it (Bonferroni). This module measures nothing.
+//! Invariant: if the sides are alike, the probability that the pairs call any figure different is at most
+//! [`CHANCE_MAX`], because the figures share it (Bonferroni). This module measures nothing.
 
 use hdrhistogram::Histogram;
 
-use crate::report::{Finding, PERCENTILES, Paired, PairedFigure, samples_min};
+use crate::load::summary::percentile_us;
+use crate::report::{Finding, PERCENTILES, Paired, PairedFigure, Pooled, samples_min};
 use crate::statistics::median;
 use crate::statistics::signed_rank::estimate;
 
@@ -15,6 +16,10 @@ pub(super) const CHANCE_MAX: f64 = 0.01;
 pub(super) const PAIRS_MIN: usize = 12;
 /// A smaller change is no difference: two processes of one program differ by about so much, and do so steadily.
 const CHANGE_MIN: f64 = 0.02;
+/// Stalls hit too few slices to move the typical change. A percentile of all requests differs if it is still so many
+/// times the other side's without so many of its worst slices. If hiccups of the machine hit both sides alike, and ones
+/// of twice the length are half as frequent, each of these has a chance below 0.4%.
+const STALLS: [(usize, f64); 3] = [(2, 4.0), (4, 2.0), (8, 1.25)];
 
 /// What one side did in one slice.
 pub(super) struct Sample {
@@ -49,8 +54,11 @@ pub(super) fn judge(pairs: &[[Sample; 2]], fail_above: Option<f64>) -> (Finding,
     values.iter_mut().for_each(|(_, values)| values.retain(|[a, b]| *a > 0.0 && *b > 0.0));
     let tested = values.iter().filter(|(_, values)| values.len() >= PAIRS_MIN).count();
     let chance = CHANCE_MAX / tested.max(1) as f64;
-    let figures: Vec<_> =
+    let mut figures: Vec<_> =
         values.iter().map(|(name, values)| figure(name, paired(values, chance), fail_above)).collect();
+    for (figure, (_, quantile)) in figures.iter_mut().zip(PERCENTILES) {
+        pooled(pairs, quantile).into_iter().for_each(|pooled| heed(figure, pooled, fail_above));
+    }
     let has = |finding| figures.iter().any(|figure| figure.verdict == finding);
     let verdict = match (has(Finding::Better), has(Finding::Worse)) {
         (true, true) => Finding::Mixed,
@@ -69,22 +77,35 @@ fn percentiles_us(pairs: &[[Sample; 2]], quantile: f64) -> Vec<[f64; 2]> {
         counts = [counts[0] + a.count, counts[1] + b.count];
         if counts.iter().all(|count| *count >= samples_min(quantile)) {
             let joined = |side: usize| pairs[first..=last].iter().map(move |pair| &pair[side]);
-            values.push([0, 1].map(|side| percentile_us(joined(side), counts[side], quantile)));
+            values.push([0, 1].map(|side| of_all(joined(side), quantile)));
             (first, counts) = (last + 1, [0, 0]);
         }
     }
     values
 }
 
-fn percentile_us<'a>(samples: impl Iterator<Item = &'a Sample>, count: u64, quantile: f64) -> f64 {
-    let mut latencies_ns: Vec<_> = samples.flat_map(|sample| &sample.latencies_ns).collect();
-    latencies_ns.sort();
-    let mut above = count / samples_min(quantile);
-    let at = latencies_ns
-        .into_iter()
-        .rev()
-        .find(|(_, count)| above.checked_sub(*count).map(|rest| above = rest).is_none());
-    at.map_or(0.0, |(nanos, _)| *nanos as f64 / 1e3)
+fn of_all<'a>(samples: impl Iterator<Item = &'a Sample>, quantile: f64) -> f64 {
+    percentile_us(samples.flat_map(|sample| &sample.latencies_ns).copied().collect(), quantile)
+}
+
+/// A percentile of all requests of each side, if chance does not explain their difference.
+fn pooled(pairs: &[[Sample; 2]], quantile: f64) -> Option<Pooled> {
+    let side = |side: usize| pairs.iter().map(move |pair| &pair[side]);
+    let has_enough = |place| side(place).map(|sample| sample.count).sum::<u64>() >= samples_min(quantile);
+    if pairs.len() < PAIRS_MIN || !has_enough(0) || !has_enough(1) {
+        return None;
+    }
+    let [a, b] = [0, 1].map(|place| of_all(side(place), quantile));
+    let (mut slower, quicker_us): (Vec<_>, _) =
+        if b > a { (side(1).collect(), a) } else { (side(0).collect(), b) };
+    let differs = STALLS.into_iter().any(|(left_out, factor)| {
+        let is_above = |(nanos, _): &&(u64, u64)| *nanos as f64 / 1e3 > factor * quicker_us;
+        slower.sort_by_cached_key(|it| {
+            it.latencies_ns.iter().filter(is_above).map(|(_, count)| count).sum::<u64>()
+        });
+        of_all(slower.iter().rev().skip(left_out).copied(), quantile) > factor * quicker_us
+    });
+    (differs && quicker_us > 0.0).then(|| Pooled { a, b, change: b / a - 1.0 })
 }
 
 /// The logarithms of the ratios are compared, so that it does not matter which side is called A.
@@ -113,7 +134,22 @@ fn figure(name: &str, paired: Option<Paired>, fail_above: Option<f64>) -> Paired
         }
     });
     let is_above = paired.as_ref().zip(fail_above).is_some_and(|(paired, limit)| paired.change.abs() > limit);
-    PairedFigure { name: name.to_owned(), verdict, fails: verdict == Finding::Worse && is_above, paired }
+    PairedFigure {
+        name: name.to_owned(),
+        verdict,
+        fails: verdict == Finding::Worse && is_above,
+        paired,
+        pooled: None,
+    }
+}
+
+/// Lets the difference of all requests decide a figure, unless the pairs have found that or something worse.
+fn heed(figure: &mut PairedFigure, pooled: Pooled, fail_above: Option<f64>) {
+    let verdict = if pooled.change > 0.0 { Finding::Worse } else { Finding::Better };
+    let fails = fail_above.is_some_and(|limit| pooled.change > limit);
+    if fails && !figure.fails || figure.verdict != verdict && figure.verdict != Finding::Worse {
+        (figure.verdict, figure.fails, figure.pooled) = (verdict, fails, Some(pooled));
+    }
 }
 
 #[cfg(test)]
@@ -170,9 +206,26 @@ mod tests {
                     .collect::<Vec<_>>(),
             )
         };
-        assert_eq!(failed(1.5, 0.05).1, ["p50", "p90", "p99", "rate", "server_cpu"]);
+        assert_eq!(failed(1.5, 0.05).1, ["p50", "p90", "p99", "p99.9", "p99.99", "rate", "server_cpu"]);
         assert_eq!(failed(1.5, 0.9), (Finding::Worse, Vec::new()));
         assert_eq!(failed(0.5, 0.05), (Finding::Better, Vec::new()));
+    }
+
+    #[test]
+    fn stalls_that_recur_are_found_and_one_hiccup_is_not() {
+        let judged = |period: usize, side: usize| {
+            let sample = |is_stalled: bool| Sample {
+                latencies_ns: vec![(20_000, 40), (900_000, if is_stalled { 400 } else { 0 })],
+                count: if is_stalled { 440 } else { 40 },
+                rate: None,
+                cpu_us: None,
+            };
+            let pair = |number: usize| [0, 1].map(|it| sample(it == side && number.is_multiple_of(period)));
+            let (verdict, figures) = judge(&(0..100).map(pair).collect::<Vec<_>>(), Some(0.05));
+            (verdict, figures[2].fails)
+        };
+        assert_eq!([judged(34, 1), judged(34, 0)], [(Finding::Worse, true), (Finding::Better, false)]);
+        assert_eq!(judged(50, 1), (Finding::NoDifference, false));
     }
 
     #[test]

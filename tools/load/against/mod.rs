@@ -2,47 +2,30 @@
 //!
 //! Invariant: only one side is under load at a time, and each keeps its connections for the whole run. Both draw their
 //! requests from the same seeds. The first failure of either side ends the run, and its slice is not compared.
+//! In an open loop, a slice overruns until its server has caught up, in all for at most the length of a side.
 
 mod judgement;
 mod options;
 mod total;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use fastrand::Rng;
 
-use crate::Protocol;
 use crate::load::cores::can_pin;
-use crate::load::dialect::{Dialect, Memcached, Native, Resp};
 use crate::load::environment::Beginning;
-use crate::load::inserts::Inserts;
 use crate::load::mix::Mix;
 use crate::load::plan::{Plan, Shared};
-use crate::load::pool::{Failure, StagePlan, StageResult, WorkerPool};
+use crate::load::pool::{Failure, StagePlan, StageResult};
+use crate::load::protocols::{Pool, connect};
 use crate::load::settings::{Settings, Until};
 use crate::load::stop::Stop;
 use crate::load::watch::Watch;
-use crate::report::{Against, Environment, Report, TargetLoss};
+use crate::report::{Against, Environment, Report};
 use judgement::{CHANCE_MAX, Sample, judge};
 pub(crate) use options::{AgainstOptions, AgainstSettings};
 use total::Total;
-
-/// The connections of a side, whatever its protocol.
-trait Pool {
-    fn run(&mut self, stage_plan: &StagePlan, watch: &mut Watch<'_>) -> StageResult;
-    fn losses(&self) -> Vec<TargetLoss>;
-}
-
-impl<D: Dialect> Pool for WorkerPool<'_, D> {
-    fn run(&mut self, stage_plan: &StagePlan, watch: &mut Watch<'_>) -> StageResult {
-        Self::run(self, stage_plan, watch)
-    }
-
-    fn losses(&self) -> Vec<TargetLoss> {
-        Self::losses(self)
-    }
-}
 
 /// A or B, and its results so far.
 struct Contender<'a> {
@@ -52,12 +35,15 @@ struct Contender<'a> {
     pool: Option<Box<dyn Pool + 'a>>,
     total: Total,
     report: Report,
+    /// The requests of `--requests` that it has not sent, and the time for which its slices may still overrun.
+    requests_left: u64,
+    overrun_left: Duration,
 }
 
 /// Runs both sides. Returns the report of A with that of B in it, even if they fail.
 pub(crate) fn run(a: &Settings, against: &AgainstSettings, stop: &Stop, watch: &mut Watch<'_>) -> Report {
     let beginning = Beginning::now();
-    let shared = [(); 2].map(|()| Shared { inserts: Inserts::from(a.load.keys), budget: AtomicU64::new(0) });
+    let shared = [(); 2].map(|()| Shared::new(a.load.keys));
     let gets = Mix::gets();
     let mut sides = [Contender::new('A', a, &shared[0]), Contender::new('B', &against.b, &shared[1])];
     let mut pairs = Vec::new();
@@ -91,41 +77,21 @@ fn alternate(
     pairs: &mut Vec<[Sample; 2]>,
     watch: &mut Watch<'_>,
 ) -> Result<(), Failure> {
-    let Settings { preload, warm_up, until, load, .. } = sides[0].settings;
-    let stage_plan = |plan, length| StagePlan {
-        plan,
-        rate: load.rate_per_second,
-        warm_up: Duration::ZERO,
-        length,
-        objective: None,
-    };
+    let Settings { preload, warm_up, load, .. } = sides[0].settings;
     for side in sides.iter_mut().filter(|_| *preload) {
-        let staged =
-            side.run("preloading", &StagePlan { rate: None, ..stage_plan(Plan::Preload, None) }, watch);
+        let staged = side.run("preloading", &StagePlan::new(Plan::Preload, None), watch);
         side.report.preload = staged.phase;
         staged.failure.map_or(Ok(()), Err)?;
     }
     for side in sides.iter_mut().filter(|_| !warm_up.is_zero()) {
-        let stage_plan = StagePlan { warm_up: *warm_up, ..stage_plan(Plan::Mix, Some(Duration::ZERO)) };
+        let stage_plan = StagePlan::warming_up(*warm_up, load.rate_per_second);
         side.run("warming up", &stage_plan, watch).failure.map_or(Ok(()), Err)?;
     }
-    for (number, order) in (0..u64::from(slices)).zip(orders(load.seed)) {
+    for (number, order) in (0..slices).zip(orders(load.seed)) {
         let mut pair = [None, None];
         for place in order {
-            let side = &mut sides[place];
-            let stage_plan = match *until {
-                Until::Answered(requests) => {
-                    let is_larger = number < requests % u64::from(slices);
-                    side.shared
-                        .budget
-                        .store(requests / u64::from(slices) + u64::from(is_larger), Ordering::Relaxed);
-                    stage_plan(Plan::MixOf, None)
-                }
-                Until::Elapsed(length) => stage_plan(Plan::Mix, Some(length / slices)),
-                Until::Replayed(_) => unreachable!("--against conflicts with --replay"),
-            };
-            let staged = side.run(&format!("{}/{slices}", number + 1), &stage_plan, watch);
-            pair[place] = staged.phase.map(|phase| side.total.add(&phase, staged.sum));
+            let staged = sides[place].run_slice(number, slices, watch);
+            pair[place] = staged.phase.map(|phase| sides[place].total.add(&phase, staged.sum));
             staged.failure.map_or(Ok(()), Err)?;
         }
         if let [Some(a), Some(b)] = pair {
@@ -146,23 +112,50 @@ impl<'a> Contender<'a> {
     fn new(name: char, settings: &'a Settings, shared: &'a Shared) -> Self {
         let report =
             Report { label: settings.label.clone(), load: settings.load.clone(), ..Report::default() };
-        Self { name, settings, shared, pool: None, total: Total::default(), report }
+        let (requests_left, overrun_left) = match (settings.until, settings.load.rate_per_second) {
+            (Until::Answered(requests), rate) => {
+                let length = rate.and_then(|rate| Duration::try_from_secs_f64(requests as f64 / rate).ok());
+                (requests, length.unwrap_or_default())
+            }
+            (Until::Elapsed(length), Some(_)) => (0, length),
+            _ => (0, Duration::ZERO),
+        };
+        Self {
+            name,
+            settings,
+            shared,
+            pool: None,
+            total: Total::default(),
+            report,
+            requests_left,
+            overrun_left,
+        }
     }
 
     fn connect(&mut self, gets: &'a Mix, stop: &'a Stop) -> Result<(), Failure> {
-        let Self { settings, shared, .. } = *self;
-        let (level, user) = (settings.level, settings.user.as_deref());
-        self.pool = Some(match settings.protocol {
-            Protocol::Resp => {
-                let resp = Resp::new(level, settings.wait).of_user(user);
-                Box::new(WorkerPool::connect(settings, &resp, shared, gets, stop)?)
-            }
-            Protocol::Memcached => Box::new(WorkerPool::connect(settings, &Memcached, shared, gets, stop)?),
-            Protocol::Native => {
-                Box::new(WorkerPool::connect(settings, &Native::new(level, user), shared, gets, stop)?)
-            }
-        });
+        self.pool = Some(connect(self.settings, self.shared, gets, stop)?);
         Ok(())
+    }
+
+    fn run_slice(&mut self, number: u32, slices: u32, watch: &mut Watch<'_>) -> StageResult {
+        let (rate, after) = (self.settings.load.rate_per_second, u64::from(slices - number - 1));
+        let requests = self.requests_left.div_ceil(after + 1);
+        let lent = (self.requests_left - requests).saturating_sub(after);
+        self.shared.budget.store(requests, Ordering::Relaxed);
+        self.shared.later.store(lent, Ordering::Relaxed);
+        let (plan, length) = match self.settings.until {
+            Until::Elapsed(length) => (Plan::Mix, Some(length / slices)),
+            _ => (Plan::MixOf, None),
+        };
+        let stage_plan = StagePlan { length, overrun: self.overrun_left, ..StagePlan::new(plan, rate) };
+        let staged = self.run(&format!("{}/{slices}", number + 1), &stage_plan, watch);
+        self.requests_left -= requests + lent - self.shared.later.load(Ordering::Relaxed);
+        // Every slice overruns by about one latency, which says nothing of a backlog.
+        let usual_s = length.map_or(requests as f64 / rate.unwrap_or(1.0), |length| length.as_secs_f64())
+            + 2e-9 * staged.sum.all().latency_ns.min() as f64;
+        let beyond_s = staged.phase.as_ref().map_or(0.0, |phase| phase.duration_ms / 1e3 - usual_s);
+        self.overrun_left = self.overrun_left.saturating_sub(Duration::from_secs_f64(beyond_s.max(0.0)));
+        staged
     }
 
     fn run(&mut self, title: &str, stage_plan: &StagePlan, watch: &mut Watch<'_>) -> StageResult {

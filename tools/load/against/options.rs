@@ -30,7 +30,7 @@ pub(crate) struct AgainstOptions {
         value_delimiter = ',',
         value_name = "HOST:PORT",
         conflicts_with_all = [
-            "find_max", "replay", "explain", "slowest", "probe", "hdr_log", "interval", "preload_only",
+            "find_max", "replay", "explain", "slowest", "probe", "hdr_log", "interval", "preload_only", "consume",
         ]
     )]
     against: Vec<String>,
@@ -78,6 +78,8 @@ impl RunOptions {
         let servers = ServerOptions {
             targets: options.against.clone(),
             primary: false,
+            sentinel: None,
+            cluster: false,
             protocol: options.against_protocol.unwrap_or(self.servers.protocol),
             level: options.against_level.or(self.servers.level),
             server_pids: options.against_pid.clone(),

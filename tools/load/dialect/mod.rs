@@ -1,9 +1,9 @@
 //! Protocols of the generator: encode requests, and find the end of the next reply.
 //!
 //! A new protocol needs an implementation of [`Dialect`] in a file of its own, a variant of `Protocol`, and a match arm
-//! where the run starts. Invariant: encoding appends, and allocates only by growing the buffer. Parsing looks only at
-//! the given slice and returns `None` until the reply is complete. A dialect neither uses sockets nor counts replies.
-//! Each connection has its own, so it can number requests.
+//! in `protocols`. Invariant: encoding appends, and allocates only by growing the buffer. Parsing returns `None`
+//! until the reply is complete, and then gets the same bytes with further ones. A dialect neither uses sockets nor
+//! counts replies. Each connection has its own, so it can number requests.
 
 mod memcached;
 mod native;
@@ -37,6 +37,8 @@ pub(crate) struct Recorded {
     /// The database that must be selected before it, and the one that it selects.
     pub(crate) database: Option<u32>,
     pub(crate) selects: Option<u32>,
+    /// Whether it blocks until something happens.
+    pub(crate) waits: bool,
 }
 
 /// The result in a reply.
@@ -92,6 +94,11 @@ pub(crate) trait Dialect: Clone + Send {
 
     /// The reply at the start of `bytes`; `None` while it is incomplete.
     fn reply(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed>;
+
+    /// The length of the beginning of an incomplete reply that is not needed any more. The next bytes lack it.
+    fn forget_beginning(&mut self) -> usize {
+        0
+    }
 
     /// The text of an error reply: its first line.
     fn describe(&self, reply: &[u8]) -> String {

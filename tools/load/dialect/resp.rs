@@ -1,6 +1,6 @@
-//! RESP2, the protocol of Redis: commands as arrays of bulk strings.
+//! RESP, the protocol of Redis, in its versions 2 and 3: commands as arrays of bulk strings.
 //!
-//! Invariant: a reply is complete only with its last byte.
+//! Invariant: a reply is complete only with its last byte, and each of its complete elements is parsed once.
 
 use std::collections::VecDeque;
 
@@ -22,6 +22,19 @@ pub(crate) struct Resp {
     expected: VecDeque<usize>,
     /// The selected database.
     database: u32,
+    is_version_3: bool,
+    parsed: Parsed,
+}
+
+/// How far the replies of the oldest operation have been parsed.
+#[derive(Clone, Copy, Default)]
+struct Parsed {
+    bytes: usize,
+    /// Number of replies that have begun, and of the elements that the last one still lacks.
+    replies: usize,
+    missing: usize,
+    /// That of the last reply, or an error if any has contained one.
+    outcome: Option<Outcome>,
 }
 
 impl Resp {
@@ -30,29 +43,31 @@ impl Resp {
         Self { user: user.map(String::from), ..self }
     }
 
+    /// The same dialect in this database, and possibly in version 3.
+    pub(crate) fn in_database(self, database: u32, is_version_3: bool) -> Self {
+        Self { database, is_version_3, ..self }
+    }
+
     pub(crate) fn new(level: Option<Level>, wait: Option<u8>) -> Self {
         Self { level, wait, ..Self::default() }
     }
 
-    /// Parses the reply to one command.
+    /// Goes on with so many replies, which count as one.
     #[inline]
-    fn single(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
-        let Some((&kind, rest)) = bytes.split_first() else { return Ok(None) };
-        let outcome = match kind {
-            b'$' if rest.first() != Some(&b'-') => return bulk(rest),
-            b'*' if rest.first() != Some(&b'-') => return array(bytes),
-            b'$' | b'_' | b'*' => Outcome::Miss,
-            b'+' | b':' => Outcome::Stored,
-            b'-' => Outcome::Error,
-            _ => return Err(Malformed),
-        };
-        let Some(first_bytes) = line_bytes(bytes) else { return Ok(None) };
-        if self.greetings > 0 {
-            self.greetings -= 1;
-        } else if self.wait.is_some() && matches!(kind, b'+' | b':' | b'-') {
-            return self.waited(bytes, first_bytes, outcome);
+    fn replies(&mut self, bytes: &[u8], replies: usize) -> Result<Option<Reply>, Malformed> {
+        let parsed = &mut self.parsed;
+        while parsed.missing > 0 || parsed.replies < replies {
+            let Some((length, children, outcome)) = element(&bytes[parsed.bytes..])? else { return Ok(None) };
+            let is_first = parsed.missing == 0;
+            if outcome == Outcome::Error || is_first && parsed.outcome != Some(Outcome::Error) {
+                parsed.outcome = Some(outcome);
+            }
+            parsed.replies += usize::from(is_first);
+            parsed.missing = parsed.missing.saturating_sub(1) + children;
+            parsed.bytes += length;
         }
-        Ok(Some(Reply { bytes: first_bytes, outcome, answers: None }))
+        let Parsed { bytes, outcome, .. } = std::mem::take(parsed);
+        Ok(Some(Reply { bytes, outcome: outcome.unwrap_or(Outcome::Stored), answers: None }))
     }
 
     /// Parses the reply to a write, which has a length of `first_bytes`, and to the WAIT after it.
@@ -85,7 +100,14 @@ impl Dialect for Resp {
             output.extend_from_slice(b"*2\r\n$11\r\nCONSISTENCY\r\n");
             push_bulk(output, level.name().as_bytes());
         }
-        self.greetings = usize::from(password.is_some()) + usize::from(self.level.is_some());
+        if self.is_version_3 {
+            push_command(output, &["HELLO", "3"]);
+        }
+        if self.database > 0 {
+            push_command(output, &["SELECT", itoa::Buffer::new().format(self.database)]);
+        }
+        let sent = [password.is_some(), self.level.is_some(), self.is_version_3, self.database > 0];
+        self.greetings = sent.into_iter().map(usize::from).sum();
         self.greetings
     }
 
@@ -125,6 +147,11 @@ impl Dialect for Resp {
         self.expect(recorded.replies + usize::from(other.is_some()));
     }
 
+    fn forget_beginning(&mut self) -> usize {
+        let is_needed = self.parsed.outcome == Some(Outcome::Error);
+        if is_needed { 0 } else { std::mem::take(&mut self.parsed.bytes) }
+    }
+
     fn describe(&self, reply: &[u8]) -> String {
         let reply = if self.wait.is_some() { reply } else { from_first_error(reply) };
         let mut lines =
@@ -140,60 +167,48 @@ impl Dialect for Resp {
     }
 
     fn reply(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
-        let Some(&replies) = self.expected.front() else { return self.single(bytes) };
-        let mut all = Reply { bytes: 0, outcome: Outcome::Stored, answers: None };
-        for _ in 0..replies {
-            let Some(one) = self.single(&bytes[all.bytes..])? else { return Ok(None) };
-            all.bytes += one.bytes;
-            if all.outcome != Outcome::Error {
-                all.outcome = one.outcome;
-            }
+        let Some(reply) = self.replies(bytes, self.expected.front().copied().unwrap_or(1))? else {
+            return Ok(None);
+        };
+        if self.greetings > 0 {
+            self.greetings -= 1;
+        } else if self.expected.pop_front().is_none()
+            && self.wait.is_some()
+            && matches!(reply.outcome, Outcome::Stored | Outcome::Error)
+        {
+            return self.waited(bytes, reply.bytes, reply.outcome);
         }
-        self.expected.pop_front();
-        Ok(Some(all))
+        Ok(Some(reply))
     }
 }
 
-/// Parses a bulk string after its `$`.
-fn bulk(rest: &[u8]) -> Result<Option<Reply>, Malformed> {
-    let Some((value_bytes, line_bytes)) = decimal_line(rest)? else { return Ok(None) };
-    let reply = Reply { bytes: 1 + line_bytes + value_bytes + 2, outcome: Outcome::Hit, answers: None };
-    Ok((reply.bytes <= 1 + rest.len()).then_some(reply))
-}
-
-/// Parses an array with any content. It is an error if it contains one, as the reply to EXEC can.
-fn array(bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
-    let (mut taken, mut missing, mut outcome) = (0, 1_usize, Outcome::Hit);
-    while missing > 0 {
-        let Some((element_bytes, children)) = element(&bytes[taken..])? else { return Ok(None) };
-        if bytes[taken] == b'-' {
-            outcome = Outcome::Error;
-        }
-        taken += element_bytes;
-        missing = missing - 1 + children;
-    }
-    Ok(Some(Reply { bytes: taken, outcome, answers: None }))
-}
-
-/// The length of a complete element without the elements in it, and the number of those.
+/// The length of a complete element without the elements in it, the number of those, and its outcome as a reply.
 #[inline]
-fn element(bytes: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
-    let Some(line_bytes) = line_bytes(bytes) else { return Ok(None) };
-    let is_null = bytes.get(1) == Some(&b'-');
-    let count = || Ok(decimal_line(&bytes[1..])?.map_or(0, |(number, _)| number));
-    let (length, children) = match bytes[0] {
-        b'$' if !is_null => (line_bytes + count()? + 2, 0),
-        b'*' if !is_null => (line_bytes, count()?),
-        b'$' | b'*' | b'+' | b'-' | b':' | b'_' => (line_bytes, 0),
-        _ => return Err(Malformed),
-    };
-    Ok((length <= bytes.len()).then_some((length, children)))
+fn element(bytes: &[u8]) -> Result<Option<(usize, usize, Outcome)>, Malformed> {
+    let Some((&kind, rest)) = bytes.split_first() else { return Ok(None) };
+    let line = |outcome| Ok(line_bytes(bytes).map(|length| (length, 0, outcome)));
+    match kind {
+        b'$' | b'*' if rest.first() == Some(&b'-') => line(Outcome::Miss),
+        b'$' | b'=' | b'!' => {
+            let outcome = if kind == b'!' { Outcome::Error } else { Outcome::Hit };
+            let whole =
+                decimal_line(rest)?.map(|(value_bytes, head)| (1 + head + value_bytes + 2, 0, outcome));
+            Ok(whole.filter(|(length, ..)| *length <= bytes.len()))
+        }
+        b'*' | b'~' | b'%' => Ok(decimal_line(rest)?
+            .map(|(count, head)| (1 + head, count << u8::from(kind == b'%'), Outcome::Hit))),
+        b'_' => line(Outcome::Miss),
+        b'+' | b':' | b'#' | b'(' => line(Outcome::Stored),
+        b',' => line(Outcome::Hit),
+        b'-' => line(Outcome::Error),
+        _ => Err(Malformed),
+    }
 }
 
 /// The rest of `replies` from the first error in them on.
 fn from_first_error(mut replies: &[u8]) -> &[u8] {
     while !replies.starts_with(b"-")
-        && let Ok(Some((length, _))) = element(replies)
+        && let Ok(Some((length, ..))) = element(replies)
     {
         replies = &replies[length..];
     }
@@ -276,6 +291,24 @@ mod tests {
             assert_eq!(outcomes_split_at(resp, &stream, split), expected);
         }
         assert_eq!(Resp::default().describe(failed), "-WRONGTYPE no");
+    }
+
+    #[test]
+    fn version_3_has_further_kinds() {
+        let stream = b"%1\r\n+a\r\n~2\r\n,1.5\r\n#t\r\n=5\r\ntxt:a\r\n_\r\n*1\r\n!2\r\nno\r\n";
+        for split in 0..=stream.len() {
+            let expected = [Outcome::Hit, Outcome::Hit, Outcome::Miss, Outcome::Error];
+            assert_eq!(outcomes_split_at(Resp::default(), stream, split), expected);
+        }
+    }
+
+    #[test]
+    fn the_elements_of_an_earlier_read_are_not_parsed_again() {
+        let mut resp = Resp::default();
+        assert_eq!(resp.reply(b"*2\r\n:1\r\n$1"), Ok(None));
+        assert_eq!(resp.reply(b"????????$1\r\na\r\n").unwrap().unwrap().bytes, 15);
+        assert_eq!((resp.reply(b"*2\r\n:1\r\n$1"), resp.forget_beginning()), (Ok(None), 8));
+        assert_eq!(resp.reply(b"$1\r\na\r\n").unwrap().unwrap().bytes, 7);
     }
 
     #[test]

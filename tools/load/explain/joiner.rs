@@ -252,6 +252,7 @@ impl Joiner {
                             .replica
                             .get_or_insert_with(|| name.unwrap_or_else(|| format!("node {}", number.0)));
                     }
+                    Cause::Key(key) => _ = request.key.get_or_insert_with(|| key.clone()),
                     Cause::Command(name) => _ = request.command.get_or_insert_with(|| name.clone()),
                 }
             }

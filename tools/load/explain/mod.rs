@@ -40,8 +40,8 @@ const LAST_RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Args)]
 #[command(next_help_heading = "Where the time went")]
 pub(crate) struct ExplainOptions {
-    /// Split the latency into generator, socket, queue, execution, replicas, disk and reply, and list the events of
-    /// the nodes. The server must be Annulus, and the user needs the permission +latency|trace.
+    /// Split the latency into generator, socket, queue, execution, contention, replicas, disk and reply, and list the
+    /// events of the nodes. The server must be Annulus, and the user needs the permission +latency|trace.
     #[arg(long)]
     explain: bool,
     /// List the N slowest requests with their stages; implies --explain, which lists 10.
@@ -110,6 +110,7 @@ impl Explainer {
                 blamed: stages_us.longest().0.to_owned(),
                 replica: slow.replica,
                 command: slow.command,
+                key: slow.key,
             });
         }
         Some(explanation)

@@ -11,6 +11,7 @@ pub(super) enum Stage {
     Socket,
     Queue,
     Execution,
+    Contention,
     Replicas,
     Disk,
     Reply,
@@ -19,7 +20,7 @@ pub(super) enum Stage {
 
 /// Nanoseconds by stage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct StageTimes([i64; 8]);
+pub(super) struct StageTimes([i64; 9]);
 
 impl StageTimes {
     /// Moves up to `most` nanoseconds to another stage.
@@ -31,9 +32,9 @@ impl StageTimes {
 
     /// The means, if these are the sums of `count` requests.
     pub(super) fn mean_us(self, count: f64) -> Stages {
-        let [generator, socket, queue, execution, replicas, disk, reply, unexplained] =
+        let [generator, socket, queue, execution, contention, replicas, disk, reply, unexplained] =
             self.0.map(|ns| (ns as f64 / count).round() / 1e3);
-        Stages { generator, socket, queue, execution, replicas, disk, reply, unexplained }
+        Stages { generator, socket, queue, execution, contention, replicas, disk, reply, unexplained }
     }
 
     pub(super) fn scaled(self, factor: f64) -> Self {

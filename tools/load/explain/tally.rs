@@ -23,6 +23,7 @@ pub(super) struct Explained {
     pub(super) stages: StageTimes,
     pub(super) replica: Option<String>,
     pub(super) command: Option<String>,
+    pub(super) key: Option<String>,
 }
 
 /// The requests of a stage.

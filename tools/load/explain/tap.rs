@@ -13,7 +13,7 @@ use annulus::message::trace::Lookout;
 use annulus::types::Timestamp;
 
 use super::{Follower, nanos};
-use crate::load::connection::UnderWay;
+use crate::load::connection::{Kind, UnderWay};
 use crate::load::dialect::{Outcome, Reply};
 
 /// What a connection is known by in a trace.
@@ -89,6 +89,11 @@ impl Tap {
         new.for_each(|(_, time)| *time = write.clone());
     }
 
+    /// Counts so many bytes of a reply, which its length will lack.
+    pub(crate) const fn add_part(&mut self, bytes: usize) {
+        self.replied_bytes += bytes as u64;
+    }
+
     /// Passes the oldest request on, whose reply was read at `now`.
     #[cold]
     pub(crate) fn add_reply(
@@ -113,7 +118,7 @@ impl Tap {
             unseen_ns: received - unseen_since,
             place: request.place,
             counts: counts && has_succeeded,
-            goes_on: request.writes_next && has_succeeded,
+            goes_on: request.kind == Kind::WritesNext && has_succeeded,
         });
     }
 }

@@ -29,6 +29,7 @@ pub(super) type Absences = VecDeque<(Range<i64>, WorkerAbsence)>;
 pub(super) enum Cause {
     Replica(NodeNumber),
     Command(String),
+    Key(String),
 }
 
 /// A read that returned the end of a request.
@@ -40,12 +41,12 @@ pub(super) struct Read {
 }
 
 /// Work or a wait of the connection, which ends at `end`. The disk has the time until `disk_end`.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Span {
     stage: Stage,
     disk_end: i64,
     end: i64,
-    replica: Option<NodeNumber>,
+    cause: Option<Cause>,
 }
 
 /// A time in one stage. `Socket` stands for time in which the node knew of nothing to do for the connection.
@@ -95,7 +96,15 @@ impl Track {
             ConnectionStep::Wrote { bytes, time } => self.writes.push_back((bytes, range(&time))),
             ConnectionStep::Ran(time) => self.add_span(range(&time), Stage::Execution, 0, None),
             ConnectionStep::Waited { time, disk_ns, replica } => {
-                self.add_span(range(&time), Stage::Replicas, traced_nanos(Timestamp(disk_ns)), replica);
+                self.add_span(
+                    range(&time),
+                    Stage::Replicas,
+                    traced_nanos(Timestamp(disk_ns)),
+                    replica.map(Cause::Replica),
+                );
+            }
+            ConnectionStep::Contended { time, key } => {
+                self.add_span(range(&time), Stage::Contention, 0, Some(Cause::Key(key)));
             }
         }
         let most = if self.is_claimed { KEPT_MAX } else { KEPT_UNCLAIMED_MAX };
@@ -108,9 +117,9 @@ impl Track {
         }
     }
 
-    fn add_span(&mut self, time: Range<i64>, stage: Stage, disk_ns: i64, replica: Option<NodeNumber>) {
+    fn add_span(&mut self, time: Range<i64>, stage: Stage, disk_ns: i64, cause: Option<Cause>) {
         self.added += 1;
-        let span = Span { stage, disk_end: time.start + disk_ns, end: time.end, replica };
+        let span = Span { stage, disk_end: time.start + disk_ns, end: time.end, cause };
         self.spans.insert((time.start, self.added), span);
     }
 
@@ -135,14 +144,17 @@ impl Track {
         while self.pieces.pop_front_if(|piece| piece.time.end <= arrival).is_some() {}
         self.pieces.drain(..self.pieces.len().saturating_sub(4 * KEPT_MAX));
         self.divided_until = self.divided_until.max(arrival);
-        while let Some((&(start, _), &span)) =
-            self.spans.first_key_value().filter(|((at, _), _)| *at < write.start)
+        while let Some((start, span)) = self
+            .spans
+            .first_key_value()
+            .filter(|((at, _), _)| *at < write.start)
+            .map(|((at, _), it)| (*at, it.clone()))
         {
             let end = span.end.min(write.start);
-            let waits_until = (span.stage == Stage::Replicas).then_some(span.end);
+            let waits_until = (span.stage != Stage::Execution).then_some(span.end);
             self.fill(start, Stage::Socket, None, None, absences);
             self.fill(span.disk_end.min(end), Stage::Disk, None, waits_until, absences);
-            self.fill(end, span.stage, span.replica.map(Cause::Replica), waits_until, absences);
+            self.fill(end, span.stage, span.cause, waits_until, absences);
             if span.end > write.end {
                 break;
             }
@@ -204,7 +216,8 @@ impl Track {
     /// The stages of a time that was divided. Whatever the node had nothing to do in is given to `idle`.
     pub(super) fn stages(&self, time: Range<i64>, idle: Stage) -> StageTimes {
         let mut stages = self.sums_until(time.end) - self.sums_until(time.start);
-        let known = [Stage::Queue, Stage::Execution, Stage::Replicas, Stage::Disk, Stage::Reply];
+        let known =
+            [Stage::Queue, Stage::Execution, Stage::Contention, Stage::Replicas, Stage::Disk, Stage::Reply];
         stages[Stage::Socket] = 0;
         stages[idle] += time.end - time.start - known.map(|stage| stages[stage]).iter().sum::<i64>();
         stages

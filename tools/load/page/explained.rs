@@ -23,8 +23,8 @@ const KINDS: [(&str, RGBColor); 7] = [
 ];
 const BLACK: RGBColor = RGBColor(20, 20, 20);
 const PURPLE: RGBColor = RGBColor(100, 60, 160);
-const STAGES: [RGBColor; 8] =
-    [PURPLE, colour(4), colour(5), colour(0), colour(2), colour(1), colour(3), GREY];
+const STAGES: [RGBColor; 9] =
+    [PURPLE, colour(4), colour(5), colour(0), BLACK, colour(2), colour(1), colour(3), GREY];
 
 /// A bar for each group of requests, divided into its stages.
 pub(crate) fn stages(explanation: &Explanation, sheet: &mut Sheet) {

@@ -1,14 +1,15 @@
 //! Plots latency and throughput over time, with outages as shaded bands.
 //!
-//! Invariant: an interval without enough samples has no latency, so a line breaks there. A plot has a bounded number of
-//! points, and keeps the worst of the intervals that share one.
+//! Invariant: an interval without enough samples has no latency, so a line breaks there, unless neighbours are joined
+//! for p99. A plot has a bounded number of points, and keeps the worst of the intervals that share one.
 
 use plotters::style::{Color, RGBColor};
 
 use super::axes::{Axis, latency_label, rate_label};
 use super::canvas::{Canvas, GREY, Plotted, colour, measured, plot};
 use crate::load::sheet::Sheet;
-use crate::report::{Phase, Slice};
+use crate::load::summary::percentile_us;
+use crate::report::{Phase, Slice, samples_min};
 
 const POINTS_MAX: usize = 480;
 const DUE: &str = "the rate that was due";
@@ -21,19 +22,21 @@ type Figure = fn(&Slice) -> Option<f64>;
 struct Curve {
     colour: RGBColor,
     name: String,
-    points: Vec<Option<(f64, f64)>>,
+    points: Points,
 }
+
+type Points = Vec<Option<(f64, f64)>>;
 
 pub(super) const P50: Figure = |slice| slice.has_enough(0.5).then_some(slice.p50_us);
 pub(super) const P99: Figure = |slice| slice.has_enough(0.99).then_some(slice.p99_us);
 const LONGEST: Figure = |slice| slice.has_enough(0.0).then_some(slice.max_us);
 
 pub(super) fn draw(plotted: &[Plotted<'_>], sheet: &mut Sheet) {
-    let of_results = |figure: Figure, worst: fn(f64, f64) -> f64| -> Vec<Curve> {
+    let of_results = |points: &dyn Fn(&Phase) -> Points| -> Vec<Curve> {
         let curve = |(result, phase): (&Plotted<'_>, &Phase)| Curve {
             colour: result.colour,
             name: result.side.to_owned(),
-            points: points(phase, figure, worst),
+            points: points(phase),
         };
         measured(plotted).map(curve).collect()
     };
@@ -42,19 +45,26 @@ pub(super) fn draw(plotted: &[Plotted<'_>], sheet: &mut Sheet) {
         lines(plotted, axis, &curves, None)
     };
     if let [(_, phase)] = measured(plotted).collect::<Vec<_>>()[..] {
-        let curves = [("p50", P50), ("p99", P99)].into_iter().enumerate().map(|(number, (name, figure))| {
-            Curve { colour: colour(number), name: name.to_owned(), points: points(phase, figure, f64::max) }
+        let curves =
+            [("p50", points(phase, P50, f64::max)), ("p99", p99_points(phase))].into_iter().enumerate();
+        let curves = curves.map(|(number, (name, points))| Curve {
+            colour: colour(number),
+            name: name.into(),
+            points,
         });
-        let note = "Percentiles of each interval that has enough replies for them.";
+        let note = "Percentiles of each interval. Where few have 100 replies, p99 is estimated for several together.";
         sheet.figure("Latency over time", note, || latencies(curves.collect()));
     } else {
-        let note = "The 99th percentile of each interval that has enough replies for it.";
-        sheet.figure("Latency over time", note, || latencies(of_results(P99, f64::max)));
+        let note = "The 99th percentile of each interval, or of several together where few have 100 replies.";
+        sheet.figure("Latency over time", note, || latencies(of_results(&p99_points)));
     }
     let note = "The slowest reply of each interval.";
-    sheet.figure("Longest latency over time", note, || latencies(of_results(LONGEST, f64::max)));
+    sheet.figure("Longest latency over time", note, || {
+        latencies(of_results(&|phase| points(phase, LONGEST, f64::max)))
+    });
     sheet.figure("Throughput over time", "Replies in each interval.", || {
-        let mut curves = of_results(|slice| Some(slice.operations_per_second), f64::min);
+        let mut curves =
+            of_results(&|phase| points(phase, |slice| Some(slice.operations_per_second), f64::min));
         let (Plotted { report, .. }, phase) = measured(plotted).next()?;
         let steady =
             report.load.rate_per_second.or(report.search.as_ref().and_then(|search| search.found_per_second));
@@ -81,11 +91,36 @@ pub(super) fn spans(phase: &Phase, most: usize) -> impl Iterator<Item = (f64, f6
     })
 }
 
-fn points(phase: &Phase, figure: Figure, worst: fn(f64, f64) -> f64) -> Vec<Option<(f64, f64)>> {
+fn points(phase: &Phase, figure: Figure, worst: fn(f64, f64) -> f64) -> Points {
     let point = |(start_ms, end_ms, slices): (f64, f64, &[Slice])| {
         Some((f64::midpoint(start_ms, end_ms), slices.iter().filter_map(figure).reduce(worst)?))
     };
     spans(phase, POINTS_MAX).map(point).collect()
+}
+
+/// The points of p99. If most intervals have too few samples, each point joins as many as it needs, and is the upper
+/// end of its band of latency.
+fn p99_points(phase: &Phase) -> Points {
+    if 2 * phase.series.iter().filter_map(P99).count() >= phase.series.len() {
+        return points(phase, P99, f64::max);
+    }
+    let (mut points, mut start_ms, mut joined) = (Vec::new(), 0.0, Vec::new());
+    for (first_ms, end_ms, slices) in spans(phase, POINTS_MAX) {
+        start_ms = if joined.is_empty() { first_ms } else { start_ms };
+        joined.extend(slices.iter().flat_map(|slice| {
+            slice
+                .samples_up_to_ns
+                .iter()
+                .map(|(up_to_ns, count)| ((*up_to_ns).min((slice.max_us * 1e3) as u64), *count))
+        }));
+        if joined.iter().map(|(_, count)| count).sum::<u64>() >= samples_min(0.99) {
+            points.push(Some((
+                f64::midpoint(start_ms, end_ms),
+                percentile_us(std::mem::take(&mut joined), 0.99),
+            )));
+        }
+    }
+    points
 }
 
 /// The time axis of all results, if one of them has a series.
@@ -124,4 +159,20 @@ pub(super) fn annotate(plotted: &[Plotted<'_>], canvas: &mut Canvas<'_, '_, '_>)
             canvas.name(RGBColor(pale(colour.0), pale(colour.1), pale(colour.2)), &name);
         }
     }
+}
+
+#[test]
+fn p99_is_drawn_below_a_hundred_replies_in_an_interval() {
+    let example: crate::report::Report =
+        serde_json::from_str(include_str!("../page_example.json")).expect("a report");
+    let mut phase = example.measured.expect("it has run");
+    let slice = |number: u32| Slice {
+        at_ms: f64::from(100 * number),
+        samples: Some(20),
+        samples_up_to_ns: [(1000, 18), (if number == 7 { 90_000 } else { 2000 }, 2)].into(),
+        max_us: 80.0,
+        ..phase.series[0].clone()
+    };
+    phase.series = (1..=15).map(slice).collect();
+    assert_eq!(p99_points(&phase), [(250.0, 2.0), (750.0, 80.0), (1250.0, 2.0)].map(Some));
 }

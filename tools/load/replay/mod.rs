@@ -132,7 +132,7 @@ struct Recording {
 }
 
 impl Recording {
-    fn open(path: &str, protocol: Protocol, left: u64) -> Result<Self, String> {
+    fn open(path: &str, speed: Speed, protocol: Protocol, left: u64) -> Result<Self, String> {
         let mut lines = Lines::open(path)?;
         let format = match lines.peek()? {
             Some(first) if !monitor::begins(first) && !twitter::begins(first) => {
@@ -145,7 +145,11 @@ impl Recording {
             Some(_) if protocol != Protocol::Resp => {
                 return Err("the output of MONITOR is replayed over RESP".into());
             }
-            _ => Format::Monitor(Monitor::default()),
+            _ => Format::Monitor(Monitor::new(if let Speed::Times(times) = speed {
+                times
+            } else {
+                f64::INFINITY
+            })),
         };
         Ok(Self { lines, format, notes: Notes::default(), ahead: VecDeque::new(), left })
     }
@@ -203,7 +207,7 @@ impl Replay {
         protocol: Protocol,
         requests: Option<u64>,
     ) -> Result<Self, String> {
-        let mut recording = Recording::open(path, protocol, requests.unwrap_or(u64::MAX))?;
+        let mut recording = Recording::open(path, speed, protocol, requests.unwrap_or(u64::MAX))?;
         let mut bytes = 0;
         while recording.ahead.len() < AHEAD_MAX
             && bytes < AHEAD_BYTES_MAX
@@ -241,7 +245,7 @@ impl Replay {
         load: &Preloading,
         value_bytes: &mut dyn FnMut() -> usize,
     ) -> Result<Option<Self>, String> {
-        let mut recording = Recording::open(&self.path, load.protocol, u64::MAX)?;
+        let mut recording = Recording::open(&self.path, self.speed, load.protocol, u64::MAX)?;
         let (mut survey, mut first) = (Survey::new(value_bytes), None);
         let span = match self.speed {
             Speed::Times(times) => load.length.map(|length| length.mul_f64(times)),

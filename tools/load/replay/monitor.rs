@@ -4,7 +4,7 @@
 //! client. A transaction is therefore one request, and commands that take over or end a connection are skipped.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -39,6 +39,8 @@ const SKIPPED_OF_CLIENT: [&str; 5] = ["caching", "kill", "reply", "tracking", "u
 const SHORTENED_ABOVE: usize = 1 << 20;
 /// Maximum length of all transactions whose end has not been read.
 const OPEN_BYTES_MAX: usize = 64 << 20;
+/// If so many clients watch keys, all are taken to.
+const WATCHING_MAX: usize = 1 << 16;
 
 /// Whether a recording with this first line is the output of MONITOR.
 pub(super) fn begins(line: &[u8]) -> bool {
@@ -73,9 +75,17 @@ pub(super) struct Monitor {
     /// The transactions whose end has not been read, by client, and their length.
     open: HashMap<u64, Recorded>,
     open_bytes: usize,
+    /// The clients that have watched keys.
+    watching: HashSet<u64>,
+    /// How many times as fast as they were recorded the requests are sent.
+    speed: f64,
 }
 
 impl Monitor {
+    pub(super) fn new(speed: f64) -> Self {
+        Self { speed, ..Self::default() }
+    }
+
     /// The next request.
     pub(super) fn next(&mut self, lines: &mut Lines, notes: &mut Notes) -> Result<Option<Entry>, String> {
         while let Some(line) = next_line(lines, notes)? {
@@ -92,7 +102,8 @@ impl Monitor {
 
     /// The request that `line` completes, if any.
     fn take(&mut self, line: Line, notes: &mut Notes) -> Option<Entry> {
-        let Line { at, database, client, words } = line;
+        let Line { at, database, client, mut words } = line;
+        let waits = shorten_wait(&mut words, self.speed);
         let is = |place: usize, name: &str| {
             words.get(place).is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
         };
@@ -124,7 +135,14 @@ impl Monitor {
         }
         let stays_open = is(0, "multi") || open.is_some() && !is_end;
         let database = (!is(0, "select")).then_some(database);
-        let mut request = open.unwrap_or(Recorded { database, ..Recorded::default() });
+        let mut request = open.unwrap_or(Recorded { database, waits, ..Recorded::default() });
+        // The recording has the commands of a transaction only if that has committed, so it must commit here too.
+        if is(0, "watch") && self.watching.len() < WATCHING_MAX {
+            self.watching.insert(client);
+        } else if is(0, "multi") && (self.watching.len() == WATCHING_MAX || self.watching.remove(&client)) {
+            push_command(&mut request.bytes, &["UNWATCH"]);
+            request.replies += 1;
+        }
         push_command(&mut request.bytes, &words);
         request.replies += 1;
         if is(0, "select") || is(0, "discard") {
@@ -138,6 +156,28 @@ impl Monitor {
         let place = notes.place(if is_end { b"multi" } else { &words[0] });
         Some(Entry { at, client, place, request })
     }
+}
+
+/// Returns whether a command blocks, and divides its timeout by the `speed` of the replay.
+fn shorten_wait(words: &mut [Vec<u8>], speed: f64) -> bool {
+    let (place, per_second) = match &words[0].to_ascii_lowercase()[..] {
+        b"blpop" | b"brpop" | b"brpoplpush" | b"blmove" | b"bzpopmin" | b"bzpopmax" => (words.len() - 1, 1.0),
+        b"blmpop" | b"bzmpop" => (1, 1.0),
+        b"xread" | b"xreadgroup" => {
+            let mut options = words.iter().take_while(|word| !word.eq_ignore_ascii_case(b"streams"));
+            let Some(place) = options.position(|word| word.eq_ignore_ascii_case(b"block")) else {
+                return false;
+            };
+            (place + 1, 1000.0)
+        }
+        _ => return false,
+    };
+    let timeout = words.get(place).and_then(|word| str::from_utf8(word).ok()?.parse::<f64>().ok());
+    if let Some(timeout) = timeout.filter(|timeout| *timeout > 0.0 && speed.to_bits() != 1_f64.to_bits()) {
+        let milliseconds = (timeout / per_second / speed * 1e3).ceil().max(1.0);
+        words[place] = (milliseconds * per_second / 1e3).to_string().into_bytes();
+    }
+    true
 }
 
 fn next_line(lines: &mut Lines, notes: &mut Notes) -> Result<Option<Line>, String> {

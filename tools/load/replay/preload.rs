@@ -93,7 +93,7 @@ impl Writes {
         let client = (self.sent % self.clients) as u64;
         self.sent += 1;
         let bytes = twitter::addition(&key.name, key.value_bytes, self.protocol);
-        let request = Recorded { bytes, replies: 1, database: Some(key.database), selects: None };
+        let request = Recorded { bytes, replies: 1, database: Some(key.database), ..Recorded::default() };
         Some(Entry { at: Duration::ZERO, client, place: 0, request })
     }
 }

@@ -5,7 +5,7 @@ use crate::load::page::changes;
 use crate::load::sheet::Sheet;
 use crate::load::sides::is_labelled;
 use crate::readable::{change, latency, percent, rate};
-use crate::report::{Against, Finding, Paired, PairedFigure, Report};
+use crate::report::{Against, Finding, Paired, PairedFigure, Pooled, Report};
 use crate::table::Table;
 
 pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
@@ -24,8 +24,8 @@ pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
     against.figures.iter().for_each(|figure| table.row(row(figure)));
     sheet.table(&table.without_empty_columns());
     sheet.note(
-        "A and B are the medians of their slices, and the change is the typical one within a pair of slices. A stall \
-         that hits few slices does not move it: see the overview for all requests.",
+        "A and B are the medians of their slices, and the change is the typical one within a pair of slices. Stalls \
+         that hit few slices do not move it. If they recur, a percentile is given for all requests instead.",
     );
     changes::draw(against, sheet);
     if !sheet.is_page() {
@@ -42,7 +42,9 @@ fn row(figure: &PairedFigure) -> Vec<String> {
         Finding::Unknown => "too few samples",
     };
     let mut row = vec![figure.title().to_owned(), verdict.to_owned()];
-    if let Some(Paired { a, b, change: middle, change_low, change_high, changes }) = &figure.paired {
+    if let Some(Pooled { a, b, change: whole }) = figure.pooled {
+        row.extend([change(whole), "of all requests".to_owned(), latency(a), latency(b)]);
+    } else if let Some(Paired { a, b, change: middle, change_low, change_high, changes }) = &figure.paired {
         let shown = if figure.name == PairedFigure::RATE { rate } else { latency };
         let interval = format!("{} to {}", change(*change_low), change(*change_high));
         row.extend([change(*middle), interval, shown(*a), shown(*b), changes.len().to_string()]);

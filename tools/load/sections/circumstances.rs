@@ -52,6 +52,7 @@ fn made(environment: &Environment) -> String {
 /// The servers, and how they are spoken to.
 pub(super) fn target(load: &LoadSettings) -> String {
     let mut how = vec![load.protocol.clone()];
+    how.extend(load.resp3.then(|| "version 3".to_owned()));
     how.extend(load.tls.then(|| "TLS".to_owned()));
     how.extend(load.level.as_ref().map(|level| format!("level {level}")));
     how.extend(load.wait.map(|replicas| format!("WAIT {replicas}")));
@@ -63,6 +64,9 @@ fn sending(load: &LoadSettings) -> String {
     let mut text = format!("{} connections", load.connections);
     if load.threads > 1 {
         let _ = write!(text, " on {} threads", load.threads);
+    }
+    if let Some(operations) = load.reconnect_every {
+        let _ = write!(text, ", each replaced after {operations} operations");
     }
     let arrivals = load.arrivals.as_deref().unwrap_or("fixed");
     let _ = match (load.rate_per_second, &load.arrivals) {

@@ -11,7 +11,8 @@ const EVENTS_SHOWN: usize = 12;
 
 const STAGES: &str = "Mean times. Generator: it sent late, or did not read the reply. Socket: the kernels and the \
     network. Queue: the node served other connections, or did not run. Execution: the request, or a long command that \
-    it waited for. Replicas and disk: the waits for other nodes and for the commit log. Reply: writing it.";
+    it waited for. Contention, replicas and disk: the waits for transactions on the same key, for other nodes and for \
+    the commit log. Reply: writing it.";
 
 fn explanation(report: &Report) -> Option<&Explanation> {
     report.measured.as_ref()?.explanation.as_ref()
@@ -22,7 +23,7 @@ fn table_with(before: &[&str], after: &[&str]) -> Table {
     Table::new([before, &Stages::default().named().map(|(name, _)| name), after].concat())
 }
 
-fn cells(stages: &Stages) -> [String; 8] {
+fn cells(stages: &Stages) -> [String; 9] {
     stages.named().map(|(_, us)| or_dash((us >= 0.05).then(|| latency(us))))
 }
 
@@ -46,10 +47,11 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     write_events(explanation, sheet);
 }
 
-/// The longest stage of a request, with its replica or command.
+/// The longest stage of a request, with its key or command.
 fn blame(request: &SlowRequest) -> String {
     match (&*request.blamed, &request.command) {
         ("execution", Some(command)) => format!("execution of {}", command.to_uppercase()),
+        ("contention", _) if let Some(key) = &request.key => format!("contention for {key:?}"),
         (stage, _) => stage.to_owned(),
     }
 }

@@ -6,10 +6,12 @@ use super::percentiles;
 use crate::load::marks::discredited;
 use crate::load::sheet::Sheet;
 use crate::readable::{count, latency, percent};
-use crate::report::{OpenLoop, PERCENTILES, Phase, Report, samples_min};
+use crate::report::{Delivery, OpenLoop, PERCENTILES, Phase, Report, samples_min};
 
 /// Number of outages that are listed.
 const OUTAGES_MAX: usize = 5;
+/// If the generator takes more of the mean latency, that is said.
+const GENERATOR_SHARE_MAX: f64 = 0.2;
 
 pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     let Some(phase) = &report.measured else { return };
@@ -46,6 +48,18 @@ fn latencies(phase: &Phase, sheet: &mut Sheet) {
             sheet.line(&format!("latency {name}"), phase.latency_us.at(name).map_or_else(too_few, latency));
         }
         sheet.line("latency max", latency(phase.latency_us.max));
+    }
+    if phase.generator_latency_us > GENERATOR_SHARE_MAX * phase.latency_us.mean {
+        let share = percent((phase.generator_latency_us / phase.latency_us.mean).min(1.0));
+        let advice = "give it more --threads and cores, or less load";
+        sheet.warning(
+            "BUSY GENERATOR",
+            format_args!("at least {share} of the latency is its own work: {advice}"),
+        );
+    }
+    if let Some(Delivery { produced, received, latency_us }) = &phase.delivery {
+        sheet.line("produced, received", format_args!("{produced}, {received}"));
+        sheet.line("producer to consumer", percentiles(latency_us, &["p50", "p99", "p99.9", "max"]));
     }
     if let Some(errors) = &phase.error_latency_us {
         sheet.line("latency of errors", percentiles(errors, &["p50", "p99", "max"]));

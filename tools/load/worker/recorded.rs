@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use super::{DUE_PER_TURN_MAX, WAIT_MAX, Worker};
-use crate::load::connection::{Connection, Times, UnderWay};
+use crate::load::connection::{Connection, Kind, Times, UnderWay};
 use crate::load::dialect::Dialect;
 use crate::load::replay::Feed;
 use crate::load::schedule::LATE;
@@ -16,6 +16,8 @@ use crate::load::stage::Failed;
 const UNWRITTEN_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of requests that are counted as not sent at the end.
 const UNSENT_MAX: u64 = 1_000_000;
+/// A command that still blocks so long after the last reply is left waiting, as it was at the end of the recording.
+const GRACE: Duration = Duration::from_millis(100);
 
 /// A worker's part of a replay.
 pub(super) struct Replaying {
@@ -53,6 +55,13 @@ impl<D: Dialect> Worker<'_, D> {
         self.replaying = Some(Replaying { feed, begin, outstanding_max, is_held: false });
     }
 
+    /// Whether no further reply is to be expected.
+    pub(super) fn is_answered(&self, now: Instant) -> bool {
+        let is_idle =
+            |connection: &Connection<D>| !connection.lacks_reply() && now > connection.heard_at + GRACE;
+        self.outstanding == 0 || self.connections.iter().flatten().all(is_idle)
+    }
+
     /// Sends the recorded requests that are due `until` this time.
     pub(super) fn send_recorded(&mut self, until: Instant, now: Instant) -> Result<(), Failed> {
         let Some(replaying) = &mut self.replaying else { return Ok(()) };
@@ -65,7 +74,8 @@ impl<D: Dialect> Worker<'_, D> {
                 break;
             }
             let has_room = |connection: &Connection<D>| {
-                connection.outstanding < replaying.outstanding_max
+                // What a connection waits for may be behind its next request.
+                (connection.outstanding < replaying.outstanding_max || connection.waits())
                     && connection.output.len() < UNWRITTEN_BYTES_MAX
             };
             let mut numbers = (next.connection..self.connections.len()).chain(0..next.connection);
@@ -78,9 +88,10 @@ impl<D: Dialect> Worker<'_, D> {
             };
             connection.dialect.pass(&next.request, &mut connection.output);
             let times = scheduled.map_or_else(|| Times::both(Instant::now()), |due| Times { due, sent: now });
-            connection.push(UnderWay { times, index: 0, place: next.place, writes_next: false });
+            let kind = if next.request.waits { Kind::Wait } else { Kind::Plain };
+            connection.push(UnderWay { times, index: 0, place: next.place, kind });
             self.outstanding += 1;
-            if let Some(due) = scheduled.filter(|due| self.measurement.counts(*due)) {
+            if let Some(due) = scheduled.filter(|due| self.measurement.counts(*due) && kind == Kind::Plain) {
                 self.counters.sent(now - due, now - due > LATE);
             }
             self.touched.push(number);

@@ -19,6 +19,15 @@ type Received = Arc<Mutex<Vec<(char, usize, String)>>>;
 
 /// Starts a server that takes `delay` for each get, and returns its address.
 fn mock(name: char, delay: Duration, received: Option<&Received>) -> String {
+    mock_with(name, move |_| delay, received)
+}
+
+/// The same with a delay for each get of a connection, by its number.
+fn mock_with(
+    name: char,
+    delay: impl Fn(usize) -> Duration + Copy + Send + 'static,
+    received: Option<&Received>,
+) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, received) = (listener.local_addr().unwrap().to_string(), received.cloned());
     thread::spawn(move || {
@@ -27,11 +36,13 @@ fn mock(name: char, delay: Duration, received: Option<&Received>) -> String {
             thread::spawn(move || {
                 socket.set_nodelay(true).unwrap();
                 let mut lines = BufReader::new(socket.try_clone().unwrap()).lines().map_while(Result::ok);
+                let mut number = 0;
                 while lines.nth(2).is_some_and(|command| command == "GET") {
+                    number += 1;
                     let key = lines.nth(1).unwrap();
                     received.iter().for_each(|all| all.lock().unwrap().push((name, connection, key.clone())));
                     // The delay that is to be found.
-                    thread::sleep(delay);
+                    thread::sleep(delay(number));
                     let _ = socket.write_all(b"$-1\r\n");
                 }
             });
@@ -63,7 +74,20 @@ fn both_sides_get_the_same_requests_in_alternating_slices() {
     }
     // The last slice of a pair and the first of the next one may be of one side.
     let turns: Vec<usize> = received.chunk_by(|one, next| one.0 == next.0).map(<[_]>::len).collect();
-    assert!(turns.iter().all(|gets| (20..=42).contains(gets)), "{turns:?}");
+    assert!((13..=24).contains(&turns.len()), "{turns:?}");
+}
+
+#[test]
+fn the_requests_that_are_due_during_a_stall_are_sent() {
+    for length in [["--duration", "2s"], ["--requests", "400"]] {
+        let stalling =
+            mock_with('B', |number| Duration::from_millis(if number == 30 { 800 } else { 0 }), None);
+        let open = ["--against", &stalling, "--rate", "200", "--connections", "1"];
+        let report = report(&load(&mock('A', Duration::ZERO, None), &[&GETS[..], &open, &length].concat()));
+        // A slice has 8 requests, and 160 are due during the stall.
+        let latency = &report["against"]["b"]["measured"]["latency_us"];
+        assert!(latency["p90"].as_f64() > Some(300_000.0), "{latency}");
+    }
 }
 
 #[test]
@@ -167,10 +191,12 @@ fn how_often_a_difference_is_found() {
     let fails =
         |against: &Value| against["figures"].as_array().unwrap().iter().any(|one| one["fails"] == true);
     let (mocks, nodes) = (count(&a, &like, differs), count(&node.address, &node.address, differs));
-    let found = count(&a, &slower, fails);
+    let stalling =
+        mock_with('-', |number| Duration::from_millis(if number % 40 == 0 { 30 } else { 2 }), None);
+    let (found, stalls) = (count(&a, &slower, fails), count(&a, &stalling, fails));
     println!(
         "of {runs} runs each: like mocks were called different in {mocks}, a node and itself in {nodes}; a mock that \
-         is 10% slower failed the limit of 5% in {found}"
+         is 10% slower failed the limit of 5% in {found}, and one that stalls periodically in {stalls}"
     );
-    assert!(mocks.max(nodes) <= runs.div_ceil(20) && found >= runs * 9 / 10);
+    assert!(mocks.max(nodes) <= runs.div_ceil(20) && found.min(stalls) >= runs * 9 / 10);
 }

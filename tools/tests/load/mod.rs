@@ -12,6 +12,7 @@ mod failures;
 mod objectives;
 mod open_loop;
 mod processes;
+mod programs;
 mod recorder;
 mod replay;
 mod results;

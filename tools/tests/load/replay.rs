@@ -239,6 +239,8 @@ fn what_a_node_has_recorded_makes_another_node_the_same() {
     let mut recording = String::new();
     for command in commands {
         client.call(command);
+    }
+    for _ in commands {
         let Reply::Simple(line) = monitor.reply() else { panic!("a monitor gets lines") };
         writeln!(recording, "{line}").unwrap();
     }

@@ -61,21 +61,22 @@ fn a_log_has_the_latencies_of_every_interval_by_operation() {
     assert!(output.status.success(), "{output:?}");
     let bytes = std::fs::read(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
-    let (mut counts, mut intervals) = ([0, 0], 0);
+    let (mut counts, mut intervals) = ([0, 0, 0], 0);
     for entry in IntervalLogIterator::new(&bytes) {
         let LogEntry::Interval(interval) = entry.expect("the log can be read") else { continue };
         let histogram: Histogram<u64> =
             Deserializer::new().deserialize(&mut &base64_decoded(interval.encoded_histogram())[..]).unwrap();
-        let place =
-            ["get", "set"].iter().position(|name| Some(*name) == interval.tag().map(|tag| tag.as_str()));
+        let place = [Some("get"), Some("set"), None]
+            .iter()
+            .position(|name| *name == interval.tag().map(|tag| tag.as_str()));
         counts[place.expect("a tag names the operation")] += histogram.len();
         intervals += 1;
     }
-    // Twenty, if the machine lets every interval end in time.
+    // Thirty, if the machine lets every interval end in time.
     assert!(intervals >= 10, "{intervals}");
     let measured = &report(&output)["measured"];
     let [gets, sets] = [0, 1].map(|place| measured["by_operation"][place]["operations"].as_u64().unwrap());
-    assert_eq!(counts, [gets, sets]);
+    assert_eq!(counts, [gets, sets, gets + sets]);
     let slices = measured["series"].as_array().unwrap().len();
     assert!((5..=10).contains(&slices), "{slices}");
 }

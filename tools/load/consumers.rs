@@ -1,0 +1,161 @@
+//! The consumers of `--consume`, which measure the way of a message from its producer.
+//!
+//! Invariant: a message counts if its producer's request was due during the measurement, however late it comes. Its
+//! stamp names this process, so the jobs that an earlier run has left do not count.
+
+use std::io::{self, Write};
+use std::net::{Shutdown, TcpStream};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hdrhistogram::Histogram;
+
+use crate::load::command::{Filling, Template};
+use crate::load::counters::{histogram, latency_us};
+use crate::load::settings::Settings;
+use crate::report::Delivery;
+use crate::resp::{Connection, Reply};
+use crate::targets::Login;
+
+/// A stamp is a tag, and nanoseconds in so many hexadecimal digits.
+const DIGITS: usize = 16;
+/// The pause between two looks at consumers that are behind.
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// Makes the text of `{time}`, and counts it when it returns.
+pub(crate) struct Stamps {
+    origin: Instant,
+    tag: String,
+    tally: Mutex<Tally>,
+}
+
+struct Tally {
+    count_from: Instant,
+    produced: u64,
+    latency_ns: Histogram<u64>,
+    /// When the last message came, whether or not it counts.
+    heard_at: Instant,
+    failure: Option<io::Error>,
+}
+
+impl Stamps {
+    pub(crate) fn new() -> Self {
+        let now = Instant::now();
+        let tally =
+            Tally { count_from: now, produced: 0, latency_ns: histogram(), heard_at: now, failure: None };
+        Self { origin: now, tag: format!("t{:07x}", fastrand::u32(..) >> 4), tally: tally.into() }
+    }
+
+    fn tally(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces `stamp` by that of a request which is `due` at this time.
+    pub(crate) fn make(&self, due: Instant, stamp: &mut Vec<u8>) {
+        let mut tally = self.tally();
+        tally.produced += u64::from(due >= tally.count_from);
+        stamp.clear();
+        // Writing to a vector cannot fail.
+        let _ = write!(stamp, "{}{:0DIGITS$x}", self.tag, (due - self.origin).as_nanos());
+    }
+
+    fn note(&self, reply: &Reply, now: Instant) {
+        if let Reply::Array(items) = reply {
+            return items.iter().for_each(|item| self.note(item, now));
+        }
+        let nanos = |rest: &str| u64::from_str_radix(rest.get(..DIGITS)?, 16).ok();
+        for due in reply.text().split(&self.tag).skip(1).filter_map(nanos) {
+            let (due, mut tally) = (self.origin + Duration::from_nanos(due), self.tally());
+            tally.heard_at = now;
+            if due >= tally.count_from {
+                tally.latency_ns.saturating_record((now - due).as_nanos() as u64);
+            }
+        }
+    }
+}
+
+/// The threads of the consumers. They end with their sockets.
+pub(crate) struct Consumers {
+    stamps: Arc<Stamps>,
+    sockets: Vec<TcpStream>,
+    /// How many of them receive each message.
+    copies: u64,
+}
+
+impl Consumers {
+    /// Connects so many, which repeat `command`, or subscribe with it.
+    pub(crate) fn start(
+        settings: &Settings,
+        command: &Template,
+        count: usize,
+        stamps: &Arc<Stamps>,
+    ) -> io::Result<Self> {
+        let subscribes = command.verb().is_some_and(|verb| verb.ends_with("subscribe"));
+        let (mut request, replies) = (Vec::new(), command.replies());
+        command.encode(&Filling::default(), |_, _| {}, &mut request);
+        let Settings { user, password, tls, targets, database, .. } = settings;
+        let login = Login { user: user.clone(), password: password.clone(), tls: tls.clone() };
+        let copies = if subscribes { count as u64 } else { 1 };
+        let mut all = Self { stamps: Arc::clone(stamps), sockets: Vec::new(), copies };
+        for target in targets.iter().cycle().take(count) {
+            let mut connection = Connection::open(target.address, &login)?;
+            if *database > 0 {
+                connection.ask(&["SELECT", &database.to_string()])?;
+            }
+            connection.send(&request)?;
+            if subscribes {
+                receive(&mut connection, stamps)?;
+            }
+            connection.stream().set_read_timeout(None)?;
+            all.sockets.push(connection.stream().try_clone()?);
+            let (stamps, again) = (Arc::clone(stamps), if subscribes { Vec::new() } else { request.clone() });
+            thread::Builder::new().name("consumer".into()).spawn(move || {
+                let consume = || {
+                    (0..replies)
+                        .try_for_each(|_| receive(&mut connection, &stamps))
+                        .and_then(|()| connection.send(&again))
+                };
+                let failure = std::iter::repeat_with(consume).find_map(Result::err);
+                stamps.tally().failure = failure;
+            })?;
+        }
+        Ok(all)
+    }
+
+    /// Begins a stage whose measurement starts at `count_from`.
+    pub(crate) fn begin(&self, count_from: Instant) {
+        let mut tally = self.stamps.tally();
+        (tally.count_from, tally.produced) = (count_from, 0);
+        tally.latency_ns.reset();
+    }
+
+    /// Waits for the messages of the stage, until none has come for so much `patience`.
+    pub(crate) fn end(&self, patience: Duration) -> io::Result<Delivery> {
+        let ended_at = Instant::now();
+        loop {
+            let mut tally = self.stamps.tally();
+            tally.failure.take().map_or(Ok(()), Err)?;
+            let (produced, received) = (tally.produced, tally.latency_ns.len());
+            if received >= produced * self.copies || tally.heard_at.max(ended_at).elapsed() >= patience {
+                return Ok(Delivery { produced, received, latency_us: latency_us(&tally.latency_ns) });
+            }
+            drop(tally);
+            thread::sleep(PAUSE); // Nothing is measured by this thread meanwhile.
+        }
+    }
+}
+
+fn receive(connection: &mut Connection, stamps: &Stamps) -> io::Result<()> {
+    match connection.receive()? {
+        Reply::Error(error) => return Err(io::Error::other(error.escape_debug().to_string())),
+        reply => stamps.note(&reply, Instant::now()),
+    }
+    Ok(())
+}
+
+impl Drop for Consumers {
+    fn drop(&mut self) {
+        self.sockets.iter().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
+    }
+}
