@@ -172,6 +172,13 @@ fn a_sketch_with_wrong_bytes_is_an_error() {
 }
 
 #[test]
+fn a_polygon_whose_center_is_beyond_the_grid_finds_nothing_as_in_valkey() {
+    let node = Process::start(&[]);
+    let search = "GEOSEARCH places BYPOLYGON 4 180 12.62 14.89 13.85 -152.51 14.27 12.03 14.5";
+    converse(&mut Client::connect(node.address), &[("GEOADD places 5 14.3 a", ":1"), (search, "[]")]);
+}
+
+#[test]
 fn a_polygon_with_too_many_vertices_is_refused() {
     let node = Process::start(&[]);
     let client = &mut Client::connect(node.address);

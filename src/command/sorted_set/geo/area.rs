@@ -3,7 +3,7 @@
 //! Invariant: the tiles and their order are those of Valkey, because they decide the order of an unsorted result, and
 //! what ANY finds.
 
-use super::position::{BITS_MAX, EARTH_RADIUS_M, Position, RADIANS_PER_DEGREE, Tile};
+use super::position::{BITS_MAX, EARTH_RADIUS_M, LATITUDE_MAX, Position, RADIANS_PER_DEGREE, Tile};
 
 /// Half of the equator in the Mercator projection.
 const HALF_EQUATOR_M: f64 = 20_037_726.37;
@@ -89,7 +89,9 @@ impl Area {
                 || *east < 0 && from.longitude < low.longitude
                 || *east > 0 && to.longitude > high.longitude
         };
-        let needed = NEIGHBOURS.into_iter().filter(move |side| bits == 1 || !is_needless(side));
+        // A polygon around half the earth can have its center near a pole, where the grid has no tile.
+        let has_tile = self.center.latitude.abs() <= LATITUDE_MAX;
+        let needed = NEIGHBOURS.into_iter().filter(move |side| has_tile && (bits == 1 || !is_needless(side)));
         // In the coarsest grid, opposite neighbours are the same tile.
         let mut last = None;
         needed

@@ -13,7 +13,7 @@ pub(super) const BITS_MAX: u32 = 26;
 
 /// The limits of the Mercator projection, in degrees.
 const LONGITUDE_MAX: f64 = 180.0;
-const LATITUDE_MAX: f64 = 85.051_128_78;
+pub(super) const LATITUDE_MAX: f64 = 85.051_128_78;
 
 pub(super) const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 pub(super) const RADIANS_PER_DEGREE: f64 = PI / 180.0;
