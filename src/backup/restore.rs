@@ -15,7 +15,7 @@ use crate::space::Space;
 use crate::types::WallTime;
 
 /// Number of keys that are sent together.
-pub const KEYS_AT_ONCE: usize = 256;
+pub const KEYS_AT_ONCE: usize = 1024;
 
 /// Bytes that are sent together.
 const BYTES_AT_ONCE: usize = 4 << 20;
