@@ -20,6 +20,8 @@ const CHANGE_MIN: f64 = 0.02;
 /// times the other side's without so many of its worst slices. If hiccups of the machine hit both sides alike, and ones
 /// of twice the length are half as frequent, each of these has a chance below 0.4%.
 const STALLS: [(usize, f64); 3] = [(2, 4.0), (4, 2.0), (8, 1.25)];
+/// So many latencies of each side must lie above such a percentile.
+const ABOVE_MIN: u64 = 10;
 
 /// What one side did in one slice.
 pub(super) struct Sample {
@@ -91,7 +93,8 @@ fn of_all<'a>(samples: impl Iterator<Item = &'a Sample>, quantile: f64) -> f64 {
 /// A percentile of all requests of each side, if chance does not explain their difference.
 fn pooled(pairs: &[[Sample; 2]], quantile: f64) -> Option<Pooled> {
     let side = |side: usize| pairs.iter().map(move |pair| &pair[side]);
-    let has_enough = |place| side(place).map(|sample| sample.count).sum::<u64>() >= samples_min(quantile);
+    let has_enough =
+        |place| side(place).map(|sample| sample.count).sum::<u64>() >= ABOVE_MIN * samples_min(quantile);
     if pairs.len() < PAIRS_MIN || !has_enough(0) || !has_enough(1) {
         return None;
     }
@@ -206,7 +209,7 @@ mod tests {
                     .collect::<Vec<_>>(),
             )
         };
-        assert_eq!(failed(1.5, 0.05).1, ["p50", "p90", "p99", "p99.9", "p99.99", "rate", "server_cpu"]);
+        assert_eq!(failed(1.5, 0.05).1, ["p50", "p90", "p99", "p99.9", "rate", "server_cpu"]);
         assert_eq!(failed(1.5, 0.9), (Finding::Worse, Vec::new()));
         assert_eq!(failed(0.5, 0.05), (Finding::Better, Vec::new()));
     }
