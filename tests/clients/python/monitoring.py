@@ -225,7 +225,7 @@ def check_console(page, node):
     check("it fits on the screen", size, [1280, 800])
     page.fill("#key", HOSTILE)
     page.press("#key", "Enter")
-    shows(page, "#found", "This node stores 6 B")
+    shows(page, "#found", "This node stores a string of 6 B")
     check("markup in keys", page.evaluate("document.querySelectorAll('img').length"), 0)
 
 
