@@ -64,7 +64,7 @@ pub enum Torn {
     #[error("that needs +capture, and the right to read all keys")]
     NotPermitted,
     /// These nodes of a ring cannot be asked for their changes.
-    #[error("{} cannot be reached from here at the address of --advertise, which with TLS must name that port", .0.join(", "))]
+    #[error("{} cannot be reached at their --advertise, which with TLS must name that port", .0.join(", "))]
     Unreachable(Vec<String>),
     /// The keys were merged from what single nodes hold.
     #[error("it was merged from single nodes")]
