@@ -24,11 +24,14 @@ pub(super) enum Pattern<'a> {
 
 impl<'a> Pattern<'a> {
     pub(super) fn parse(text: &'a [u8]) -> Self {
-        let Some(star) = text.iter().position(|byte| *byte == b'*') else {
-            return if text == b"#" { Self::Element } else { Self::Nothing };
+        // As in Valkey, nothing behind a zero byte has a meaning.
+        let searched = text.split(|byte| *byte == 0).next().unwrap_or(text);
+        let Some(star) = searched.iter().position(|byte| *byte == b'*') else {
+            return if searched == b"#" { Self::Element } else { Self::Nothing };
         };
         let (before, rest) = (&text[..star], &text[star + 1..]);
-        match rest.windows(2).position(|pair| pair == b"->").filter(|arrow| arrow + 2 < rest.len()) {
+        let arrow = searched[star + 1..].windows(2).position(|pair| pair == b"->");
+        match arrow.filter(|arrow| arrow + 2 < rest.len()) {
             Some(arrow) => Self::Key { before, behind: &rest[..arrow], field: Some(&rest[arrow + 2..]) },
             None => Self::Key { before, behind: rest, field: None },
         }

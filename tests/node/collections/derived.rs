@@ -187,6 +187,13 @@ fn a_polygon_with_too_many_vertices_is_refused() {
     assert!(client.call(&command).error().contains("65536"));
 }
 
+#[test]
+fn a_star_behind_a_zero_byte_makes_no_pattern() {
+    let node = Process::start(&[]);
+    let dialogue = [("RPUSH list 6 4", ":2"), ("SORT list BY a\0*", r#"["6", "4"]"#)];
+    converse(&mut Client::connect(node.address), &dialogue);
+}
+
 /// SORT takes a pattern only from a user who may read all keys, and SORT_RO is a read.
 pub(crate) fn assert_rights_of_sorting(client: &mut Client) {
     converse(
