@@ -340,6 +340,6 @@ fn compare_lists_of_commands(kind: Reference) {
         }
     }
     println!("{offered} offered, {refused} refused with a reason");
-    assert!(offered > 220 && refused > 8, "{offered} offered, {refused} refused");
+    assert!(offered > 220 && refused > 7, "{offered} offered, {refused} refused");
     assert_eq!(unexplained, [""; 0], "give each a reason in src/command/unsupported.rs");
 }

@@ -74,8 +74,9 @@ fn a_connection_goes_on_while_its_replies_wait_and_each_leaves_with_its_own_sync
         [("SET first 1", "set"), ("PUBLISH news first", "publish"), ("INCR second", "incr")]
     {
         writer.send(format!("{request}\r\n").as_bytes());
-        // The first sync has begun after so many round trips, so the last write belongs to the next group.
         (0..50).for_each(|_| drop(observer.call(&["PING"])));
+        // The first sync has begun after this time, so the last write belongs to the next group.
+        std::thread::sleep(std::time::Duration::from_millis(100));
         wait_until(request, || {
             let Reply::Bulk(list) = observer.call(&["CLIENT", "LIST"]) else { return false };
             String::from_utf8_lossy(&list).contains(&format!("cmd={name} "))
