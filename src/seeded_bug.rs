@@ -577,6 +577,10 @@ pub enum SeededBug {
     OvertakenWritesUnknown,
     /// It counts as made also if another proposer's change has come after it, which may not have seen it.
     ChangeOvertakesWrites,
+    /// It counts as made only if its round began with new promises, whatever replicas have answered since.
+    LaterAnswersPrepareNothing,
+    /// It counts as made if one replica had nothing above it, although the plain write may have ended before it began.
+    OneAnswerPrepares,
     /// A node that is no longer a home goes on with the programs that have come to it.
     FormerHomeCompetes,
     /// A waiter that was served keeps its place at a key if a renewal has crossed its last try.

@@ -96,6 +96,8 @@ struct AcceptAttempt {
     replies: RoundReplies,
     /// Whether a majority has reported nothing above that version after all its changes had arrived.
     is_prepared: bool,
+    /// The round that asked for it, and the replicas that have since shown nothing above it; `None` in a later epoch.
+    shown: Option<(u32, Set)>,
 }
 
 impl AcceptAttempt {
@@ -393,6 +395,9 @@ impl Proposer {
         }
         let Some(place) = place else { return };
         self.note_lag(place, round, result, env.now);
+        if self.queue.front().is_some_and(Change::is_write) {
+            self.note_nothing_above(place, round, result);
+        }
         if round == self.round.number {
             if !self.round.pending.remove(place) {
                 return;
@@ -503,6 +508,7 @@ impl Proposer {
         self.queue.iter_mut().chain(&mut self.parked).for_each(|change| change.report = None);
         // The history stays: a node that returns begins a new epoch, and may lack just these patches.
         self.lags.clear();
+        self.attempts.iter_mut().for_each(|attempt| attempt.shown = None);
         self.chosen = None;
     }
 }

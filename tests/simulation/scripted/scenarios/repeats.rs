@@ -187,6 +187,35 @@ fn a_proposed_write_counts_as_made_before_a_plain_write_that_has_replaced_it() {
 }
 
 #[test]
+fn a_write_under_an_earlier_promise_counts_as_replaced_only_if_a_majority_lacked_the_plain_write() {
+    let [n0, n1, n2] = replicas();
+    let replace_at = |holders: &[NodeNumber]| {
+        let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        stage.deliver(&mut proposer, &mut told, &replicas().repeat(3));
+        let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
+        propose(&mut proposer, &mut told, stage.store(n0), KEY, proposed);
+        assert!(told.asks_to_accept(), "the ballot came with the last acceptance");
+        println!("only n0 accepts the write, and then some get a plain one");
+        promise(&stage, &[n1, n2], 10);
+        stage.deliver(&mut proposer, &mut told, &[n0, n1, n2]);
+        let (wall, writer) = (WallTime(WALL.0 + 2_000), WriterId::new(9, 0).expect("few"));
+        let later = Stage { wall, ..stage };
+        later.put(
+            holders,
+            KEY,
+            Cell { version: Version { stamp: Stamp::at(wall), writer }, ..cell(0, b"7") },
+        );
+        proposer.observe(Timestamp(2), WallTime(wall.0 + 1));
+        later.deliver(&mut proposer, &mut told, &[n1, n0, n2].repeat(6));
+        told.told
+    };
+    let (done, unknown) = (["told 1", "written"], ["told 1", "unknown"]);
+    differs(|| replace_at(&[n0, n2]), &done, SeededBug::LaterAnswersPrepareNothing, &unknown);
+    differs(|| replace_at(&[n1, n2]), &unknown, SeededBug::OneAnswerPrepares, &done);
+}
+
+#[test]
 fn a_former_proposer_passes_on_a_write_of_which_replicas_have_copies() {
     let [_, n1, n2] = replicas();
     let hand_over = || {

@@ -353,10 +353,11 @@ impl Proposer {
         seeded_bug!(LastRoundRemembered => self.attempts.clear());
         let is_prepared =
             matches!(self.round.opening, Opening::Prepared) && replies.count() <= self.prepared_for;
-        self.attempts.push(AcceptAttempt { version: self.round.ballot, replies, is_prepared });
         let stale = self.round.opening.only_asked();
         seeded_bug!(AcceptedAlone => let stale = stale.filter(|_| !self.is_alone()));
         self.new_round(env);
+        let shown = Some((self.round.number, Set::default()));
+        self.attempts.push(AcceptAttempt { version: self.round.ballot, replies, is_prepared, shown });
         (self.phase, self.accepted_for) = (Phase::Accepting, self.queue.len());
         self.acceptances = Acceptances { decided_on, ..Acceptances::default() };
         let bytes = match sent {

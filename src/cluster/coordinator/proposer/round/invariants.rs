@@ -111,6 +111,7 @@ mod tests {
                     version: ballot(stamp),
                     replies: RoundReplies::default(),
                     is_prepared: true,
+                    shown: None,
                 };
                 proposer.attempts = vec![attempt(7), attempt(6)];
             }),

@@ -5,13 +5,13 @@
 //! of them is right: a connection sends no request before its earlier ones about that key have ended.
 
 use super::super::Change;
-use super::{Proposer, RoundReplies};
+use super::{AcceptAttempt, Phase, Proposer, RoundReplies};
 use crate::cluster::coordinator::effects::{CellAction, Effect, Effects, KeyReply};
 use crate::cluster::coordinator::env::Env;
 use crate::config::coordinator::{BUILT_ON_MAX, GATHERED_MAX};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
-use crate::message::peer::{Content, Proposed};
+use crate::message::peer::{Content, Promise, Proposed, ReplicaResult};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Version, WORKERS_MAX, WriterId};
 
@@ -121,6 +121,30 @@ impl Proposer {
         self.evaluated.clear();
         self.evaluated.value.extend_from_slice(&self.queue[count - 1].bytes);
         (action, replies)
+    }
+
+    /// Makes the last attempt count as prepared once a majority has accepted it, or has reported nothing above it to a
+    /// later round. Both show what a replica held after its writes had arrived.
+    pub(super) fn note_nothing_above(&mut self, place: usize, round: u32, result: &ReplicaResult<'_>) {
+        seeded_bug!(LaterAnswersPrepareNothing => return);
+        let Some(AcceptAttempt { version, is_prepared, shown: Some((asked_in, shown)), .. }) =
+            self.attempts.last_mut()
+        else {
+            return;
+        };
+        let has_nothing_above = match result {
+            ReplicaResult::Accepted { .. } => round == *asked_in,
+            ReplicaResult::Promised(Promise { summary, .. }) => {
+                let is_later = round == self.round.number && self.phase == Phase::Preparing;
+                is_later && summary.is_none_or(|held| held.rank.version <= *version)
+            }
+            _ => false,
+        };
+        if has_nothing_above {
+            shown.insert(place);
+            *is_prepared |= self.quorum.is_met(*shown);
+            seeded_bug!(OneAnswerPrepares => *is_prepared = true);
+        }
     }
 
     /// The replies to the writes of the last attempt, if a plain write with the version `top` has come after it. If the
