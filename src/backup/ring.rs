@@ -57,7 +57,7 @@ impl Reports {
         let lacks = |node: &&ClusterNode| node.is_alive() && !self.captures.contains_key(&node.number);
         let options = ClientOptions { connect_timeout: CONNECT_TIMEOUT, ..self.options.clone() };
         let begin = |node: &ClusterNode| {
-            let address = node.clients.to_socket_addrs().ok()?.next()?;
+            let address = node.address_for(options.uses_tls()).to_socket_addrs().ok()?.next()?;
             Some((node.number, CaptureReader::begin_at(Address::Tcp(address), &options)))
         };
         for (number, begun) in at_once(self.cluster.nodes.iter().filter(lacks), begin).into_iter().flatten() {

@@ -38,7 +38,8 @@ fn stored_scripts(commands: &mut Commands) -> Vec<Vec<u8>> {
 pub(crate) fn read_scripts(client: &ClusterClient, cluster: Option<&Cluster>) -> Vec<SavedLibrary> {
     let (commands, ring) = (Commands::beside(client), cluster.filter(|cluster| cluster.mirror.is_none()));
     let nodes = ring.iter().flat_map(|ring| &ring.nodes).filter(|node| node.is_alive());
-    let addresses = nodes.filter_map(|node| node.clients.to_socket_addrs().ok()?.next());
+    let uses_tls = client.addresses_and_options().1.uses_tls();
+    let addresses = nodes.filter_map(|node| node.address_for(uses_tls).to_socket_addrs().ok()?.next());
     let mut all: Vec<_> = addresses.map(|address| commands.only(Address::Tcp(address))).collect();
     all.push(commands);
     all.iter_mut().flat_map(stored_scripts).collect::<BTreeSet<_>>().into_iter().map(SavedLibrary).collect()

@@ -133,7 +133,8 @@ impl ClusterClient {
             self.note_answer(address, told.as_ref().err());
             match told {
                 Ok(cluster) => {
-                    (self.map, self.doubts_primary) = (cluster.as_ref().and_then(Map::of), false);
+                    self.map = cluster.and_then(|cluster| Map::of(&cluster, self.options.uses_tls()));
+                    self.doubts_primary = false;
                     return Ok(());
                 }
                 Err(Error::Refused { reason: Refusal::NotPermitted, .. }) => {
@@ -330,10 +331,11 @@ impl Operations for ClusterClient {
 
 impl Map {
     /// `None` if the state cannot be used, for example before the cluster is open.
-    fn of(cluster: &Cluster) -> Option<Self> {
+    fn of(cluster: &Cluster, uses_tls: bool) -> Option<Self> {
         let alive = cluster.nodes.iter().filter(|node| node.is_alive());
         // A node whose name cannot be resolved is left out: others accept its requests.
-        let address = |node: &ClusterNode| node.clients.to_socket_addrs().ok()?.next().map(Address::Tcp);
+        let address =
+            |node: &ClusterNode| node.address_for(uses_tls).to_socket_addrs().ok()?.next().map(Address::Tcp);
         let addresses: BTreeMap<_, _> =
             alive.filter_map(|node| Some((NodeNumber(node.number), address(node)?))).collect();
         let primary = cluster.primary().and_then(|node| addresses.get(&NodeNumber(node.number))).copied();

@@ -131,6 +131,15 @@ impl Default for ClientOptions {
     }
 }
 
+impl ClientOptions {
+    pub(crate) const fn uses_tls(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
+    }
+}
+
 /// The earlier name of [`ClientOptions`].
 #[deprecated(note = "use `annulus::ClientOptions`")]
 pub type Options = ClientOptions;

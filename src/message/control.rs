@@ -108,6 +108,8 @@ pub enum ControlMessage {
     },
     /// Where the sender answers clients of Sentinel; repeated if it does.
     SentinelAt(Endpoint),
+    /// Where the sender answers clients with TLS; repeated if it advertises its port without TLS.
+    TlsAt(Endpoint),
     /// The answer to [`FindReport`](Self::FindReport) from version 22 on.
     StateFound {
         /// The id of the request.

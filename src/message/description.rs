@@ -185,11 +185,20 @@ pub struct ClusterNode {
     pub peers: SocketAddr,
     /// Where clients connect to.
     pub clients: Endpoint,
+    /// Where clients with TLS connect to, if the node has told that this is another address.
+    #[serde(default)]
+    pub tls_clients: Option<Endpoint>,
     /// Number of links to it from the node that sends the description.
     pub links: u64,
 }
 
 impl ClusterNode {
+    /// Where a client connects to that uses TLS, or one that does not.
+    #[must_use]
+    pub fn address_for(&self, uses_tls: bool) -> &Endpoint {
+        self.tls_clients.as_ref().filter(|_| uses_tls).unwrap_or(&self.clients)
+    }
+
     /// Whether it is alive, according to gossip.
     #[must_use]
     pub fn is_alive(&self) -> bool {

@@ -65,6 +65,7 @@ control_messages! {
     81 SentinelAt { 0: address } Postcard,
     82 StateFound(id) { report: found, member: part, culprits: named } Postcard,
     83 ValueFound(id) { copy: found, value_type: kind } Postcard,
+    84 TlsAt { 0: address } Postcard,
 }
 
 /// Decodes a frame.

@@ -131,6 +131,8 @@ impl RunningNode {
         let (membership, mut peer_listeners) = meet(config, address, &clients)?;
         let cluster = membership.as_ref().map(|(cluster, _)| Arc::clone(cluster));
         sentinel.iter().zip(&cluster).for_each(|(port, cluster)| port.serve_cluster(cluster));
+        let unadvertised = tls_address.filter(|_| advertises_plain_port(config, address));
+        unadvertised.iter().zip(&cluster).for_each(|(port, cluster)| cluster.tls_ports.set_own(*port));
         let polls = (0..count).map(|_| Poll::new()).collect::<io::Result<Vec<_>>>()?;
         let mailbox = |poll: &Poll| {
             Waker::new(poll.registry(), WAKER).map(|waker| Mailbox::new(turn::MAILBOX_MESSAGES, waker))
@@ -437,6 +439,12 @@ impl Drop for RunningNode {
 
 /// The cluster state with which a node starts.
 type Membership = (Arc<ClusterHandle>, Beginning);
+
+/// Whether a cluster tells clients the port of `--listen`, which has this address.
+fn advertises_plain_port(config: &Config, plain: SocketAddr) -> bool {
+    let advertised = config.cluster.as_ref().and_then(|cluster| cluster.advertise.as_ref());
+    advertised.is_none_or(|advertised| advertised.port() == plain.port())
+}
 
 /// Listens for other nodes and determines the node's role, if it belongs to a cluster.
 ///

@@ -256,6 +256,7 @@ fn control() -> Vec<Vec<u8>> {
         ControlMessage::StateFound { id: 1, report: Box::default(), member: None, culprits: Box::default() },
         ControlMessage::Unreached(vec![NodeNumber(1), NodeNumber(300)]),
         ControlMessage::SentinelAt("n1.example:26379".parse().expect("an address")),
+        ControlMessage::TlsAt("n1.example:7440".parse().expect("an address")),
     ];
     let encode = |control: &ControlMessage| {
         let mut input = Vec::new();

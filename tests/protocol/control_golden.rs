@@ -120,6 +120,10 @@ fn control_messages() {
         ControlMessage::SentinelAt("n:1".parse().expect("an address")),
         "0C 00 00 00 51 00 00 00 00 00 00 00 03 6E 3A 31",
     );
+    control_is(
+        ControlMessage::TlsAt("n:1".parse().expect("an address")),
+        "0C 00 00 00 54 00 00 00 00 00 00 00 03 6E 3A 31",
+    );
     let message = Message {
         kind: RaftKind::Append,
         from: NodeNumber(1),

@@ -223,8 +223,13 @@ fn the_files_of_protocol_22_open() {
 }
 
 #[test]
+fn the_files_of_protocol_23_open() {
+    opens("protocol-23", 23, Stores::Collections);
+}
+
+#[test]
 fn the_mirrors_of_protocols_18_to_22_open_whole() {
-    (18..=22).for_each(|protocol| mirror_opens_whole(&format!("protocol-{protocol}/mirror")));
+    (18..=23).for_each(|protocol| mirror_opens_whole(&format!("protocol-{protocol}/mirror")));
 }
 
 fn mirror_opens_whole(name: &str) {

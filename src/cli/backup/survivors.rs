@@ -161,9 +161,8 @@ pub(super) fn read_nodes(
 ) -> Result<(MergedKeys, Vec<String>), CliError> {
     let (options, mut addresses) = (target.options()?, target.addresses()?);
     // Also those that gossip calls dead: the node that was asked may be the one that is cut off.
-    addresses.extend(
-        cluster.nodes.iter().filter_map(|node| node.clients.to_socket_addrs().ok()?.next()).map(Address::Tcp),
-    );
+    let others = cluster.nodes.iter().map(|node| node.address_for(options.uses_tls()));
+    addresses.extend(others.filter_map(|other| other.to_socket_addrs().ok()?.next()).map(Address::Tcp));
     let (mut nodes, mut failures) = (BTreeMap::new(), BTreeMap::new());
     for address in addresses {
         if failures.contains_key(&address) {

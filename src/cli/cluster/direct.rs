@@ -18,7 +18,7 @@ pub(super) fn survey(cluster: Cluster, asked: Option<Address>, options: &ClientO
     let ask = |node: &ClusterNode| {
         let addresses: Vec<Address> = match asked.filter(|_| node.name == cluster.reported_by) {
             Some(address) => vec![address],
-            None => node.clients.to_socket_addrs().ok()?.map(Address::Tcp).collect(),
+            None => node.address_for(options.uses_tls()).to_socket_addrs().ok()?.map(Address::Tcp).collect(),
         };
         let theirs = Client::connect_to(&addresses, options.clone()).ok()?.cluster().ok()??;
         let is_it = theirs.id == cluster.id && theirs.reported_by == node.name;

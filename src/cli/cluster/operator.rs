@@ -62,7 +62,8 @@ impl Operator {
         };
         let standalone = || Unasked { error: CliError::NotDone(STANDALONE.into()), may_pass: false };
         let cluster = described.ok_or_else(standalone)?;
-        self.others = cluster.nodes.iter().map(|node| node.clients.clone()).collect();
+        self.others =
+            cluster.nodes.iter().map(|node| node.address_for(self.options.uses_tls()).clone()).collect();
         Ok(cluster)
     }
 

@@ -20,7 +20,7 @@ impl ProtocolVersions {
     pub const OLDEST_ON_LINKS: u8 = Self::V17;
 
     /// The versions of the metadata that this program can go on with.
-    pub const OWN: Self = Self { oldest: 12, newest: Self::V22 };
+    pub const OWN: Self = Self { oldest: 12, newest: Self::V23 };
 
     /// The version that adds flushes, changes of zones and the durability of a cluster to the metadata.
     pub const V13: u8 = 13;
@@ -49,6 +49,9 @@ impl ProtocolVersions {
 
     /// The version that adds the culprits to a survey, the type to a key's copy, and the channels of very long keys.
     pub const V22: u8 = 22;
+
+    /// The version that adds the addresses for clients with TLS.
+    pub const V23: u8 = 23;
 
     /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.
     pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V17 };

@@ -26,12 +26,12 @@ mod join;
 mod joining_processes;
 mod lines;
 mod mirroring;
+mod port_notices;
 mod positions;
 mod publish;
 mod removal;
 mod reports;
 mod seeds;
-mod sentinels;
 mod start;
 mod survivor;
 mod transfers;
@@ -79,12 +79,12 @@ use inspection::Inspection;
 use joining_processes::{JOINING_LINKS, JoiningProcesses, needs_no_number, was_just_admitted};
 use lines::Source;
 use mirroring::MirrorWishes;
+use port_notices::PortNotices;
 use publish::Publisher;
 use removal::Removal;
 pub(crate) use reports::OldValues;
 use reports::{Reports, note_revoked};
 use seeds::{SEEDS, Seeds};
-use sentinels::SentinelNotices;
 use survivor::Stopped;
 use transfers::Transfers;
 use unowned_cells::UnownedCells;
@@ -116,7 +116,7 @@ pub(crate) struct Control {
     unowned_cells: UnownedCells,
     flushing: Flushing,
     mirror_wishes: MirrorWishes,
-    sentinel_notices: SentinelNotices,
+    port_notices: PortNotices,
     next_tick_at: Timestamp,
     stop_at: Option<Timestamp>,
     /// Until when a stopping node waits for its workers.
@@ -157,7 +157,7 @@ impl Control {
             unowned_cells: UnownedCells::default(),
             flushing: Flushing::default(),
             mirror_wishes: MirrorWishes::default(),
-            sentinel_notices: SentinelNotices::default(),
+            port_notices: PortNotices::default(),
             next_tick_at: Timestamp::default(),
             departs_until: None,
             stop_at: None,
@@ -214,7 +214,7 @@ impl Control {
                 Some(mirror) => self.mirror_wishes.attend(&mut self.core, mirror, now)?,
                 None => self.attend_ring(now),
             }
-            self.sentinel_notices.attend(&mut self.core, now);
+            self.port_notices.attend(&mut self.core, now);
             self.absences.attend(&self.core, &mut self.wanted, now);
             self.publish(now)?;
             self.wanted.send_outcomes(&self.core.shared);
@@ -346,10 +346,8 @@ impl Control {
                 }
                 Ok(())
             }
-            ControlMessage::SentinelAt(address) => {
-                if let Some(from) = speaker {
-                    core.cluster.sentinels.note(core.log.topology(), from, address);
-                }
+            ControlMessage::SentinelAt(_) | ControlMessage::TlsAt(_) => {
+                speaker.into_iter().for_each(|from| port_notices::note(core, from, &message));
                 Ok(())
             }
             ControlMessage::Gossip(bytes) => match speaker {

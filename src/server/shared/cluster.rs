@@ -20,7 +20,7 @@ use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::background::BackgroundBudget;
 use crate::server::shared::events::{ClusterEvent, ClusterEvents};
 use crate::server::shared::messages::ToControl;
-use crate::server::shared::sentinels::SentinelAddresses;
+use crate::server::shared::other_ports::OtherPorts;
 use crate::tls::{CurrentIdentity, Identity, Principal};
 use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
@@ -61,7 +61,9 @@ pub(crate) struct ClusterHandle {
     /// When a node of a ring stops, the number of workers that have not completed each stage of its departure.
     pub(crate) staying: [AtomicUsize; 3],
     /// The addresses for clients of Sentinel.
-    pub(crate) sentinels: SentinelAddresses,
+    pub(crate) sentinels: OtherPorts,
+    /// The ports with TLS of the nodes that advertise their ports without.
+    pub(crate) tls_ports: OtherPorts,
     /// Counters of cluster events.
     pub(crate) events: ClusterEvents,
     /// The mailbox of the control thread.
@@ -142,7 +144,8 @@ impl ClusterHandle {
             is_told_to_stop: AtomicBool::new(false),
             silent: Mutex::default(),
             staying: [workers; 3].map(AtomicUsize::new),
-            sentinels: SentinelAddresses::default(),
+            sentinels: OtherPorts::default(),
+            tls_ports: OtherPorts::default(),
             events: ClusterEvents::default(),
             control,
             turns: AtomicU64::new(0),

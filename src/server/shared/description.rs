@@ -38,6 +38,9 @@ pub(crate) fn describe(shared: &Shared, cluster: &ClusterHandle, now: Timestamp)
     let snapshot = cluster.snapshot();
     let topology = &snapshot.topology;
     let name = |number: NodeNumber| topology.nodes.get(&number).map(|node| node.name.text().to_owned());
+    let mut tls_ports: BTreeMap<_, _> = cluster.tls_ports.others(topology).into_iter().collect();
+    let own_tls_port = topology.nodes.get(&cluster.own.node).and_then(|own| cluster.tls_ports.own(own));
+    tls_ports.extend(own_tls_port.map(|address| (cluster.own.node, address)));
     let nodes = topology.nodes.iter().map(|(&number, node)| ClusterNode {
         name: node.name.text().to_owned(),
         number: number.0,
@@ -55,6 +58,7 @@ pub(crate) fn describe(shared: &Shared, cluster: &ClusterHandle, now: Timestamp)
         incarnation: node.incarnation.0,
         peers: node.peer_address,
         clients: node.client_address.clone(),
+        tls_clients: tls_ports.get(&number).cloned(),
         // Each worker has its own link to every other node.
         links: if number == cluster.own.node { 0 } else { cluster.links(number) },
     });

@@ -88,8 +88,10 @@ impl Site {
     pub(super) fn node_options(&self, node: usize) -> String {
         let (name, clients, peers, zone) = (name(node), self.clients(node), self.peers(node), ZONES[node]);
         let plain = SocketAddr::from((self.address, 7400 + node as u16));
+        // The tools must also find a node that advertises its port without TLS.
+        let told = if node.is_multiple_of(2) { clients } else { plain };
         format!(
-            "--id {name} --data-dir {name} --zone {zone} --listen {plain} --tls-listen {clients} --advertise {clients} \
+            "--id {name} --data-dir {name} --zone {zone} --listen {plain} --tls-listen {clients} --advertise {told} \
              --peer-listen {peers} --tls-cert {name}.pem --tls-key {name}.key --tls-ca ca.pem --password-file default \
              --durability interval --bootstrap-expect 5 --workers 1 --operation-timeout-ms 8000"
         )

@@ -1,4 +1,4 @@
-//! Where the nodes of a cluster answer clients of Sentinel.
+//! Where the nodes of a cluster have a port that the topology does not name: for Sentinel, or with TLS.
 //!
 //! Invariant: an address counts only for the process that has told it, because the next one may have another, or none.
 
@@ -11,23 +11,27 @@ use crate::message::topology::{Node, Topology};
 use crate::types::{NodeNumber, ProcessId};
 
 #[derive(Default)]
-pub(crate) struct SentinelAddresses {
+pub(crate) struct OtherPorts {
     listens_on: OnceLock<SocketAddr>,
     others: Mutex<BTreeMap<NodeNumber, (ProcessId, Endpoint)>>,
 }
 
-impl SentinelAddresses {
+impl OtherPorts {
     pub(crate) fn set_own(&self, listens_on: SocketAddr) {
         self.listens_on.get_or_init(|| listens_on);
     }
 
-    /// The address that clients are told for this node, which is `own`. Its host is the one that they know the node by.
+    /// The address that clients are told for this node, which is `own`. Its host is the one that they know the node by,
+    /// unless only one of the two ports is on loopback.
     pub(crate) fn own(&self, own: &Node) -> Option<Endpoint> {
         let address = *self.listens_on.get()?;
-        Some(if address.ip().is_loopback() {
-            address.into()
-        } else {
-            own.client_address.with_port(address.port())
+        let is_known_by_loopback = own.client_address.ip().is_some_and(|ip| ip.is_loopback());
+        Some(match address.ip() {
+            ip if ip.is_unspecified() && is_known_by_loopback => {
+                SocketAddr::new(own.peer_address.ip(), address.port()).into()
+            }
+            ip if ip.is_loopback() || is_known_by_loopback => address.into(),
+            _ => own.client_address.with_port(address.port()),
         })
     }
 
