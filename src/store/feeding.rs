@@ -49,6 +49,13 @@ impl Table {
         }
     }
 
+    /// Feeds a key that one program has created and removed, so that it never had a cell.
+    pub(super) fn feed_fleeting(&self, key: &[u8]) {
+        if self.journal.is_followed() {
+            self.feed.add(key, None, AUTHOR.get());
+        }
+    }
+
     /// Feeds a cell that has expired or is evicted, which no client has asked for.
     #[inline]
     pub(super) fn feed_lost(&self, cell: &Cell) {

@@ -3,8 +3,6 @@
 //! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them waits for
 //! no other lock of the store.
 
-use std::collections::BTreeSet;
-
 use crate::cell_size::cell_bytes;
 use crate::command::demand::Portion;
 use crate::command::mutation::{Edited, Mutation};
@@ -97,6 +95,11 @@ impl LockedShards<'_> {
             let mut entry = locked.entry(hash, key);
             let version = clock.issue_above(entry.last_stamp());
             let Some(new @ &Edited { ref edits, expires_at, value_type, .. }) = new else {
+                // The program may have created the key too. That is a change for those who watch or cache its absence.
+                store.table.absences.note_created(hash);
+                if entry.cell().is_none() {
+                    store.table.feed_fleeting(key);
+                }
                 store.remove(entry, version.stamp);
                 continue;
             };
@@ -146,7 +149,7 @@ impl LockedShards<'_> {
 
     /// By how many bytes these writes change the cells and the tables.
     fn growth<'w>(&mut self, writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)>) -> i64 {
-        let (mut growth, mut grown_shards) = (0, BTreeSet::new());
+        let (mut growth, mut grown_shards) = (0, Vec::new());
         for (hash, key, new) in writes {
             let size =
                 |new: &Edited| cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some());
@@ -154,8 +157,13 @@ impl LockedShards<'_> {
             growth += new.map_or(0, size) as i64 - before.unwrap_or(0) as i64;
             if before.is_none() && new.is_some() {
                 let table = self.locked.entry(hash, key).growth_bytes();
-                let counts = table > 0 && grown_shards.insert(self.store.shard_of(hash));
-                growth += if counts { table } else { 0 };
+                let shard = self.store.shard_of(hash);
+                if table > 0
+                    && let Err(place) = grown_shards.binary_search(&shard)
+                {
+                    grown_shards.insert(place, shard);
+                    growth += table;
+                }
             }
         }
         growth
