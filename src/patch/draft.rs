@@ -9,6 +9,9 @@ use std::ops::Range;
 use super::parts::{Part, Parts};
 use super::{PATCHED_BYTES_ABOVE, Patch, encode};
 
+/// So many parts seldom lie in one page of a large value.
+const FEW_PARTS: usize = 32;
+
 /// What was changed in a value.
 #[derive(Clone, Default, Debug)]
 pub struct Edits {
@@ -144,7 +147,7 @@ impl<'a> View<'a> {
     #[must_use]
     pub fn get(self, range: Range<usize>) -> Option<Cow<'a, [u8]>> {
         match self.edits {
-            Some(edits) if !edits.parts.is_empty() || range.end > edits.kept_bytes => {
+            Some(edits) if edits.parts.may_overlap(&range) || range.end > edits.kept_bytes => {
                 self.get_edited(edits, range)
             }
             _ => self.base.get(range).map(Cow::Borrowed),
@@ -212,6 +215,12 @@ impl<'a> Draft<'a> {
     #[must_use]
     pub const fn view(&self) -> View<'_> {
         View { base: self.base, edits: Some(self.edits) }
+    }
+
+    /// Whether it has so few edits that a read across the ends of one is still cheap.
+    #[must_use]
+    pub const fn has_few_edits(&self) -> bool {
+        self.edits.parts.are_at_most(FEW_PARTS)
     }
 
     /// Whether any of the methods below was called.

@@ -8,6 +8,12 @@ use std::ops::Range;
 /// Maximum number of parts in a run.
 const RUN_PARTS_MAX: usize = if cfg!(test) { 4 } else { 256 };
 
+/// Among so few parts, a look at each is quicker than a binary search.
+const SCANNED_PARTS_MAX: usize = if cfg!(test) { 2 } else { 12 };
+
+const ZONE_BYTES: usize = 1024;
+const ZONES: usize = 512;
+
 /// A range of the value whose new bytes are in a buffer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part {
@@ -40,6 +46,17 @@ pub(super) struct Parts {
     first: Vec<Part>,
     /// The other runs.
     others: Vec<Vec<Part>>,
+    /// A bit for each zone of the value in which a part was added. The numbers of zones repeat.
+    zones: [u64; ZONES / 64],
+}
+
+/// The zones of the first and the last byte of a range; `None` if it may touch others too.
+#[inline]
+const fn zones_of(range: &Range<usize>) -> Option<[usize; 2]> {
+    if range.end.wrapping_sub(range.start) > ZONE_BYTES {
+        return None;
+    }
+    Some([range.start / ZONE_BYTES % ZONES, range.end.wrapping_sub(1) / ZONE_BYTES % ZONES])
 }
 
 impl Parts {
@@ -51,7 +68,23 @@ impl Parts {
     #[inline]
     pub(super) fn clear(&mut self) {
         self.first.clear();
-        self.others = Vec::new();
+        self.zones = Default::default();
+        if !self.others.is_empty() {
+            self.others = Vec::new();
+        }
+    }
+
+    /// Whether there are at most so many.
+    #[inline]
+    pub(super) const fn are_at_most(&self, count: usize) -> bool {
+        self.first.len() <= count && self.others.is_empty()
+    }
+
+    /// Returns `false` only if no part overlaps the range. Most reads of a large value end here.
+    #[inline]
+    pub(super) fn may_overlap(&self, range: &Range<usize>) -> bool {
+        let has = |zone: usize| self.zones[zone / 64] >> (zone % 64) & 1 != 0;
+        !self.is_empty() && zones_of(range).is_none_or(|[first, last]| has(first) | has(last))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Part> {
@@ -71,6 +104,15 @@ impl Parts {
     /// The last part that overlaps a range.
     #[inline]
     pub(super) fn last_in(&self, range: Range<usize>) -> Option<Part> {
+        if self.are_at_most(SCANNED_PARTS_MAX) {
+            let last = self.first.iter().rfind(|part| part.offset < range.end);
+            return last.copied().filter(|part| part.end() > range.start);
+        }
+        self.search(range)
+    }
+
+    #[inline(never)]
+    fn search(&self, range: Range<usize>) -> Option<Part> {
         let run = self.run_before(range.end).checked_sub(1).map_or(&self.first, |other| &self.others[other]);
         let index = run.partition_point(|part| part.offset < range.end).checked_sub(1)?;
         Some(run[index]).filter(|part| part.end() > range.start)
@@ -85,6 +127,10 @@ impl Parts {
     /// Adds a part that overlaps no other.
     #[inline]
     pub(super) fn insert(&mut self, part: Part) {
+        match zones_of(&(part.offset..part.end())) {
+            Some(zones) => zones.into_iter().for_each(|zone| self.zones[zone / 64] |= 1 << (zone % 64)),
+            None => self.zones.fill(u64::MAX),
+        }
         let number = self.run_before(part.offset);
         let run = number.checked_sub(1).map_or(&mut self.first, |other| &mut self.others[other]);
         run.insert(run.partition_point(|other| other.offset < part.offset), part);

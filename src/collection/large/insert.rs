@@ -8,10 +8,10 @@ use super::branch::{self, CHILDREN_MAX, Child};
 use super::heap;
 use super::leaf::{Leaf, LeafCopy, cost};
 use super::record::{NewRecord, Record};
-use super::tree::{Path, Probe, Step};
+use super::tree::{Aim, Path, Probe, Step};
 use crate::collection::bytes::require;
 use crate::collection::head::HEIGHT_MAX;
-use crate::collection::{CollectionResult, Damaged};
+use crate::collection::{CollectionResult, Damaged, Order};
 
 /// A full leaf is split unless a neighbour has this much room. Less would fill leaves better, but move records often.
 const SHARED_ROOM_BYTES_MIN: usize = 160;
@@ -37,7 +37,9 @@ impl Writer<'_, '_> {
             return self.plant(key, value).map(|()| true);
         }
         let probe = self.tree().probe(key);
-        let (path, _, is_found) = self.tree().search(probe)?;
+        // Keys that decide the order are scores and ids, which are seldom put again.
+        let aim = if self.root.order == Order::Any { Aim::EntryOrPlace } else { Aim::Place };
+        let (path, _, is_found) = self.tree().search(probe, aim)?;
         if is_found {
             self.replace(path, key, value)?;
         } else {
@@ -76,8 +78,18 @@ impl Writer<'_, '_> {
     }
 
     fn replace(&mut self, path: Path, key: &[u8], value: &[u8]) -> CollectionResult<()> {
+        let leaf = Leaf::read(self.draft.view(), path.leaf)?;
+        let (old, offset) = leaf.locate(path.index)?;
+        let (old_value, block) = (old.parts(self.root.order)?.value, old.place()?);
+        drop(leaf);
+        // This gives a leaf the same bytes as the way below, without copying it.
+        if old_value.len() == value.len() && (block.is_some() || self.draft.has_few_edits()) {
+            let start = old_value.start + if block.is_some() { 0 } else { path.leaf + offset };
+            self.draft.get_mut(start..start + value.len()).ok_or(Damaged)?.copy_from_slice(value);
+            return Ok(());
+        }
         // The old block is freed first, so that the new value can take it.
-        if let Some(place) = Leaf::read(self.draft.view(), path.leaf)?.record(path.index)?.place()? {
+        if let Some(place) = block {
             heap::free(self.draft, place)?;
         }
         let new = NewRecord::new(self.draft, self.root.order, key, value)?;
@@ -131,7 +143,7 @@ impl Writer<'_, '_> {
                 }
             }
             path = match target {
-                Target::NewKey(probe) => self.tree().search(probe)?.0,
+                Target::NewKey(probe) => self.tree().search(probe, Aim::Place)?.0,
                 Target::Before(position) | Target::InsteadOf(position) => self.tree().seek(position)?,
             };
             let is_stored = match target {

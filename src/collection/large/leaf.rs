@@ -1,7 +1,7 @@
 //! A leaf: a slot for each record in the order of the sequence, and the records wherever there was room.
 //!
 //! Invariant: a change moves slots, but records only if no gap is wide enough for a new one. That keeps patches short.
-//! A leaf is always read and changed as one range, so that no edit begins or ends inside it.
+//! A leaf is read as one range, and changed as one but for a few values, so that hardly any edit begins or ends in it.
 //!
 //! ```text
 //! records 2 | floor 2 | used bytes 2 | stubs 1 | slot 2 | slot 2 | … free … | records and gaps, from the floor on
@@ -128,13 +128,40 @@ impl<B: AsRef<[u8]>> Leaf<B> {
         Leaf(bytes)
     }
 
+    /// Where each record begins, with its tag, and the length that its slot gives.
+    #[inline]
+    fn slots(&self) -> impl Iterator<Item = (usize, usize)> {
+        let slots = self.0.as_ref().get(HEAD_BYTES..slot_offset(self.len())).unwrap_or_default();
+        let slots = slots.as_chunks().0.iter().map(|slot| usize::from(u16::from_le_bytes(*slot)));
+        slots.map(|slot| (slot % (1 << OFFSET_BITS), slot >> OFFSET_BITS))
+    }
+
+    /// Looks at each record for a key: that is quicker than a binary search, which hashes keys and guesses wrongly at
+    /// every other step. Returns the index of the record, if any; `None` if this search is not possible.
+    #[inline]
+    pub(super) fn look_for(&self, key: &[u8]) -> Option<Option<usize>> {
+        // Keys often share a prefix, so their last bytes are compared first.
+        let (last, bytes) = (key.last_chunk::<4>().filter(|_| !self.has_stubs())?, self.0.as_ref());
+        Some(self.slots().position(|(offset, length)| {
+            let start = offset + usize::from(length == TAGGED);
+            bytes.get(start..=start + key.len()).is_some_and(|found| {
+                found.last_chunk() == Some(last) && usize::from(found[0]) == key.len() && found[1..] == *key
+            })
+        }))
+    }
+
     /// The offset of a gap of so many bytes above the floor.
-    fn find_gap(&self, bytes: usize) -> Result<Option<usize>, Damaged> {
-        let mut starts = [0_u64; LEAF_BYTES.div_ceil(64) + 2];
-        let mut mark = |offset: usize| starts[offset / 64] |= 1 << (offset % 64);
-        mark(LEAF_BYTES);
-        for index in 0..self.len() {
-            mark(self.field(slot_offset(index)) % (1 << OFFSET_BITS));
+    fn find_gap(&self, bytes: usize) -> Option<usize> {
+        // A bit for each offset, also for those that wrong bytes can give.
+        let (mut starts, mut ends) = ([0_u64; 20], [0_u64; 20]);
+        let mut mark = |start: usize, end: usize| {
+            starts[start / 64] |= 1 << (start % 64);
+            ends[end / 64] |= 1 << (end % 64);
+        };
+        mark(LEAF_BYTES, self.field(FLOOR));
+        for (offset, length) in self.slots() {
+            let tagged_length = || self.0.as_ref().get(offset).map_or(0, |tag| 1 + (tag & !STUB_TAG));
+            mark(offset, offset + if length == TAGGED { tagged_length().into() } else { length });
         }
         let is_gap = |offset: usize| {
             let [first, second, third] = [0, 1, 2].map(|word| u128::from(starts[offset / 64 + word]));
@@ -143,13 +170,12 @@ impl<B: AsRef<[u8]>> Leaf<B> {
                 && offset + bytes <= LEAF_BYTES
                 && ahead.trailing_zeros() as usize >= bytes
         };
-        for index in 0..self.len() {
-            let end = self.extent(index)?.end;
-            if is_gap(end) {
-                return Ok(Some(end));
-            }
-        }
-        Ok(Some(self.field(FLOOR)).filter(|floor| is_gap(*floor)))
+        (0..LEAF_BYTES.div_ceil(64)).find_map(|word| {
+            let unfollowed = Some(ends[word] & !starts[word]).filter(|bits| *bits != 0);
+            std::iter::successors(unfollowed, |bits| Some(bits & (bits - 1)).filter(|rest| *rest != 0))
+                .map(|bits| 64 * word + bits.trailing_zeros() as usize)
+                .find(|offset| is_gap(*offset))
+        })
     }
 
     /// Checks that the head agrees with the records, and that they do not overlap.
@@ -263,7 +289,7 @@ impl<'d> Leaf<&'d mut [u8]> {
         let slots_end = slot_offset(self.len() + 1);
         if slots_end + bytes > self.field(FLOOR) {
             if slots_end <= self.field(FLOOR)
-                && let Some(offset) = self.find_gap(bytes)?
+                && let Some(offset) = self.find_gap(bytes)
             {
                 return Ok(offset);
             }

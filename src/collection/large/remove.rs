@@ -9,7 +9,7 @@ use super::Writer;
 use super::branch::{self, CHILDREN_MAX, Child};
 use super::heap;
 use super::leaf::{CAPACITY_BYTES, Leaf};
-use super::tree::{Path, Step};
+use super::tree::{Aim, Path, Step};
 use crate::collection::Damaged;
 use crate::collection::bytes::require;
 
@@ -19,7 +19,7 @@ impl Writer<'_, '_> {
         if tree.len() == 0 {
             return Ok(false);
         }
-        let (path, leaf, is_found) = tree.search(tree.probe(key))?;
+        let (path, leaf, is_found) = tree.search(tree.probe(key), Aim::Entry)?;
         let records = leaf.len();
         drop(leaf);
         if is_found && records > 1 {

@@ -76,6 +76,17 @@ pub(super) struct Probe<'k> {
     pub(super) key: &'k [u8],
 }
 
+/// What a search must find.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Aim {
+    /// The entry, if it is there.
+    Entry,
+    /// Also the place of an entry that is not there, although it probably is.
+    EntryOrPlace,
+    /// The place of an entry that is probably not there.
+    Place,
+}
+
 /// A leaf with the position of its first entry.
 pub(in crate::collection) struct Run<'a> {
     leaf: LeafView<'a>,
@@ -139,7 +150,7 @@ impl<'a> Tree<'a> {
     /// The path to the first entry that is not below the probe, or to the end of the leaf before that entry. Also
     /// returns the leaf, and whether the entry has the key of the probe. The tree must have entries.
     #[inline]
-    pub(super) fn search(&self, probe: Probe<'_>) -> Result<(Path, LeafView<'a>, bool), Damaged> {
+    pub(super) fn search(&self, probe: Probe<'_>, aim: Aim) -> Result<(Path, LeafView<'a>, bool), Damaged> {
         let mut path = Path { leaf: self.root.place as usize, ..Path::default() };
         for height in (0..self.root.height).rev() {
             let branch = self.fetch_branch(path.leaf, height)?;
@@ -151,6 +162,11 @@ impl<'a> Tree<'a> {
             path.descend(&branch, index)?;
         }
         let (leaf, mut is_found) = (self.fetch_leaf(path.leaf)?, false);
+        match if aim == Aim::Place { None } else { leaf.look_for(probe.key) } {
+            Some(Some(index)) => return Ok((Path { index, ..path }, leaf, true)),
+            Some(None) if aim == Aim::Entry => return Ok((path, leaf, false)),
+            _ => {}
+        }
         path.index = partition(0..leaf.len(), |index| {
             let ordering = self.compare(leaf.record(index)?, probe)?;
             is_found |= ordering.is_eq();
@@ -252,7 +268,7 @@ impl<'a> Tree<'a> {
         if self.len() == 0 {
             return Ok(None);
         }
-        let (path, leaf, is_found) = self.search(self.probe(key))?;
+        let (path, leaf, is_found) = self.search(self.probe(key), Aim::Entry)?;
         is_found.then(|| Ok(self.entry(&leaf, path.index)?.value)).transpose()
     }
 
@@ -261,7 +277,7 @@ impl<'a> Tree<'a> {
     }
 
     fn count_below(&self, probe: Probe<'_>) -> Result<usize, Damaged> {
-        if self.len() == 0 { Ok(0) } else { self.position(&self.search(probe)?.0) }
+        if self.len() == 0 { Ok(0) } else { self.position(&self.search(probe, Aim::Place)?.0) }
     }
 
     /// A cursor is the lowest lead that was not returned yet. Entries with the same lead are returned together.
