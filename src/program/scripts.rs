@@ -152,7 +152,7 @@ impl Run<'_> {
         source: &[u8],
         out: &mut Vec<u8>,
     ) -> Option<Arc<Script>> {
-        self.environment.script(Sha::of(source)).or_else(|| {
+        self.environment.script(interpreter.digests.of(source)).or_else(|| {
             let script = compile(interpreter, source).map_err(|text| reply::error(out, text)).ok()?;
             self.environment.keep_script(&script);
             Some(script)

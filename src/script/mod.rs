@@ -102,6 +102,7 @@ pub(crate) struct Interpreter {
     state: Option<State>,
     cache: Cache,
     pub(crate) libraries: Libraries,
+    pub(crate) digests: source::RecentDigests,
     #[cfg(test)]
     strain: state::Strain,
 }

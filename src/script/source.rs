@@ -43,6 +43,22 @@ impl Sha {
     }
 }
 
+/// The digests of the latest short sources. A client that uses EVAL sends the same few again and again.
+#[derive(Default)]
+pub(crate) struct RecentDigests([Option<(Box<[u8]>, Sha)>; 16]);
+
+impl RecentDigests {
+    const SOURCE_BYTES_MAX: usize = 16 << 10;
+
+    pub(crate) fn of(&mut self, source: &[u8]) -> Sha {
+        match &mut self.0[source.len() % 16] {
+            Some((known, sha)) if **known == *source => *sha,
+            _ if source.len() > Self::SOURCE_BYTES_MAX => Sha::of(source),
+            place => place.insert((source.into(), Sha::of(source))).1,
+        }
+    }
+}
+
 /// What the `#!lua` line of a script declares.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ScriptFlags {
@@ -120,4 +136,12 @@ fn parse_shebang(line: &[u8]) -> Result<ScriptFlags, Vec<u8>> {
         }
     }
     Ok(flags)
+}
+
+#[test]
+fn sources_of_one_length_keep_their_own_digests() {
+    let mut recent = RecentDigests::default();
+    for source in [&b"return 1"[..], b"return 1", b"return 2", b"return 1", &[b' '; 16 << 11], b""] {
+        assert_eq!(recent.of(source), Sha::of(source));
+    }
 }
