@@ -4,6 +4,7 @@ use rustix::process::Signal;
 use support::harness::{Client, Reply, request, wait_until};
 
 use crate::cluster::nodes::Cluster;
+use crate::node::notifications::{listening, next_event};
 
 const LIMIT_BYTES: u64 = 16 << 20;
 
@@ -138,4 +139,19 @@ fn a_node_that_restarts_with_a_lower_limit_has_keys_evicted_until_it_can_recover
     assert!(cluster.resp(2).info("used_memory_values") <= LIMIT_BYTES);
     let Reply::Integer(left) = cluster.resp(0).call(&["DBSIZE"]) else { panic!("it is a number") };
     assert!(left > 300, "{left} keys are left");
+}
+
+#[test]
+fn an_evicted_key_is_announced_once() {
+    let cluster = start(3, "allkeys");
+    let (subscriber, client) = (&mut listening(cluster.resp(1), "Ee"), &mut cluster.resp(0));
+    assert_eq!(fill(client, "key", 1000, 40_000, &[]), []);
+    let mut evicted = std::collections::BTreeSet::new();
+    // At most 420 of the keys fit.
+    while evicted.len() < 500 {
+        let event = next_event(subscriber);
+        let key = event.strip_prefix("evicted ").unwrap().to_owned();
+        assert_eq!(client.call(&["EXISTS", &key]), Reply::Integer(0), "{key}");
+        assert!(evicted.insert(key), "{event} is told twice");
+    }
 }

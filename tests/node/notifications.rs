@@ -1,7 +1,8 @@
 //! Keyspace notifications of one node: the setting, expiry, eviction and native writes.
 
+use crate::cli::targets::Scratch;
 use annulus::client::{Client as NativeClient, Operations};
-use support::harness::{Client, Process, Reply, node};
+use support::harness::{Client, Process, Reply, node, wait_until};
 
 use crate::node::messages::says;
 
@@ -78,4 +79,17 @@ fn each_evicted_key_is_announced() {
         let event = next_event(subscriber);
         says(client, &format!("EXISTS {}", event.strip_prefix("evicted ").unwrap()), ":0");
     }
+}
+
+#[test]
+fn a_subscription_is_logged_once_while_notifications_are_off() {
+    let scratch = Scratch::new();
+    let node = Process::start_logging(&[], std::fs::File::create(scratch.path("log")).unwrap().into());
+    for channel in ["__keyspace@0__:k", "__keyevent@0__:set"] {
+        Client::connect(node.address).call(&["SUBSCRIBE", channel]);
+    }
+    Client::connect(node.address).call(&["EVAL", "server.log(server.LOG_WARNING, 'the end')", "0"]);
+    let log = || std::fs::read_to_string(scratch.path("log")).unwrap();
+    wait_until("all is logged", || log().contains("the end"));
+    assert_eq!(log().matches("set notify-keyspace-events").count(), 1, "{}", log());
 }
