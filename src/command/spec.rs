@@ -420,6 +420,24 @@ impl Spec {
         self.keys.last < 0 || self.keys.first.is_none() && self.is_about_keys() || self.runs_program()
     }
 
+    /// Whether its first argument is its only key.
+    #[inline]
+    pub(crate) const fn names_one_key(&self) -> bool {
+        matches!(
+            self.keys,
+            Keys { first: Some(NonZeroUsize::MIN), last: 1, count_at: None, marked: None, .. }
+        )
+    }
+
+    /// Whether it changes the collection of that key, and never blocks.
+    #[inline]
+    pub(crate) const fn changes_one_collection(&self) -> bool {
+        self.names_one_key()
+            && self.writes()
+            && matches!(self.subject, Subject::Collection(_))
+            && !matches!(self.role, Role::Blocks(_))
+    }
+
     const fn runs_program(&self) -> bool {
         matches!(
             self.subject,

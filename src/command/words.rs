@@ -102,16 +102,17 @@ impl Commands {
         self.ends.push(self.words.list.len());
     }
 
-    /// Adds a request. The input of a short first one is copied at once, with what stands between its words.
+    /// Adds a request. The input of a short one is copied at once, with what stands between its words.
     #[inline]
     pub(crate) fn push_request(&mut self, arguments: &Arguments<'_>) {
         let (input, _, list) = arguments.parts();
-        if !self.is_empty() || input.is_empty() || input.len() > KEPT_BYTES_MAX / 2 {
+        if input.is_empty() || input.len() > KEPT_BYTES_MAX / 2 {
             return self.push(arguments.iter_from(0, 1));
         }
+        let offset = self.words.bytes.len();
         self.words.bytes.extend_from_slice(input);
-        self.words.list.extend_from_slice(list);
-        self.ends.push(list.len());
+        self.words.list.extend(list.iter().map(|argument| argument.moved_by(offset)));
+        self.ends.push(self.words.list.len());
     }
 
     pub(crate) fn get(&self, index: usize) -> Option<Arguments<'_>> {

@@ -76,3 +76,9 @@ pub const BATCH_KEYS_AHEAD: usize = 32;
 /// If the slow log's threshold is below this, in microseconds, every command is timed; otherwise only those that can
 /// take this long.
 pub const TIMES_ALL_BELOW_US: i64 = 1_000;
+
+/// Maximum number of pipelined changes of one collection that run as one program.
+pub const SERIES_COMMANDS_MAX: usize = 16;
+
+/// Maximum length of their requests. The buffers of such a program are kept for the next one.
+pub const SERIES_BYTES_MAX: usize = 4000;

@@ -194,9 +194,10 @@ impl Evaluator {
             events,
             exceeded: None,
         };
-        let Outcome { reply: out, effects, selected, blocked, refusals, databases, .. } = outcome;
+        let Outcome { reply: out, effects, selected, blocked, refusals, databases, errors, .. } = outcome;
         refusals.clear();
         databases.clear();
+        errors.clear();
         let space = setting.space;
         let mut run = Run {
             program,
@@ -217,7 +218,7 @@ impl Evaluator {
             walk: None,
             time: None,
         };
-        run.all_commands(interpreter, out);
+        run.all_commands(interpreter, out, errors);
         if let count @ 1.. = run.cells.events.take_expired() {
             run.effects.push((run.at, Effect::Expired(count)));
         }
@@ -362,7 +363,12 @@ impl Run<'_> {
 
     /// Evaluates the commands of the program, until one ends it.
     #[inline(always)]
-    fn all_commands(&mut self, interpreter: &mut Interpreter, out: &mut Vec<u8>) {
+    fn all_commands(
+        &mut self,
+        interpreter: &mut Interpreter,
+        out: &mut Vec<u8>,
+        errors: &mut Vec<(usize, usize)>,
+    ) {
         let (program, start, reply_bytes_max) = (self.program, out.len(), self.limits.reply_bytes_max);
         if program.setting.is_block {
             reply::array_head(out, program.commands.len());
@@ -381,9 +387,13 @@ impl Run<'_> {
             if out.len() - start > reply_bytes_max {
                 self.end(ProgramError::ReplyTooLong(reply_bytes_max));
             }
-            // The clock is not read for the few commands of most transactions.
+            if program.setting.is_pipeline {
+                self.cells.writes.end_request();
+                errors.extend((out.get(start + self.at) == Some(&b'-')).then_some((evaluated, self.at)));
+            }
+            // The clock is not read for the few commands of most transactions. A pipeline is bounded by its meter.
             evaluated += 1;
-            if evaluated % 8 == 0 {
+            if evaluated % 8 == 0 && !program.setting.is_pipeline {
                 self.check_limits();
             }
             if self.has_ended() {

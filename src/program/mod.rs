@@ -76,6 +76,9 @@ pub(crate) struct Setting {
     /// node of its client.
     #[serde(skip)]
     pub(crate) lot: Option<NonZeroU32>,
+    /// Whether each of its commands is a request of its own, although nothing separates them.
+    #[serde(skip)]
+    pub(crate) is_pipeline: bool,
 }
 
 /// Gives programs the microseconds of their times. The clock has only milliseconds, but scripts use TIME to make names,
@@ -190,6 +193,9 @@ pub(crate) struct Outcome {
     /// empty if they are all the same.
     #[serde(skip)]
     pub(crate) databases: Vec<Space>,
+    /// In a pipeline, the numbers of the commands whose replies are errors, with the offsets of these.
+    #[serde(skip)]
+    pub(crate) errors: Vec<(usize, usize)>,
 }
 
 impl Outcome {

@@ -25,6 +25,9 @@ use crate::types::{KeyHash, ValueType, Version, WallTime};
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;
 
+/// The first of them keeps room for the pages that a series of changes of one collection touches.
+const FIRST_KEPT_BYTES_MAX: usize = 32 * KEPT_BYTES_MAX;
+
 /// A key that a program has written.
 #[derive(Default)]
 pub(crate) struct Written {
@@ -104,7 +107,7 @@ impl Writes {
     /// Forgets all writes, and frees large buffers.
     #[inline]
     pub(crate) fn clear(&mut self) {
-        if self.count > KEPT_KEYS_MAX || self.bytes > 16 * KEPT_BYTES_MAX {
+        if self.count > KEPT_KEYS_MAX || self.bytes > FIRST_KEPT_BYTES_MAX {
             *self = Self::default();
         } else if self.count > 0 {
             for written in &mut self.entries[..self.count] {
@@ -246,7 +249,11 @@ impl Overlay<'_> {
         let (counted_bytes, existed) = (writes.counted_bytes(place), writes.entries[place].exists);
         let is_changed = write(&mut writes.entries[place], base);
         // A buffer that once held a long value would be neither counted nor freed.
-        writes.entries[place].new.edits.shrink_to(4 * KEPT_BYTES_MAX);
+        writes.entries[place].new.edits.shrink_to(if place == 0 {
+            FIRST_KEPT_BYTES_MAX
+        } else {
+            4 * KEPT_BYTES_MAX
+        });
         if !is_changed? {
             return Ok(());
         }

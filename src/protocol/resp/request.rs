@@ -80,6 +80,18 @@ pub struct Argument {
 }
 
 impl Argument {
+    /// About the memory that a copy of it takes, with what stands before it in a request.
+    #[cfg(feature = "node")]
+    pub(crate) const fn copied_bytes(self) -> usize {
+        self.length as usize + 2 * size_of::<Self>()
+    }
+
+    /// The same argument of the input, if so many bytes stand before that.
+    #[cfg(feature = "node")]
+    pub(crate) const fn moved_by(self, bytes: usize) -> Self {
+        Self { start: self.start + bytes as u32, ..self }
+    }
+
     /// The argument in this range of an input that is not longer than [`REQUEST_BYTES_BOUND`].
     #[inline]
     #[must_use]
@@ -158,8 +170,9 @@ impl<'a> Arguments<'a> {
 
     /// Every `step`th argument from `first`.
     pub fn iter_from(&self, first: usize, step: usize) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
-        let whole = *self;
-        (first..whole.len()).step_by(step).filter_map(move |index| whole.get(index))
+        // `step_by` would divide.
+        let (whole, mut next) = (*self, first);
+        std::iter::from_fn(move || whole.get(next).inspect(|_| next += step))
     }
 }
 

@@ -199,11 +199,36 @@ pub(super) fn carry_out(
     if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::First | Manner::Small | Manner::Ahead) {
         return Ok(Some(Hindrance::Large));
     }
+    hashes.dedup();
     if (2..=HELD_KEYS_MAX).contains(&hashes.len()) {
         hashes.iter().for_each(|hash| store.prefetch_slot(*hash));
+        hashes.iter().for_each(|hash| store.prefetch_cell(*hash));
     }
-    let (mut pass, mut misses) =
-        (Pass { program, watches, manner, locks_all, has_made_room: false, is_in_order: false }, 0);
+    let pass = Pass { program, watches, manner, locks_all, has_made_room: false, is_in_order: false };
+    run_passes(engine, pass, outcome)
+}
+
+/// The same for a program without watches that names only one key, whose hash is known.
+#[inline]
+pub(super) fn carry_out_at(
+    engine: &mut Engine,
+    program: &mut Program,
+    hash: KeyHash,
+    outcome: &mut Outcome,
+) -> Result<Option<Hindrance>, CommandError> {
+    engine.workbench.hashes.clear();
+    engine.workbench.hashes.push(hash);
+    let (watches, manner) = (None, Manner::First);
+    let pass = Pass { program, watches, manner, locks_all: false, has_made_room: false, is_in_order: false };
+    run_passes(engine, pass, outcome)
+}
+
+fn run_passes(
+    engine: &mut Engine,
+    mut pass: Pass<'_>,
+    outcome: &mut Outcome,
+) -> Result<Option<Hindrance>, CommandError> {
+    let mut misses = 0;
     loop {
         let passed = pass.run(engine, outcome);
         engine.workbench.evaluator.writes.clear();
@@ -222,7 +247,7 @@ pub(super) fn carry_out(
                 engine.shared.store.make_room(bytes)?;
             }
         }
-        if !matches!(manner, Manner::Evaluated(_)) {
+        if !matches!(pass.manner, Manner::Evaluated(_)) {
             outcome.reply.clear();
             outcome.effects.clear();
         }

@@ -17,7 +17,7 @@ use crate::program::scripts::{SCRIPT, ScriptCommand};
 use crate::program::{Effect, Outcome, Program, Setting};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
-use crate::server::execute::commit::{Manner, carry_out};
+use crate::server::execute::commit::{Manner, carry_out, carry_out_at};
 use crate::server::execute::context::Context;
 use crate::server::execute::deferred::{Deferred, DeferredRequest};
 use crate::server::execute::engine::Engine;
@@ -31,6 +31,7 @@ use crate::server::session::Session;
 use crate::server::session::transaction::{Stage, Transaction, Watched, Watches};
 use crate::server::shared::slow_log::excerpt;
 use crate::space::Space;
+use crate::types::KeyHash;
 
 const SCRIPT_HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -159,12 +160,15 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
 
 /// Runs one command as a program, on a standalone node.
 pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let Context { engine, session, out, id, .. } = context;
+    let Context { engine, session, out, id, hash, .. } = context;
     let mut buffers = engine.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
     program.commands.push_request(arguments);
     prepare(program, engine, session, false);
-    let result = carry_out(engine, program, None, Manner::First, outcome);
+    let result = match entry(*id).names_one_key() && session.database() == Space::DEFAULT {
+        true => carry_out_at(engine, program, *hash, outcome),
+        false => carry_out(engine, program, None, Manner::First, outcome),
+    };
     if let Ok(Some(hindrance)) = result {
         defer(context, arguments, mem::take(program), Watches::new(), hindrance);
         return Ok(());
@@ -178,6 +182,30 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     result?;
     wait_for_room(context);
     Ok(())
+}
+
+/// Runs requests about the key with this hash as one program, for a client whose rules need no check. `on_error` gets
+/// the number of each request that has failed, and the replies from its own on. Returns `None` if nothing was done.
+#[inline]
+pub(crate) fn run_series<'a>(
+    engine: &mut Engine,
+    session: &Session,
+    (hash, requests): (KeyHash, impl Iterator<Item = Arguments<'a>>),
+    out: &mut Output,
+    mut on_error: impl FnMut(&mut Engine, usize, &[u8]),
+) -> Option<()> {
+    let mut buffers = engine.workbench.take_buffers();
+    let Buffers { program, outcome } = &mut *buffers;
+    requests.for_each(|arguments| program.commands.push_request(&arguments));
+    prepare(program, engine, session, false);
+    program.setting.is_pipeline = true;
+    let is_done = matches!(carry_out_at(engine, program, hash, outcome), Ok(None));
+    if is_done {
+        outcome.errors.iter().for_each(|(number, at)| on_error(engine, *number, &outcome.reply[*at..]));
+        reply_with(outcome, out);
+    }
+    engine.workbench.keep_buffers(buffers);
+    is_done.then_some(())
 }
 
 /// Has the connection wait for a program that could not end at once.

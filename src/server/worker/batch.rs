@@ -3,7 +3,7 @@
 //! Invariant: a request is only a range of its connection's input, so one that is not executed can be parsed again
 //! later. All buffers are reused.
 
-use crate::command::spec::{self, CommandId, GET, SET};
+use crate::command::spec::{self, CommandId, GET, SET, Subject};
 use crate::config::buffers::KEPT_ARGUMENTS_MAX;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::{BATCH_COUNT_MAX, Limits, UNAUTHENTICATED_REQUEST_BYTES_MAX, turn};
@@ -89,6 +89,8 @@ pub(crate) struct Request {
     pub(crate) hash: Option<KeyHash>,
     /// Whether it is a GET or SET without options.
     pub(crate) is_short: bool,
+    /// Whether the next request is a command of a collection with the same key.
+    pub(crate) is_followed: bool,
 }
 
 /// The requests of one turn.
@@ -245,6 +247,7 @@ impl Batch {
                 end_argument,
                 hash,
                 is_short: true,
+                is_followed: false,
             });
             return Ok(consumed);
         }
@@ -259,11 +262,26 @@ impl Batch {
             None => (Kind::UnknownCommand, None),
             Some(id) => {
                 let key = spec::entry(id).keys.first.and_then(|first| arguments.get(first.get()));
-                (Kind::Command(id), key.map(|key| KeyHash::of(key, seed)))
+                let hash = key.map(|key| KeyHash::of(key, seed));
+                if let Subject::Collection(_) = spec::entry(id).subject {
+                    self.requests
+                        .last_mut()
+                        .into_iter()
+                        .for_each(|last| last.is_followed = last.hash == hash);
+                }
+                (Kind::Command(id), hash)
             }
         };
         let end_argument = self.arguments.len();
-        self.requests.push(Request { kind, start: at, first_argument, end_argument, hash, is_short: false });
+        self.requests.push(Request {
+            kind,
+            start: at,
+            first_argument,
+            end_argument,
+            hash,
+            is_short: false,
+            is_followed: false,
+        });
         Ok(consumed)
     }
 
@@ -292,6 +310,7 @@ impl Batch {
             end_argument: 0,
             hash,
             is_short: false,
+            is_followed: false,
         });
     }
 }

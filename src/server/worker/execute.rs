@@ -2,6 +2,7 @@
 //!
 //! Invariant: requests run in order. While one runs, the cells of the following ones are being prefetched.
 
+use std::cell::Cell;
 use std::mem;
 use std::ops::Range;
 
@@ -79,6 +80,8 @@ pub(super) struct Ran<'b> {
     pub(super) requests: Range<usize>,
     /// Slot of the connection.
     pub(super) slot: usize,
+    /// The requests before this index run one by one, because their series has failed.
+    pub(super) alone_until: Cell<usize>,
 }
 
 impl Ran<'_> {
@@ -164,7 +167,8 @@ impl Ran<'_> {
         // A short request changes neither, and what another worker does after the requests have arrived is concurrent.
         let allows_short = |engine: &Engine| !engine.times_all && !engine.shared.may_hinder();
         let mut runs_short = allows_short(engine);
-        for index in first..self.requests.end {
+        let mut indexes = first..self.requests.end;
+        while let Some(index) = indexes.next() {
             let request = &requests[index];
             if connection.session.closing || output.waiting_bytes() >= output_bytes_high {
                 return (Some(request.start), None);
@@ -186,6 +190,12 @@ impl Ran<'_> {
                 let arguments = Arguments::new(&self.input[request.start..], &[], list);
                 dispatch::execute_short(engine, &connection.session, output, (id, hash), &arguments);
                 None
+            } else if request.is_followed
+                && is_plain
+                && let Some((count, pause)) = self.run_series(engine, &connection.session, output, index)
+            {
+                (indexes.start, runs_short) = (index + count, allows_short(engine));
+                pause
             } else if is_plain {
                 let pause = self.run_one(engine, connection, output, request);
                 if !matches!(request.kind, Kind::Frame) {
@@ -211,8 +221,7 @@ impl Ran<'_> {
                 if connection.session.stage() == Stage::Replying {
                     return (Some(request.start), pause);
                 }
-                let next = (index + 1 < self.requests.end).then(|| requests[index + 1].start);
-                return (next, pause);
+                return (indexes.next().map(|next| requests[next].start), pause);
             }
         }
         (None, None)

@@ -195,7 +195,7 @@ impl Intake {
         };
         engine.peer = connection.peer;
         connection.follow_unsaved(engine);
-        let mut ran = Ran { batch, input, requests: span.first..span.end, slot };
+        let mut ran = Ran { batch, input, requests: span.first..span.end, slot, alone_until: 0.into() };
         let waits = if engine.budget.is_spent() { ran.leave_long(engine, consumed) } else { None };
         let high = output_bytes_max(&engine.limits, length);
         let authenticated = connection.session.is_authenticated();

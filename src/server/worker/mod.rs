@@ -32,6 +32,7 @@ mod queries;
 mod rdb_copies;
 mod sampling;
 mod saving;
+mod series;
 mod snapshot_waits;
 mod traced_turn;
 mod tracer;

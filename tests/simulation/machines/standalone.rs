@@ -260,6 +260,31 @@ fn messages_arrive_in_the_order_of_their_times() {
     );
 }
 
+/// A client pushes an element and pops in one pipeline, while another is blocked on the list.
+fn pop_behind_a_push(cluster: &Rc<Cluster>) -> Verdict {
+    let (waiter, mut pusher) = (connect(cluster)?, connect(cluster)?);
+    let mut pipeline = || -> std::io::Result<_> {
+        waiter.post(&[&["BLPOP", "jobs", "0"]])?;
+        let is_blocked = |info| matches!(info, Reply::Bulk(it) if String::from_utf8_lossy(&it).contains("\nblocked_clients:1"));
+        while !is_blocked(pusher.call(&["INFO", "clients"])?) {}
+        pusher.post(&[&["RPUSH", "jobs", "first"], &["LPOP", "jobs"]])?;
+        Ok([pusher.reply()?, pusher.reply()?])
+    };
+    match pipeline().map_err(|error| error.to_string())? {
+        [Reply::Integer(1), Reply::Null] => Ok(()),
+        _ => Err("a pop has passed a blocked client".into()),
+    }
+}
+
+#[test]
+fn a_pipeline_takes_nothing_from_a_blocked_client() {
+    holds_and_finds(
+        pop_behind_a_push,
+        SeededBug::SeriesPassesBlockedClients,
+        "a pop has passed a blocked client",
+    );
+}
+
 #[test]
 fn a_seed_of_a_standalone_node_is_the_same_run_each_time() {
     let runs = || (0..4).map(|seed| run(seed, false)).collect::<Vec<_>>();

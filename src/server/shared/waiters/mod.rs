@@ -90,6 +90,12 @@ impl Waiters {
         self.last_since.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Returns `false` only if no client waits for a key with this hash.
+    #[inline]
+    pub(crate) fn may_wait_for(&self, hash: KeyHash) -> bool {
+        self.bucket(hash).len.load(Ordering::Relaxed) > 0
+    }
+
     fn bucket(&self, hash: KeyHash) -> &Bucket {
         &self.buckets[hash.0 as usize % BUCKETS]
     }
