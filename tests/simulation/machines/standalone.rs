@@ -265,8 +265,8 @@ fn pop_behind_a_push(cluster: &Rc<Cluster>) -> Verdict {
     let (waiter, mut pusher) = (connect(cluster)?, connect(cluster)?);
     let mut pipeline = || -> std::io::Result<_> {
         waiter.post(&[&["BLPOP", "jobs", "0"]])?;
-        let is_blocked = |info| matches!(info, Reply::Bulk(it) if String::from_utf8_lossy(&it).contains("\nblocked_clients:1"));
-        while !is_blocked(pusher.call(&["INFO", "clients"])?) {}
+        let has_one = |info: &[u8]| String::from_utf8_lossy(info).contains("\nblocked_clients:1");
+        while !matches!(pusher.call(&["INFO", "clients"])?, Reply::Bulk(info) if has_one(&info)) {}
         pusher.post(&[&["RPUSH", "jobs", "first"], &["LPOP", "jobs"]])?;
         Ok([pusher.reply()?, pusher.reply()?])
     };
