@@ -55,6 +55,8 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "CPU time, latency and memory for the most common requests, with what is required and what is wanted"),
         Scenario::new("rings", VALKEY, Rows(headline::rings),
             "CPU time of rings of three and of six nodes for pipelined requests"),
+        Scenario::new("node", VALKEY, Procedure(super::node::costs),
+            "CPU time of one node for INCR, HSET and a script, and that of two workers beside one"),
         Scenario::new("mirror", VALKEY, Procedure(super::mirror::costs),
             "CPU time of a mirror of three for the most common requests, and the time of one connection's write"),
         Scenario::new("network", VALKEY, Procedure(super::network::latencies),

@@ -23,23 +23,35 @@ const REQUESTS: [(&str, Option<&str>, [f64; 2]); 5] = [
     ("a script on two keys", None, [0.75, 0.5]),
 ];
 
+/// The row of a command, or of a script that transfers between two keys. All keys exist.
+pub(super) fn request_row(
+    run: &Run<'_>,
+    servers: Deployment,
+    name: String,
+    command: Option<&str>,
+    (pipeline, requests): (usize, u64),
+) -> Row {
+    let keys = run.scaled(KEYS);
+    let load = |options: &str, requests| {
+        let options = format!("-c 50 -r {keys} {options}");
+        Load::Benchmark(command.map_or_else(
+            || transfer(options.clone(), requests),
+            |command| Benchmark::new(options.clone(), command, requests),
+        ))
+    };
+    let writes =
+        Benchmark::new(format!("-r {keys} --sequential -P 16"), "SET key:__rand_int__ __data__", keys);
+    let prepare = vec![Load::Benchmark(writes), load("--sequential -P 16", keys)];
+    Row { prepare, ..Row::new(name, servers, load(&format!("-P {pipeline}"), run.scaled(requests))) }
+}
+
 pub(super) fn costs(run: &mut Run<'_>) -> Fallible<()> {
-    let (keys, mut rows) = (run.scaled(KEYS), Vec::new());
+    let mut rows = Vec::new();
     for (name, command, pipelined) in REQUESTS {
-        let load = |options: &str, requests| {
-            let options = format!("-c 50 -r {keys} {options}");
-            Load::Benchmark(command.map_or_else(
-                || transfer(options.clone(), requests),
-                |command| Benchmark::new(options.clone(), command, requests),
-            ))
-        };
-        let writes =
-            Benchmark::new(format!("-r {keys} --sequential -P 16"), "SET key:__rand_int__ __data__", keys);
-        let prepare = vec![Load::Benchmark(writes), load("--sequential -P 16", keys)];
         for (pipeline, requests, [goal, wanted]) in [(1, 80_000, [1.0, 0.8]), (16, 400_000, pipelined)] {
             let name = format!("mirror, {name}, pipeline {pipeline}");
-            let row = Row::new(name, MIRROR, load(&format!("-P {pipeline}"), run.scaled(requests)));
-            rows.push(Row { prepare: prepare.clone(), goal: Some(goal), wanted: Some(wanted), ..row });
+            let row = request_row(run, MIRROR, name, command, (pipeline, requests));
+            rows.push(Row { goal: Some(goal), wanted: Some(wanted), ..row });
         }
     }
     rows::measure(&rows, run)?;

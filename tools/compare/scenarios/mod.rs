@@ -19,6 +19,7 @@ mod latency;
 mod load;
 mod mirror;
 mod network;
+mod node;
 mod resident;
 mod rows;
 mod saving;
