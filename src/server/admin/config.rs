@@ -102,12 +102,10 @@ pub(super) fn config(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
 }
 
 fn get(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let settings = settings(context.engine);
-    let longest = settings.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    let patterns = arguments.iter_from(2, 1).map(|pattern| name_pattern(pattern, longest));
+    let patterns = arguments.iter_from(2, 1).map(|pattern| name_pattern(pattern, NAME_BYTES_MAX));
     let patterns = patterns.collect::<Result<Vec<Pattern>, _>>()?;
     let wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
-    let chosen: Vec<_> = settings.iter().filter(|(name, _)| wanted(name)).collect();
+    let chosen = settings(context.engine, &wanted);
     let out = context.out.bytes();
     reply::map_head(out, context.session.resp, chosen.len());
     for (name, value) in chosen {
@@ -136,7 +134,7 @@ enum Change {
 }
 
 fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Result<(), CommandError> {
-    let known = settings(context.engine);
+    let known = settings(context.engine, &|_| true);
     let names: Vec<String> =
         arguments.iter_from(2, 2).take(arguments.len() / 2 - 1).map(small_letters).collect();
     let shared = &context.engine.shared;
@@ -353,8 +351,11 @@ impl Change {
     }
 }
 
-/// The settings that CONFIG GET returns, under the names of Redis.
-fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
+/// No name of a setting is longer.
+const NAME_BYTES_MAX: usize = 64;
+
+/// The `wanted` ones of the settings that CONFIG GET returns, under the names of Redis.
+fn settings(engine: &Engine, wanted: &dyn Fn(&str) -> bool) -> Vec<(&'static str, String)> {
     let shared = &engine.shared;
     let durability = shared.saving.wanted();
     let level =
@@ -374,15 +375,17 @@ fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
         ("unixsocket", shared.unix.map(|unix| unix.path.to_string()).unwrap_or_default()),
         ("unixsocketperm", format!("{:o}", shared.unix.map_or(0, |unix| unix.permissions))),
     ];
-    let of_node = |wanted: Nodes| {
+    let of_node = |nodes: Nodes| {
         let rows =
-            NODE_ROWS.iter().filter_map(move |it| Some((it.redis.filter(|(_, of)| *of == wanted)?.0, it)));
+            NODE_ROWS.iter().filter_map(move |it| Some((it.redis.filter(|(_, of)| *of == nodes)?.0, it)));
         rows.flat_map(|(name, it)| {
             let value = it.row.unit.text((it.get)(&shared.settings));
             aliases_of(name).chain([name]).map(move |name| (name, value.clone()))
         })
     };
     settings.extend(of_node(Nodes::All).chain(redis_settings::values(shared)));
+    // To sort all of them would take longer than the rest.
+    settings.retain(|(name, _)| wanted(name));
     settings.sort();
     if durability != Durability::None {
         settings.extend(of_node(Nodes::Durable));
@@ -397,5 +400,6 @@ fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
         settings.extend(CLUSTER_ROWS.iter().map(|it| (it.redis_name, it.row.unit.text((it.get)(&agreed)))));
         settings[first..].sort();
     }
+    settings.retain(|(name, _)| wanted(name));
     settings
 }
