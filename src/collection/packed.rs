@@ -13,12 +13,16 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::bytes::{part, partition, require, set_u16, u16_at, variable, variable_at};
+use super::bytes::{part, partition, prefetch, require, set_u16, u16_at, variable, variable_at};
 use super::head::{Head, PACKED_HEAD_BYTES};
 use super::{Damaged, Entry, Order, Sequence};
 
 const END_BYTES: usize = 2;
 const PAIR: usize = 1 << 15;
+
+/// A worker has prefetched about so much of a value when its request runs. A search asks for more of it at once.
+const PREFETCHED_BYTES: usize = 128;
+const FETCHED_AT_ONCE_BYTES_MAX: usize = 1024;
 
 /// A collection stays packed up to this length.
 const BYTES_MAX: usize = 8 * 1024;
@@ -121,6 +125,9 @@ impl<'a> Packed<'a> {
 
     /// The position that a key has or would get, and whether it is there.
     pub(super) fn find(&self, key: &[u8]) -> Result<(usize, bool), Damaged> {
+        if self.bytes.len() > PREFETCHED_BYTES {
+            prefetch(&self.bytes[..self.bytes.len().min(FETCHED_AT_ONCE_BYTES_MAX)]);
+        }
         if self.order == Order::Key {
             let position = partition(0..self.entries, |position| Ok(self.key(position)? < key))?;
             return Ok((position, position < self.entries && self.key(position)? == key));
