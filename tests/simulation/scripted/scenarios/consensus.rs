@@ -115,8 +115,8 @@ fn a_change_that_is_told_to_be_none_does_not_come_later() {
     );
 }
 
-/// A read by consensus finds no key, and all replicas have promised a ballot for it. Two seconds later the key is set
-/// at n1 and n2, and another client reads it.
+/// A read by consensus finds no key, and all replicas have promised a ballot for it. Then the key is set at all but
+/// the proposer's replica, and another client reads it when the promise is no longer fresh.
 fn a_look_behind_a_write_that_one_replica_missed() -> Vec<String> {
     let mut stage = Stage::new(5);
     // Where two replicas are a majority, so old a promise is not used.
@@ -126,13 +126,12 @@ fn a_look_behind_a_write_that_one_replica_missed() -> Vec<String> {
     let (mut proposer, mut told) = coordinator(view, 2, 0);
     change(&mut proposer, &mut told, stage.store(n0), KEY, b"?");
     stage.deliver(&mut proposer, &mut told, &all);
-    let set =
-        Version { stamp: Stamp::at(WallTime(WALL.0 + 1500)), writer: WriterId::new(9, 0).expect("few") };
+    let set = Version { stamp: Stamp::at(WallTime(WALL.0 + 550)), writer: WriterId::new(9, 0).expect("few") };
     let content = Content::string(b"5", None);
     stage.put(&all[1..], KEY, Cell { version: set, content });
     println!("another look");
-    stage.wall = WallTime(WALL.0 + 2000);
-    proposer.observe(Timestamp(2_000_000_000), stage.wall);
+    stage.wall = WallTime(WALL.0 + 600);
+    proposer.observe(Timestamp(600_000_000), stage.wall);
     change(&mut proposer, &mut told, stage.store(n0), KEY, b"?");
     for _ in 0..4 {
         stage.deliver(&mut proposer, &mut told, &all);

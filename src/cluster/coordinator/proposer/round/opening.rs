@@ -87,7 +87,9 @@ impl Proposer {
                 self.promises.given = self.next.given.union(self.next.expected.common(reachable));
                 Opening::Promised
             }
-            Some(ballot) if env.clock.wall() <= ballot.stamp.wall().after(self.recalls_for()) => {
+            Some(ballot)
+                if env.clock.wall() <= ballot.stamp.wall().after(self.recalls_for(env.config.timeout)) =>
+            {
                 self.round.ballot = ballot;
                 self.recalled_opening(env.view)
             }
@@ -96,8 +98,13 @@ impl Proposer {
     }
 
     /// How old a promised ballot may be. An old one holds off no plain write, so a new one is better where it is free.
-    const fn recalls_for(&self) -> Duration {
-        if self.has_pairs() { PROMISE_IS_FRESH_FOR } else { PROMISED_BALLOT_AGE_MAX }
+    fn recalls_for(&self, timeout: Duration) -> Duration {
+        match self.next.over {
+            _ if self.has_pairs() => PROMISE_IS_FRESH_FOR,
+            // If a round for an absent key fails, a version older than the timeout may have been collected.
+            None => PROMISED_BALLOT_AGE_MAX.min(timeout * 3 / 4),
+            Some(_) => PROMISED_BALLOT_AGE_MAX,
+        }
     }
 
     /// Begins a round.
