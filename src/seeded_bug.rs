@@ -581,6 +581,8 @@ pub enum SeededBug {
     LaterAnswersPrepareNothing,
     /// It counts as made if one replica had nothing above it, although the plain write may have ended before it began.
     OneAnswerPrepares,
+    /// The refusal of an acceptance proves nothing after a second copy, although the replica has put off the first.
+    PutOffCountsAsRepeated,
     /// Pipelined changes of a collection run as one program although a client is blocked on their key.
     SeriesPassesBlockedClients,
     /// A node that is no longer a home goes on with the programs that have come to it.

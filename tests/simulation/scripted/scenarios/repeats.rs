@@ -216,6 +216,36 @@ fn a_write_under_an_earlier_promise_counts_as_replaced_only_if_a_majority_lacked
 }
 
 #[test]
+fn a_change_that_replicas_have_put_off_and_then_refused_is_evaluated_again() {
+    let [n0, n1, n2] = replicas();
+    let put_off_and_refuse = || {
+        let mut ahead = view(n0, &replicas());
+        ahead.epoch = Epoch(2);
+        let (mut stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(ahead, 2, 0));
+        stage.put(&replicas(), KEY, cell(400, b"0"));
+        stage.epoch = Epoch(2);
+        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        stage.deliver(&mut proposer, &mut told, &[n0, n1]);
+        assert!(told.asks_to_accept());
+        println!("the replicas are in the epoch before, and get a plain write when they have caught up");
+        stage.epoch = Epoch(1);
+        stage.deliver(&mut proposer, &mut told, &[n0, n1, n2].repeat(2));
+        let (wall, writer) = (WallTime(WALL.0 + 20), WriterId::new(9, 0).expect("few"));
+        (stage.epoch, stage.wall) = (Epoch(2), wall);
+        stage.put(
+            &replicas(),
+            KEY,
+            Cell { version: Version { stamp: Stamp::at(wall), writer }, ..cell(0, b"7") },
+        );
+        proposer.observe(Timestamp(21 * MS), WallTime(wall.0 + 1));
+        proposer.handle_timeout(Timestamp(21 * MS), &mut told);
+        stage.deliver(&mut proposer, &mut told, &replicas().repeat(6));
+        told.told
+    };
+    differs(put_off_and_refuse, &["told 8"], SeededBug::PutOffCountsAsRepeated, &["unknown"]);
+}
+
+#[test]
 fn a_former_proposer_passes_on_a_write_of_which_replicas_have_copies() {
     let [_, n1, n2] = replicas();
     let hand_over = || {

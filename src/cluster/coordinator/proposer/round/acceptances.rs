@@ -47,6 +47,9 @@ pub(super) struct Acceptances {
     pub(super) patch: Bytes,
     /// Replicas that lack the base of the patch, and were asked again with all that they need.
     pub(super) supplied: Set,
+    /// Whether a replica was asked again before it had put the request off. It may then have accepted one copy, and
+    /// refuse the other.
+    pub(super) is_repeated: bool,
 }
 
 /// What is known of the last acceptance of the epoch before.
@@ -288,8 +291,7 @@ impl Proposer {
                 return;
             }
             let others = self.acceptances.asked.without(self.acceptances.never);
-            // After a repeated message, a replica that refuses the second copy may have accepted the first.
-            let first = self.round.hedges == 0;
+            let first = !self.acceptances.is_repeated;
             seeded_bug!(LaterCopyCountsAsFirst => let first = true);
             let is_refused = first && others.is_empty();
             seeded_bug!(RefusalOfOneSuffices => let is_refused = is_refused || !self.acceptances.never.is_empty());

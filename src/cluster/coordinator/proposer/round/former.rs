@@ -22,7 +22,7 @@ impl Proposer {
             return;
         }
         let (round, acceptances) = (&self.round, &self.acceptances);
-        let is_first = round.hedges == 0 && acceptances.supplied.is_empty();
+        let is_first = !acceptances.is_repeated && acceptances.supplied.is_empty();
         let possible = acceptances.asked.without(acceptances.never).without(round.parked);
         let former = FormerAcceptance {
             round: round.number,

@@ -65,10 +65,14 @@ impl Proposer {
                 self.judge_promises(env);
             }
             Phase::Accepting => {
+                let Acceptances { given, lacking, is_patched, tells, .. } = self.acceptances;
                 (self.acceptances.spare, self.acceptances.tells) = (Set::default(), None);
-                let Acceptances { given, lacking, is_patched, .. } = self.acceptances;
                 let answered = if is_patched { given.union(lacking) } else { given };
-                for place in self.askable(env.view).without(answered).iter() {
+                let again = self.askable(env.view).without(answered);
+                let was_put_off = again.is_within(self.round.parked) && !is_patched && tells.is_none();
+                seeded_bug!(PutOffCountsAsRepeated => let was_put_off = false);
+                self.acceptances.is_repeated |= !was_put_off;
+                for place in again.iter() {
                     self.send_accept(place, env);
                 }
                 // The silent replicas have not even promised, and may be gone.
