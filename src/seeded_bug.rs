@@ -583,6 +583,18 @@ pub enum SeededBug {
     OneAnswerPrepares,
     /// The refusal of an acceptance proves nothing after a second copy, although the replica has put off the first.
     PutOffCountsAsRepeated,
+    /// That a replica had nothing above a proposed write is forgotten in the next epoch.
+    ShownEndsWithTheEpoch,
+    /// A proposer that has lost its rounds may rest until the time of its changes is over.
+    RestsWithoutBound,
+    /// A ballot that was promised for an absent key is used when a version under it may count as collected.
+    OldPromiseForAbsence,
+    /// A node that has said goodbye is reported as missed, so others propose in place of the node that reports it.
+    StoppingNodeMissed,
+    /// A home that stops has only as much time for its programs as for its own clients.
+    StopCutsVisitorsShort,
+    /// A proposer that finds a lock decides without the replicas that may hold its earlier attempt.
+    LockHidesAttempt,
     /// Pipelined changes of a collection run as one program although a client is blocked on their key.
     SeriesPassesBlockedClients,
     /// A node that is no longer a home goes on with the programs that have come to it.

@@ -156,9 +156,15 @@ impl Replicas {
         self.nodes[place]
     }
 
+    /// All nodes, by their places.
+    #[inline]
+    pub(super) fn nodes(&self) -> &[NodeNumber] {
+        &self.nodes[..usize::from(self.count)]
+    }
+
     #[inline]
     pub(super) fn place_of(&self, node: NodeNumber) -> Option<usize> {
-        self.nodes[..usize::from(self.count)].iter().position(|&present| present == node)
+        self.nodes().iter().position(|&present| present == node)
     }
 
     /// The quorum of `level`. During a rebalance it needs enough of both sets. If there are no replicas, it cannot be

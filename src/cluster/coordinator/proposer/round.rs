@@ -96,8 +96,18 @@ struct AcceptAttempt {
     replies: RoundReplies,
     /// Whether a majority has reported nothing above that version after all its changes had arrived.
     is_prepared: bool,
-    /// The round that asked for it, and the replicas that have since shown nothing above it; `None` in a later epoch.
-    shown: Option<(u32, Set)>,
+    /// `None` once the key has other replicas, or the epoch has changed twice.
+    shown: Option<Shown>,
+}
+
+/// The replicas that have shown nothing above an attempt.
+struct Shown {
+    by: Set,
+    /// The round that asked for the attempt, and its epoch.
+    asked_in: u32,
+    epoch: Epoch,
+    /// The quorum of that epoch, which they must meet beside the present one.
+    quorum: Quorum,
 }
 
 impl AcceptAttempt {
@@ -390,14 +400,14 @@ impl Proposer {
         {
             self.note_refusal(from, round);
         }
+        if let Some(place) = place.filter(|_| self.queue.front().is_some_and(Change::is_write)) {
+            self.note_nothing_above(place, round, result);
+        }
         if self.former.is_some() && self.handle_former(from, round, result, env) {
             return self.resume(env);
         }
         let Some(place) = place else { return };
         self.note_lag(place, round, result, env.now);
-        if self.queue.front().is_some_and(Change::is_write) {
-            self.note_nothing_above(place, round, result);
-        }
         if round == self.round.number {
             if !self.round.pending.remove(place) {
                 return;
@@ -502,13 +512,17 @@ impl Proposer {
 
     fn move_to_epoch<O: Effects>(&mut self, env: &Env<'_, O>) {
         self.epoch = env.view.epoch;
-        self.replicas = Replicas::of(env.view, self.hash.token());
+        let before = std::mem::replace(&mut self.replicas, Replicas::of(env.view, self.hash.token()));
         self.quorum = self.replicas.quorum(Level::Linearizable);
         self.forget_promises();
         self.queue.iter_mut().chain(&mut self.parked).for_each(|change| change.report = None);
         // The history stays: a node that returns begins a new epoch, and may lack just these patches.
         self.lags.clear();
-        self.attempts.iter_mut().for_each(|attempt| attempt.shown = None);
+        for attempt in &mut self.attempts {
+            let lasts = before.nodes() == self.replicas.nodes();
+            seeded_bug!(ShownEndsWithTheEpoch => let lasts = false);
+            attempt.shown.take_if(|shown| !lasts || shown.epoch.0 + 1 != self.epoch.0);
+        }
         self.chosen = None;
     }
 }

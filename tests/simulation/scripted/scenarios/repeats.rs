@@ -216,6 +216,97 @@ fn a_write_under_an_earlier_promise_counts_as_replaced_only_if_a_majority_lacked
 }
 
 #[test]
+fn answers_of_two_epochs_show_together_that_a_majority_lacked_the_plain_write() {
+    let [n0, n1, n2] = replicas();
+    let replace_in = |epoch: Epoch| {
+        let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        stage.deliver(&mut proposer, &mut told, &replicas().repeat(3));
+        let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
+        propose(&mut proposer, &mut told, stage.store(n0), KEY, proposed);
+        println!("only n0 accepts the write before the epoch ends, and then two get a plain one");
+        stage.deliver(&mut proposer, &mut told, &[n0]);
+        let (wall, writer) = (WallTime(WALL.0 + 2_000), WriterId::new(9, 0).expect("few"));
+        let (later, mut next) = (Stage { wall, epoch, ..stage }, view(n0, &replicas()));
+        let version = Version { stamp: Stamp::at(wall), writer };
+        later.put(&[n0, n2], KEY, Cell { version, ..cell(0, b"7") });
+        next.epoch = epoch;
+        proposer.observe(Timestamp(2), WallTime(wall.0 + 1));
+        proposer.adopt(Arc::new(next), &mut told);
+        later.deliver(&mut proposer, &mut told, &[n1, n0, n2].repeat(6));
+        told.told
+    };
+    let (done, unknown) = (["told 1", "written"], ["told 1", "unknown"]);
+    differs(|| replace_in(Epoch(2)), &done, SeededBug::ShownEndsWithTheEpoch, &unknown);
+    assert_eq!(replace_in(Epoch(3)), unknown, "other nodes may have had the key in between");
+}
+
+#[test]
+fn a_lock_at_a_majority_does_not_hide_the_attempt_of_a_write_that_has_replaced_it_at_one_replica() {
+    let [n0, n1, n2] = replicas();
+    let replace_a_lock = || {
+        let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        let locked = Content::string(&[0; 64], Some(WallTime::LOCKED));
+        stage.put(&[n0, n1], KEY, Cell { content: locked, ..cell(400, b"") });
+        stage.put(&[n2], KEY, cell(300, b"5"));
+        let proposed =
+            Proposed::Write { content: Content::string(b"5", None), above: cell(300, b"").version };
+        propose(&mut proposer, &mut told, stage.store(n0), KEY, proposed);
+        stage.deliver(&mut proposer, &mut told, &[n0, n2, n2]);
+        println!("only n2 accepts the write, and answers last in the next round");
+        promise(&stage, &[n0, n1], 10);
+        stage.deliver(&mut proposer, &mut told, &[n2]);
+        stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1, n2].repeat(4));
+        told.told
+    };
+    differs(replace_a_lock, &["written"], SeededBug::LockHidesAttempt, &["unknown"]);
+}
+
+#[test]
+fn a_proposer_that_keeps_losing_rests_for_a_quarter_of_the_timeout_at_most() {
+    let [n0, ..] = replicas();
+    let longest_rest = || {
+        let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        let (mut ahead_ms, mut rests) = (0, String::new());
+        for now_ms in (130..1_000).step_by(130) {
+            while !told.sent.is_empty() {
+                ahead_ms += 5;
+                promise(&stage, &replicas(), ahead_ms);
+                for (to, bytes) in std::mem::take(&mut told.sent) {
+                    proposer.answer(to, &decode_answer(&stage.serve(to, &bytes)), &mut told);
+                }
+            }
+            proposer.handle_timeout(Timestamp(now_ms * MS), &mut told);
+            rests.push(if told.sent.is_empty() { 'z' } else { ' ' });
+        }
+        vec![if rests.contains("zz") { "long" } else { "short" }.to_owned()]
+    };
+    differs(longest_rest, &["short"], SeededBug::RestsWithoutBound, &["long"]);
+}
+
+#[test]
+fn a_first_change_that_an_epoch_interrupts_is_repeated_although_a_read_had_its_ballot_promised_long_ago() {
+    let interrupt = || {
+        let nodes = [1, 2, 3, 4, 5].map(NodeNumber);
+        let view = |epoch| RoutingView::new(epoch, ring(5, 5), nodes[0], nodes);
+        let (stage, (mut proposer, mut told)) = (Stage::new(5), coordinator(view(Epoch(1)), 2, 0));
+        propose(&mut proposer, &mut told, stage.store(nodes[0]), KEY, Proposed::Confirm);
+        stage.deliver(&mut proposer, &mut told, &nodes.repeat(2));
+        let mut later = Stage { wall: WallTime(WALL.0 + 2_000), ..stage };
+        proposer.observe(Timestamp(2_000 * MS), later.wall);
+        increment(&mut proposer, &mut told, later.store(nodes[0]), KEY);
+        until_accepting(&later, &mut proposer, &mut told, &mut 2_000, &nodes);
+        told.sent.clear();
+        later.epoch = Epoch(2);
+        proposer.adopt(Arc::new(view(later.epoch)), &mut told);
+        later.deliver(&mut proposer, &mut told, &nodes.repeat(3));
+        told.told.split_off(1)
+    };
+    differs(interrupt, &["told 1"], SeededBug::OldPromiseForAbsence, &["unknown"]);
+}
+
+#[test]
 fn a_change_that_replicas_have_put_off_and_then_refused_is_evaluated_again() {
     let [n0, n1, n2] = replicas();
     let put_off_and_refuse = || {

@@ -10,7 +10,7 @@ use super::acceptances::Acceptances;
 use super::made::Made;
 use super::promises::ample_bytes;
 use super::values::Sent;
-use super::{AcceptAttempt, NextBallot, Opening, Phase, Proposer, RoundReplies};
+use super::{AcceptAttempt, NextBallot, Opening, Phase, Proposer, RoundReplies, Shown};
 use crate::cell_size::cell_bytes;
 use crate::cells::change::Known;
 use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
@@ -356,7 +356,12 @@ impl Proposer {
         let stale = self.round.opening.only_asked();
         seeded_bug!(AcceptedAlone => let stale = stale.filter(|_| !self.is_alone()));
         self.new_round(env);
-        let shown = Some((self.round.number, Set::default()));
+        let shown = Some(Shown {
+            by: Set::default(),
+            asked_in: self.round.number,
+            epoch: self.epoch,
+            quorum: self.quorum,
+        });
         self.attempts.push(AcceptAttempt { version: self.round.ballot, replies, is_prepared, shown });
         (self.phase, self.accepted_for) = (Phase::Accepting, self.queue.len());
         self.acceptances = Acceptances { decided_on, ..Acceptances::default() };

@@ -99,6 +99,7 @@ impl Proposer {
 
     /// How old a promised ballot may be. An old one holds off no plain write, so a new one is better where it is free.
     fn recalls_for(&self, timeout: Duration) -> Duration {
+        seeded_bug!(OldPromiseForAbsence => return PROMISED_BALLOT_AGE_MAX);
         match self.next.over {
             _ if self.has_pairs() => PROMISE_IS_FRESH_FOR,
             // If a round for an absent key fails, a version older than the timeout may have been collected.

@@ -13,11 +13,14 @@ use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposed, Summary};
 use crate::types::{Timestamp, WallTime};
 
+pub(super) fn has_lock(cell: Summary) -> bool {
+    matches!(cell.kind, Kind::Value { expires_at, .. } if expires_at.is_some_and(WallTime::marks_lock))
+}
+
 impl Proposer {
     /// Whether the cell on which the next decision is based has a lock.
     pub(super) fn is_locked(&self) -> bool {
-        let Some(Summary { kind: Kind::Value { expires_at, .. }, .. }) = self.base else { return false };
-        expires_at.is_some_and(WallTime::marks_lock)
+        self.base.is_some_and(has_lock)
     }
 
     /// Parks the present change, which `locks` the key if it runs, and the reads and plain writes behind it. The ballot

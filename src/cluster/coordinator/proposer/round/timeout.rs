@@ -46,8 +46,7 @@ impl Proposer {
         env.counts.operations_hedged += u64::from(asked && self.round.hedges == 1);
         match self.phase {
             Phase::Idle | Phase::Evaluating => {}
-            // Random backoff: the more rounds have failed, the longer it waits, so that competing proposers succeed.
-            Phase::Resting if env.random.u32(..self.failures.clamp(1, 8)) > 0 => {}
+            Phase::Resting if self.backs_off(env) => {}
             Phase::Resting if env.handover.is_awaited(self.hash, env.view, now) => {}
             Phase::Resting => self.prepare(env),
             Phase::Accepting if self.abandons_round(env) => self.lose(env),
@@ -83,6 +82,14 @@ impl Proposer {
             }
         }
         self.resume(env);
+    }
+
+    /// Whether it rests until the next timer, so that a competing proposer succeeds. That is the more likely the more
+    /// rounds have failed, but the rest leaves its changes time for further rounds.
+    fn backs_off<O>(&self, env: &mut Env<'_, O>) -> bool {
+        let has_time = env.now < self.round.asked_at.after(env.config.timeout / HEDGES_IN_TIMEOUT);
+        seeded_bug!(RestsWithoutBound => let has_time = true);
+        env.random.u32(..self.failures.clamp(1, 8)) > 0 && has_time
     }
 
     /// How long the present round waits before it asks again. An acceptance waits longer: every replica has been asked,

@@ -127,13 +127,12 @@ impl Proposer {
     /// later round. Both show what a replica held after its writes had arrived.
     pub(super) fn note_nothing_above(&mut self, place: usize, round: u32, result: &ReplicaResult<'_>) {
         seeded_bug!(LaterAnswersPrepareNothing => return);
-        let Some(AcceptAttempt { version, is_prepared, shown: Some((asked_in, shown)), .. }) =
-            self.attempts.last_mut()
+        let Some(AcceptAttempt { version, is_prepared, shown: Some(shown), .. }) = self.attempts.last_mut()
         else {
             return;
         };
         let has_nothing_above = match result {
-            ReplicaResult::Accepted { .. } => round == *asked_in,
+            ReplicaResult::Accepted { .. } => round == shown.asked_in,
             ReplicaResult::Promised(Promise { summary, .. }) => {
                 let is_later = round == self.round.number && self.phase == Phase::Preparing;
                 is_later && summary.is_none_or(|held| held.rank.version <= *version)
@@ -141,8 +140,8 @@ impl Proposer {
             _ => false,
         };
         if has_nothing_above {
-            shown.insert(place);
-            *is_prepared |= self.quorum.is_met(*shown);
+            shown.by.insert(place);
+            *is_prepared |= self.quorum.is_met(shown.by) && shown.quorum.is_met(shown.by);
             seeded_bug!(OneAnswerPrepares => *is_prepared = true);
         }
     }
