@@ -5,6 +5,7 @@
 //! and its expiry time stay under the lock.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -31,11 +32,16 @@ pub struct AttemptId {
 }
 
 impl AttemptId {
+    /// The time from its first lock to its deadline.
+    pub(crate) fn time(&self) -> Duration {
+        Duration::from_millis(self.deadline.0.saturating_sub(self.number.stamp.wall().0))
+    }
+
     /// Whether it may wait for a lock of the `other` while it has locks itself. The attempt with more time ranks
     /// higher, and among equals the older one. That is one order of all attempts, so none wait in a circle.
     #[must_use]
     pub fn outranks(&self, other: &Self) -> bool {
-        let rank = |it: &Self| (it.deadline.0.saturating_sub(it.number.stamp.wall().0), Reverse(it.number));
+        let rank = |it: &Self| (it.time(), Reverse(it.number));
         rank(self) > rank(other)
     }
 

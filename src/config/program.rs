@@ -141,6 +141,8 @@ pub const TIMED_PASSES_MAX: usize = 6;
 
 /// For so long after a conflict, or after a home has found them still contended, programs on these keys go there.
 pub const CONTENDED_FOR: Duration = Duration::from_secs(1);
+/// For so long after that time, the answer of a home can still say so.
+pub const RENEWABLE_FOR: Duration = Duration::from_secs(5);
 
 /// A program goes to another node if that saves so many bytes of its values, and later ones on its keys for so long.
 pub const TRAVEL_BYTES_MIN: usize = 16 << 10;

@@ -9,7 +9,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::config::program::{CANDIDATES_MAX, CONTENDED_FOR, NOTED_KEYS_MAX, TRAVEL_BYTES_MIN};
+use crate::config::program::{
+    CANDIDATES_MAX, CONTENDED_FOR, NOTED_KEYS_MAX, RENEWABLE_FOR, TRAVEL_BYTES_MIN,
+};
 use crate::space::{Space, hash_tag};
 use crate::transaction::interface::Surroundings;
 use crate::types::{KeyHash, NodeNumber, Timestamp};
@@ -87,7 +89,9 @@ impl<T: Copy> Notes<T> {
             .for_each(|(_, until)| *until = now.after(CONTENDED_FOR).max(*until));
     }
 
+    /// Drops notes that are over. While there is room they stay for a renewal, which a slow home sends late.
     pub(super) fn forget_old(&mut self, now: Timestamp) {
-        self.0.retain(|_, (_, until)| now < *until);
+        let grace = if self.0.len() < NOTED_KEYS_MAX / 2 { RENEWABLE_FOR } else { Duration::ZERO };
+        self.0.retain(|_, (_, until)| now < until.after(grace));
     }
 }

@@ -9,8 +9,8 @@ use crate::command::demand::Purpose;
 use crate::command::program_error::ProgramError;
 use crate::command::spec::{Flags, Subject, entry, find};
 use crate::config::program::{
-    ALLOWANCE_MAX, CONTENDED_TIMEOUTS_MAX, FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY, TIMEOUTS_MAX,
-    VISITS_MAX,
+    ALLOWANCE_MAX, CONTENDED_TIMEOUTS_MAX, DEADLINE_TENTHS, FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY,
+    TIMEOUTS_MAX, VISITS_MAX,
 };
 use crate::message::failure::{Cause, Failure};
 use crate::program::Program;
@@ -67,6 +67,8 @@ pub(super) struct Job {
     pub(super) declared: Vec<KeyHash>,
     /// Number of attempts that have met others.
     pub(super) conflicts: u32,
+    /// The longest time of an attempt to whose lock it has lost. Its next attempt takes more, and so ranks higher.
+    pub(super) rival_time: Duration,
     /// The contended key for which its next attempt waits first, and whether it locks that.
     pub(super) first: Option<(Box<[u8]>, bool)>,
     /// Whether it locks the keys that it only reads, because they keep changing.
@@ -122,6 +124,7 @@ impl Job {
             allowance: TIME_PER_KEY * declared.len() as u32,
             declared,
             conflicts: 0,
+            rival_time: Duration::ZERO,
             first: None,
             locks_reads: false,
             is_alone: false,
@@ -223,7 +226,10 @@ impl Job {
     /// Whether no further attempt may begin.
     pub(super) fn is_overdue(&self, surroundings: &Surroundings<'_>) -> bool {
         let timeouts = if self.has_failed { TIMEOUTS_MAX } else { CONTENDED_TIMEOUTS_MAX };
-        surroundings.now >= self.begun.after((surroundings.timeout + 2 * self.allowance) * timeouts)
+        // A worker that only forwards has not measured how slowly replicas answer. The time of a rival shows it.
+        let of_rival = self.rival_time.min(surroundings.timeout * TIMEOUTS_MAX) * 10 / DEADLINE_TENTHS;
+        let timeout = if self.has_failed { surroundings.timeout } else { surroundings.timeout.max(of_rival) };
+        surroundings.now >= self.begun.after((timeout + 2 * self.allowance) * timeouts)
     }
 
     /// Has it tried again after a `setback`, or refuses it. `was_alone` says whether the attempt had no other program.
@@ -238,6 +244,10 @@ impl Job {
         match setback {
             Setback::Conflict => {
                 self.conflicts += 1;
+                // The home that has returned it may have stopped, and here it would keep meeting the next one.
+                if self.travel == Travel::Left(0) && self.program.setting.lot.is_none() {
+                    self.travel = Travel::Left(1);
+                }
                 let first = self.first.as_ref().map(|(key, _)| KeyHash::of(key, surroundings.hash_seed));
                 (self.met, self.met_until) = (first.or(self.declared.first().copied()), surroundings.now);
             }

@@ -198,6 +198,7 @@ impl Worker {
             Step::Release { new: Some(_), .. } => format!("apply {key}"),
             Step::Release { new: None, .. } => format!("unlock {key}"),
             Step::Forget => "forget".into(),
+            Step::Visit(_) => "visit".into(),
             step => unreachable!("{step:?}"),
         }
     }
@@ -264,6 +265,18 @@ fn a_lock_that_a_plain_write_has_replaced_prevents_the_commit() {
 fn a_lock_of_unknown_outcome_is_removed_and_one_that_was_refused_is_not() {
     let refused = Err(Failure::Refused(Cause::TooFewAgreed));
     assert_eq!(Worker::locking().answer([Err(UNKNOWN), refused]), ["unlock a"]);
+}
+
+#[test]
+fn a_program_that_has_lost_to_an_attempt_with_more_time_outranks_it_and_tries_its_home_again() {
+    let mut worker = Worker::locking();
+    let first = worker.attempt.unwrap();
+    let rival = AttemptId { deadline: first.deadline.after(Duration::from_secs(1)), ..first };
+    assert_eq!(worker.answer([Ok(Answer::Held(rival)), Ok(Answer::Held(rival))]), ["visit"]);
+    assert_eq!(worker.answer([Ok(Answer::NeedsMore)]), ["lock a"]);
+    assert!(worker.attempt.unwrap().outranks(&rival));
+    worker.now = worker.now.after(Duration::from_secs(6));
+    assert_eq!(worker.answer([Ok(Answer::Held(rival))]), ["visit"], "it has as much time as the rival");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::command::program_error::ProgramError;
 use crate::command::spec::{KeyAccess, Spec};
 use crate::config::program::{
     CANDIDATES_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, FETCHED_FOR_SERIES_BYTES_MAX, PASSES_MAX,
-    RANK_HUNDREDTHS, RANKS_MAX, TIME_PER_KEY, TIME_PER_KIB,
+    RANK_HUNDREDTHS, RANKS_MAX, TIME_PER_KEY, TIME_PER_KIB, TIMEOUTS_MAX,
 };
 use crate::protocol::resp::request::Arguments;
 use crate::seeded_bug::seeded_bug;
@@ -239,13 +239,18 @@ impl Attempt {
         let bytes: usize = self.keys.all.iter().map(Key::sent_bytes).sum();
         let size = TIME_PER_KEY * self.keys.all.len() as u32 + TIME_PER_KIB * (bytes >> 10) as u32;
         let (mut allowance, mut doublings, mut conflicts) = (Duration::ZERO, 0, 0);
+        let rival_time = self.members.iter().map(|member| member.job.rival_time).max().unwrap_or_default();
         for Member { job, .. } in &mut self.members {
             job.allowance = job.allowance.max(size);
             (allowance, doublings) = (allowance.max(job.allowance), doublings.max(job.doublings));
             conflicts = conflicts.max(job.conflicts.min(RANKS_MAX));
         }
         let share = surroundings.timeout * (10 * DEADLINE_TENTHS + RANK_HUNDREDTHS * conflicts) / 100;
-        let deadline = surroundings.wall.after((share + allowance) * (1 << doublings.min(DOUBLINGS_MAX)));
+        let own_time = (share + allowance) * (1 << doublings.min(DOUBLINGS_MAX));
+        // A rival has more time if it is larger, or if its worker has seen slower replicas.
+        let above_rivals = rival_time + surroundings.timeout * RANK_HUNDREDTHS / 100;
+        let time_max = surroundings.timeout * TIMEOUTS_MAX;
+        let deadline = surroundings.wall.after(own_time.max(above_rivals.min(time_max)));
         let Surroundings { placement, flushed, hash_seed, wall, .. } = *surroundings;
         let mut id =
             AttemptId { number: *surroundings.last_number, deadline, flushed, durable: self.durable };

@@ -180,8 +180,11 @@ impl Attempt {
                 (key.room, key.version) = (Room::decode(room_bytes), tail.locked_as);
                 self.check_watches(place, seen, seen);
             }
-            Ok(Answer::Held(_)) => {
+            Ok(Answer::Held(holder)) => {
                 (key.locking, key.is_contended) = (Locking::No, true);
+                for Member { job, .. } in &mut self.members {
+                    job.rival_time = job.rival_time.max(holder.time());
+                }
                 self.set_back(Setback::Conflict);
             }
             Ok(_) => {
