@@ -272,11 +272,12 @@ fn a_program_that_has_lost_to_an_attempt_with_more_time_outranks_it_and_tries_it
     let mut worker = Worker::locking();
     let first = worker.attempt.unwrap();
     let rival = AttemptId { deadline: first.deadline.after(Duration::from_secs(1)), ..first };
-    assert_eq!(worker.answer([Ok(Answer::Held(rival)), Ok(Answer::Held(rival))]), ["visit"]);
-    assert_eq!(worker.answer([Ok(Answer::NeedsMore)]), ["lock a"]);
+    let held = || Ok(Answer::Held(rival));
+    assert_eq!([worker.answer([held(), held()]), worker.advance()].concat(), ["visit"]);
+    assert_eq!([worker.answer([Ok(Answer::NeedsMore)]), worker.advance()].concat(), ["lock a"]);
     assert!(worker.attempt.unwrap().outranks(&rival));
     worker.now = worker.now.after(Duration::from_secs(6));
-    assert_eq!(worker.answer([Ok(Answer::Held(rival))]), ["visit"], "it has as much time as the rival");
+    assert_eq!([worker.answer([held()]), worker.advance()].concat(), ["visit"], "it is not overdue");
 }
 
 #[test]

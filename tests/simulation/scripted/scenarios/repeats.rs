@@ -256,7 +256,7 @@ fn a_lock_at_a_majority_does_not_hide_the_attempt_of_a_write_that_has_replaced_i
         println!("only n2 accepts the write, and answers last in the next round");
         promise(&stage, &[n0, n1], 10);
         stage.deliver(&mut proposer, &mut told, &[n2]);
-        stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1, n2].repeat(4));
+        stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1, n2].repeat(8));
         told.told
     };
     differs(replace_a_lock, &["written"], SeededBug::LockHidesAttempt, &["unknown"]);
