@@ -47,7 +47,10 @@ pub const SHARD_EXCESS: usize = 16;
 pub const SHARD_CELLS_MIN: usize = 1024;
 /// How long a stopping worker waits for clients to read their replies.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// In a ring, how long it then works on the proposals of other nodes, …
+/// In a ring, how long it then works on the programs for which it is a home. They take seconds if they contend on a
+/// slow network.
+pub const VISITORS_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long it then works on the proposals of other nodes, …
 pub const PROPOSALS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// … and waits for those nodes to close their links.
 pub const GOODBYE_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -77,8 +80,11 @@ pub const BATCH_KEYS_AHEAD: usize = 32;
 /// take this long.
 pub const TIMES_ALL_BELOW_US: i64 = 1_000;
 
-/// Maximum number of pipelined changes of one collection that run as one program.
+/// Maximum number of pipelined commands on collections that run as one program.
 pub const SERIES_COMMANDS_MAX: usize = 16;
+
+/// Such a series has so few keys that at most one in so many meets that of another worker in a shard.
+pub const SERIES_MEET_ONE_IN: usize = 16;
 
 /// Maximum length of their requests. The buffers of such a program are kept for the next one.
 pub const SERIES_BYTES_MAX: usize = 4000;

@@ -99,7 +99,7 @@ impl Reach {
         let nodes = core.log.topology().nodes.keys().copied();
         let others: Vec<NodeNumber> = nodes.filter(|node| *node != own).collect();
         let is_missed =
-            |node: &NodeNumber| !core.suspected_or_dead.contains_key(node) && !core.cluster.reaches(*node);
+            |node: &NodeNumber| !core.suspected_or_dead.contains_key(node) && core.cluster.misses(*node);
         let missed: Vec<NodeNumber> = others.iter().copied().filter(is_missed).collect();
         if let Some(report) = self.connectivity.note(now, &missed) {
             let message = ControlMessage::Unreached(report.to_vec());

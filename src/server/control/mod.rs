@@ -48,7 +48,7 @@ use mio::Token;
 use crate::cluster::membership::Input;
 use crate::cluster::topology::ChangeStatus;
 use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
-use crate::config::turn::STOP_TIMEOUT;
+use crate::config::turn::{STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use crate::message::control::{ChangeResponse, ControlMessage};
 use crate::message::topology::{NodeState, TopologyChange};
 use crate::seeded_bug::seeded_bug;
@@ -495,7 +495,8 @@ impl Control {
             return Ok(false);
         }
         // The other nodes break their links to a node that leaves, so its workers must have answered them before.
-        let departs_until = *self.departs_until.get_or_insert(now.after(2 * STOP_TIMEOUT));
+        let departs_until =
+            *self.departs_until.get_or_insert(now.after(2 * STOP_TIMEOUT + VISITORS_WAIT_MAX));
         let is_departing = self.core.cluster.staying.last().is_some_and(|it| it.load(Ordering::SeqCst) > 0);
         if is_departing && self.core.shared.mirror.is_none() && now < departs_until {
             return Ok(false);

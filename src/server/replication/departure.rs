@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use super::clients::programs::Programs;
 use super::coordinating::operations::Operations;
 use super::links::inbound_links::InboundLinks;
-use crate::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT};
+use crate::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::server::shared::cluster::ClusterHandle;
@@ -59,8 +59,12 @@ impl Departure {
         let has_visitors = !programs.visitors.is_empty();
         seeded_bug!(GoodbyeBeforeVisitors => let has_visitors = false);
         seeded_bug!(GoodbyeBeforeVisitors => programs.visitors.are_turned_away = false);
-        let is_late = now >= *self.until.get_or_insert(now.after(STOP_TIMEOUT));
-        let is_done = match self.stage {
+        let lasts = VISITORS_WAIT_MAX;
+        seeded_bug!(StopCutsVisitorsShort => let lasts = STOP_TIMEOUT);
+        let until = *self.until.get_or_insert(now.after(lasts));
+        let has_finished = match self.stage {
+            // Without a majority, the last steps of its attempts would be repeated for good.
+            Stage::Finishes if now.after(lasts) >= until.after(STOP_TIMEOUT) => !has_visitors,
             Stage::Finishes => programs.transactions.are_done(),
             Stage::Drains => {
                 operations.coordinator.turn_away_parked(&mut operations.outbox);
@@ -69,9 +73,11 @@ impl Departure {
             Stage::Parts => !inbound_links.has_any(),
             Stage::Gone => return true,
         };
-        if is_done {
+        if has_finished {
             self.complete(self.stage);
         }
+        // What it has begun since then, such as a refusal, is no reason to stay behind the others.
+        let (is_done, is_late) = (self.completed > self.stage as usize, now >= until);
         let have_all = self.cluster.staying[self.stage as usize].load(Ordering::SeqCst) == 0;
         let (next, lasts) = match self.stage {
             _ if !(is_done && have_all || is_late) => return false,

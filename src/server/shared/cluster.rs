@@ -15,6 +15,7 @@ use crate::message::consensus::VoterSet;
 use crate::message::description::RoundsDescription;
 use crate::message::topology::{Name, NodeState, Topology};
 use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose};
+use crate::seeded_bug::seeded_bug;
 use crate::server::net::link::LinkBuffers;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::background::BackgroundBudget;
@@ -50,6 +51,8 @@ pub(crate) struct ClusterHandle {
     received: Mutex<BTreeMap<NodeNumber, u16>>,
     /// Workers, each with a node that does not answer on a link of it.
     silent: Mutex<BTreeSet<(NodeNumber, usize)>>,
+    /// The nodes that have said goodbye to a worker since the last link to them was established.
+    stopping: Mutex<BTreeSet<NodeNumber>>,
     /// What the anti-entropy rounds that this node drives have found.
     pub(crate) rounds: Mutex<RoundsDescription>,
     /// The replicas that keep those rounds from finishing, and the epoch in which they do.
@@ -143,6 +146,7 @@ impl ClusterHandle {
             others_are_crowded: AtomicBool::new(false),
             is_told_to_stop: AtomicBool::new(false),
             silent: Mutex::default(),
+            stopping: Mutex::default(),
             staying: [workers; 3].map(AtomicUsize::new),
             sentinels: OtherPorts::default(),
             tls_ports: OtherPorts::default(),
@@ -225,9 +229,21 @@ impl ClusterHandle {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let count = links.entry(node).or_default();
         *count = if up { *count + 1 } else { count.saturating_sub(1) };
-        if !up {
+        if up {
+            self.stopping.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        } else {
             self.events.note(ClusterEvent::LinkLost);
         }
+    }
+
+    pub(crate) fn note_goodbye(&self, node: NodeNumber) {
+        self.stopping.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
+    }
+
+    /// Whether a node is out of reach although it has not said goodbye.
+    pub(crate) fn misses(&self, node: NodeNumber) -> bool {
+        seeded_bug!(StoppingNodeMissed => return !self.reaches(node));
+        !self.reaches(node) && !self.stopping.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
     }
 
     /// Number of links to a node, of all workers.

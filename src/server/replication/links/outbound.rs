@@ -129,6 +129,7 @@ impl Listeners<'_> {
             PeerMessage::Heartbeat(Heartbeat::Response) => {}
             PeerMessage::Heartbeat(Heartbeat::Goodbye) => {
                 coordinator.node_stops(node);
+                self.cluster.note_goodbye(node);
                 return Err(LinkError::Kernel(std::io::ErrorKind::ConnectionAborted.into()));
             }
             PeerMessage::Page(page) => {

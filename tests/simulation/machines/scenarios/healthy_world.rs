@@ -4,10 +4,13 @@
 //! Invariant: no client gets an error, nothing is taken twice, and nothing is lost.
 
 use std::rc::Rc;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 use super::exchanges::{
     ADD_JOB, ERROR, Exchange, are_balanced, are_different, exchange, exchange_beside, line_of, pass_token,
@@ -138,6 +141,50 @@ fn programs_have_more_time_where_replicas_answer_slowly() {
         .holds()
         .finds(SeededBug::WaitsHaveFixedTime, ERROR)
         .finds(SeededBug::VisitsNotExtended, ERROR);
+}
+
+#[test]
+fn a_home_that_stops_on_a_slow_network_finishes_its_programs() {
+    let stop_slowly = |cluster: &Rc<Cluster>| {
+        slow_down(cluster, 60, 40);
+        let stop = |cluster: &Cluster| {
+            cluster.sleep_ms(3_000);
+            cluster.stop(fastrand::usize(1..4))
+        };
+        exchange_beside(cluster, stop, |_, _| transfer(ACCOUNTS)).map(drop)
+    };
+    let layout = Layout { nodes: 4, workers: 3, durability: Durability::Always, ..Layout::default() };
+    Scenario(layout, stop_slowly).holds().finds(SeededBug::StopCutsVisitorsShort, ERROR);
+}
+
+#[test]
+fn a_node_that_lingers_after_its_goodbye_is_not_reported_as_out_of_reach() {
+    const APART: &str = "do not reach each other";
+    let linger = |cluster: &Rc<Cluster>| {
+        slow_down(cluster, 100, 0);
+        let (log, lines) = std::sync::mpsc::channel();
+        let _logs = tracing::subscriber::set_default(tracing_subscriber::registry().with(Messages(log)));
+        let is_logged = |words| lines.try_iter().any(|line: String| line.contains(words));
+        let own = Rc::clone(cluster);
+        cluster.system.start(OUTSIDE, move || _ = own.stop(2));
+        ensure(
+            (0..500).inspect(|_| cluster.sleep_ms(1)).any(|_| is_logged("aborted")),
+            "it says no goodbye",
+        )?;
+        cluster.system.hold_any_thread(2, Duration::from_millis(800));
+        cluster.sleep_ms(2_000);
+        ensure(!is_logged(APART), APART)
+    };
+    Scenario(Layout::default(), linger).holds().finds(SeededBug::StoppingNodeMissed, APART);
+}
+
+/// Passes on what nodes log.
+struct Messages(Sender<String>);
+
+impl<S: tracing::Subscriber> Layer<S> for Messages {
+    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+        _ = self.0.send(format!("{event:?}"));
+    }
 }
 
 #[derive(Default)]
