@@ -429,11 +429,11 @@ impl Spec {
         )
     }
 
-    /// Whether it changes the collection of that key, and never blocks.
+    /// Whether it changes the collection of that key or reads little of it, and never blocks.
     #[inline]
-    pub(crate) const fn changes_one_collection(&self) -> bool {
+    pub(crate) const fn may_join_series(&self) -> bool {
         self.names_one_key()
-            && self.writes()
+            && (self.writes() || self.flags.has(Flags::FAST))
             && matches!(self.subject, Subject::Collection(_))
             && !matches!(self.role, Role::Blocks(_))
     }

@@ -40,6 +40,10 @@ impl Store {
         LockedShards { store: self, locked }
     }
 
+    pub(crate) fn shard_count(&self) -> usize {
+        self.table.shards()
+    }
+
     /// Locks all shards.
     pub fn lock_all_shards(&self) -> LockedShards<'_> {
         self.lock_shards(self.table.every_shard())

@@ -1,6 +1,6 @@
 //! Many requests at once, and requests in pieces: answered in order, each once, whatever the boundaries.
 
-mod one_collection;
+mod collections;
 mod one_order;
 
 use annulus::client::Operations;

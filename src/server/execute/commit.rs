@@ -199,25 +199,32 @@ pub(super) fn carry_out(
     if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::First | Manner::Small | Manner::Ahead) {
         return Ok(Some(Hindrance::Large));
     }
+    prefetch(store, hashes);
+    let pass = Pass { program, watches, manner, locks_all, has_made_room: false, is_in_order: false };
+    run_passes(engine, pass, outcome)
+}
+
+/// Leaves out hashes that repeat the one before. If there are several, has their cells fetched together.
+#[inline]
+fn prefetch(store: &Store, hashes: &mut Vec<KeyHash>) {
     hashes.dedup();
     if (2..=HELD_KEYS_MAX).contains(&hashes.len()) {
         hashes.iter().for_each(|hash| store.prefetch_slot(*hash));
         hashes.iter().for_each(|hash| store.prefetch_cell(*hash));
     }
-    let pass = Pass { program, watches, manner, locks_all, has_made_room: false, is_in_order: false };
-    run_passes(engine, pass, outcome)
 }
 
-/// The same for a program without watches that names only one key, whose hash is known.
+/// Does what [`carry_out`] does, for a program without watches that names only the keys with these hashes.
 #[inline]
 pub(super) fn carry_out_at(
     engine: &mut Engine,
     program: &mut Program,
-    hash: KeyHash,
+    hashes: impl IntoIterator<Item = KeyHash>,
     outcome: &mut Outcome,
 ) -> Result<Option<Hindrance>, CommandError> {
     engine.workbench.hashes.clear();
-    engine.workbench.hashes.push(hash);
+    engine.workbench.hashes.extend(hashes);
+    prefetch(&engine.shared.store, &mut engine.workbench.hashes);
     let (watches, manner) = (None, Manner::First);
     let pass = Pass { program, watches, manner, locks_all: false, has_made_room: false, is_in_order: false };
     run_passes(engine, pass, outcome)

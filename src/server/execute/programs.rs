@@ -166,7 +166,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     program.commands.push_request(arguments);
     prepare(program, engine, session, false);
     let result = match entry(*id).names_one_key() && session.database() == Space::DEFAULT {
-        true => carry_out_at(engine, program, *hash, outcome),
+        true => carry_out_at(engine, program, [*hash], outcome),
         false => carry_out(engine, program, None, Manner::First, outcome),
     };
     if let Ok(Some(hindrance)) = result {
@@ -184,13 +184,13 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     Ok(())
 }
 
-/// Runs requests about the key with this hash as one program, for a client whose rules need no check. `on_error` gets
+/// Runs requests about the keys with these hashes as one program, for a client whose rules need no check. `on_error` gets
 /// the number of each request that has failed, and the replies from its own on. Returns `None` if nothing was done.
 #[inline]
 pub(crate) fn run_series<'a>(
     engine: &mut Engine,
     session: &Session,
-    (hash, requests): (KeyHash, impl Iterator<Item = Arguments<'a>>),
+    (hashes, requests): (impl Iterator<Item = KeyHash>, impl Iterator<Item = Arguments<'a>>),
     out: &mut Output,
     mut on_error: impl FnMut(&mut Engine, usize, &[u8]),
 ) -> Option<()> {
@@ -199,7 +199,7 @@ pub(crate) fn run_series<'a>(
     requests.for_each(|arguments| program.commands.push_request(&arguments));
     prepare(program, engine, session, false);
     program.setting.is_pipeline = true;
-    let is_done = matches!(carry_out_at(engine, program, hash, outcome), Ok(None));
+    let is_done = matches!(carry_out_at(engine, program, hashes, outcome), Ok(None));
     if is_done {
         outcome.errors.iter().for_each(|(number, at)| on_error(engine, *number, &outcome.reply[*at..]));
         reply_with(outcome, out);

@@ -89,7 +89,7 @@ pub(crate) struct Request {
     pub(crate) hash: Option<KeyHash>,
     /// Whether it is a GET or SET without options.
     pub(crate) is_short: bool,
-    /// Whether the next request is a command of a collection with the same key.
+    /// Whether the next request is a command of a collection.
     pub(crate) is_followed: bool,
 }
 
@@ -264,10 +264,7 @@ impl Batch {
                 let key = spec::entry(id).keys.first.and_then(|first| arguments.get(first.get()));
                 let hash = key.map(|key| KeyHash::of(key, seed));
                 if let Subject::Collection(_) = spec::entry(id).subject {
-                    self.requests
-                        .last_mut()
-                        .into_iter()
-                        .for_each(|last| last.is_followed = last.hash == hash);
+                    self.requests.last_mut().into_iter().for_each(|last| last.is_followed = true);
                 }
                 (Kind::Command(id), hash)
             }

@@ -1,11 +1,11 @@
-//! Runs the changes of one collection that a client has pipelined as one program. They share the lock, the copies of
-//! the pages that they touch, and the record in the commit log.
+//! Runs the commands on collections that a client has pipelined as one program. They share the setup of a program and
+//! the record in the commit log, and those of one key its lock and the copies of its pages.
 //!
-//! Invariant: no client can tell that from running them one by one. So there is no series while a client is blocked on
-//! the key, and one that meets a limit or a hindrance has changed nothing, and leaves its requests to run alone.
+//! Invariant: no client can tell that from running them one by one. So a series has no key on which a client is
+//! blocked, and one that meets a limit or a hindrance has changed nothing, and leaves its requests to run alone.
 
 use crate::command::spec::{CommandId, entry};
-use crate::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX};
+use crate::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
 use crate::metrics::ErrorKind;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
@@ -13,35 +13,43 @@ use crate::server::execute::pause::Pause;
 use crate::server::execute::programs::run_series;
 use crate::server::net::output::Output;
 use crate::server::session::Session;
+use crate::server::shared::Shared;
 use crate::server::shared::slow_log::excerpt;
 use crate::server::worker::batch::{Kind, Request};
 use crate::server::worker::dispatch::log_if_slow;
 use crate::server::worker::execute::Ran;
 
 /// The command of a request that may be a part of a series.
-fn change_of(request: &Request) -> Option<CommandId> {
+fn command_of(request: &Request) -> Option<CommandId> {
     let Kind::Command(id) = request.kind else { return None };
     let words = request.end_argument - request.first_argument;
-    Some(id).filter(|id| entry(*id).changes_one_collection() && entry(*id).fits(words))
+    Some(id).filter(|id| entry(*id).may_join_series() && entry(*id).fits(words))
+}
+
+/// Whether a series may lock so many keys. Other workers must rarely meet them with their own.
+fn may_lock(shared: &Shared, keys: usize) -> bool {
+    keys == 1 || keys * keys * (shared.mailboxes.len() - 1) * SERIES_MEET_ONE_IN <= shared.store.shard_count()
 }
 
 impl Ran<'_> {
     /// The series that begins at this index, if there is one.
     fn series_at(&self, engine: &Engine, index: usize) -> Option<&[Request]> {
-        let requests = &self.batch.requests[index..self.requests.end];
-        let hash = requests[0].hash.filter(|_| index >= self.alone_until.get() && !engine.times_all)?;
-        let mut bytes = 0;
+        if index < self.alone_until.get() || engine.times_all {
+            return None;
+        }
+        let (requests, shared) = (&self.batch.requests[index..self.requests.end], &*engine.shared);
+        let (mut bytes, mut keys, mut last) = (0, 0, None);
         let is_part = |request: &&Request| {
+            let (Some(hash), Some(_)) = (request.hash, command_of(request)) else { return false };
             let arguments = &self.batch.arguments[request.first_argument..request.end_argument];
-            request.hash == Some(hash) && change_of(request).is_some() && {
-                bytes += arguments.iter().map(|argument| argument.copied_bytes()).sum::<usize>();
-                bytes <= SERIES_BYTES_MAX
-            }
+            bytes += arguments.iter().map(|argument| argument.copied_bytes()).sum::<usize>();
+            keys += usize::from(last.replace(hash) != Some(hash));
+            let is_awaited = shared.waiters.may_wait_for(hash);
+            seeded_bug!(SeriesPassesBlockedClients => let is_awaited = false);
+            bytes <= SERIES_BYTES_MAX && !is_awaited && may_lock(shared, keys)
         };
         let count = requests.iter().take(SERIES_COMMANDS_MAX).take_while(is_part).count();
-        let is_awaited = engine.shared.waiters.may_wait_for(hash);
-        seeded_bug!(SeriesPassesBlockedClients => let is_awaited = false);
-        (count > 1 && !is_awaited).then(|| &requests[..count])
+        (count > 1).then(|| &requests[..count])
     }
 
     /// Runs the series of a plain session that begins at this index. Returns the number of its requests, and the pause
@@ -57,9 +65,10 @@ impl Ran<'_> {
         let series = self.series_at(engine, index)?;
         self.alone_until.set(index + series.len());
         let (started, first) = (engine.time.now(), &series[0]);
-        let operation = |request: &Request| change_of(request).expect("it is a part of a series").0;
+        let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;
         let commands = series.iter().map(|request| self.arguments(request));
-        run_series(engine, session, (first.hash?, commands), output, |engine, number, error| {
+        let hashes = series.iter().filter_map(|request| request.hash);
+        run_series(engine, session, (hashes, commands), output, |engine, number, error| {
             engine.recorder.error_reply(ErrorKind::Command, Some(operation(&series[number])), error);
         })?;
         series.iter().for_each(|request| engine.recorder.count(operation(request)));

@@ -1,4 +1,4 @@
-//! Pipelined changes of one collection share a program, and nothing shows it.
+//! Pipelined commands on collections share a program, and nothing shows it.
 
 use support::harness::{Client, Reply, node, request};
 
@@ -15,11 +15,16 @@ fn replies(client: &mut Client, commands: &[Vec<String>], at_once: bool) -> Vec<
     replies
 }
 
-/// The numbers of calls and of failures in INFO, without the times.
+/// The numbers of calls, failures, hits and misses in INFO.
 fn counts(client: &mut Client) -> Vec<String> {
-    let Reply::Bulk(text) = client.call(&["INFO", "commandstats", "errorstats"]) else { panic!("no INFO") };
+    let Reply::Bulk(text) = client.call(&["INFO", "commandstats", "errorstats", "stats"]) else {
+        panic!("no INFO")
+    };
     let text = String::from_utf8(text).unwrap();
-    text.split([',', '\n']).filter(|field| !field.starts_with("usec")).map(String::from).collect()
+    let is_count = |field: &&str| {
+        ["cmdstat_", "errorstat_", "keyspace_", "failed_", "rejected_"].iter().any(|it| field.starts_with(it))
+    };
+    text.split([',', '\n']).filter(is_count).map(String::from).collect()
 }
 
 #[test]
@@ -38,12 +43,18 @@ fn a_pipeline_has_the_replies_and_the_counts_of_single_requests() {
         &["ZADD k # member#", "ZADD k # member#", "ZINCRBY k # member#", "ZPOPMIN k", "ZADD k nan m"],
         &["XADD k 1-* f v#", "XADD k MAXLEN 3# 1-* f v", "XDEL k 1-#", "XADD k 1-1 f v", "XTRIM k MAXLEN 9#"],
     ];
+    const SHORT_READS: [&str; 4] = ["HGET k f#", "LLEN k", "ZRANK k member#", "XLEN k"];
+    const WHOLE_READS: [&str; 4] = ["HGETALL k", "LRANGE k 0 -1", "ZRANGE k 0 -1", "XRANGE k - +"];
     let random = &mut fastrand::Rng::with_seed(1);
-    for (kind, reading) in KINDS.iter().zip(["HGETALL k", "LRANGE k 0 -1", "ZRANGE k 0 -1", "XRANGE k - +"]) {
-        let mut lines: Vec<_> = (0..3000)
-            .map(|_| kind[random.usize(..kind.len())].replace('#', &random.u16(..900).to_string()))
-            .collect();
-        lines.push(reading.into());
+    for (place, keys) in (0..KINDS.len()).flat_map(|place| [(place, 1), (place, 20)]) {
+        let (kind, reading) = ([KINDS[place], &[SHORT_READS[place]]].concat(), WHOLE_READS[place]);
+        let at_key = |line: &str, key: usize| line.replacen(" k", &format!(" k{key}"), 1);
+        let mut draw = |_| {
+            let line = at_key(kind[random.usize(..kind.len())], random.usize(..keys));
+            line.replace('#', &random.u16(..900).to_string())
+        };
+        let mut lines: Vec<_> = (0..3000).map(&mut draw).collect();
+        lines.extend((0..keys).map(|key| at_key(reading, key)));
         let commands: Vec<Vec<_>> =
             lines.iter().map(|it| it.split(' ').map(String::from).collect()).collect();
         let [together, alone] = [true, false].map(|at_once| {
