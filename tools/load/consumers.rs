@@ -16,7 +16,6 @@ use crate::load::counters::{histogram, latency_us};
 use crate::load::settings::Settings;
 use crate::report::Delivery;
 use crate::resp::{Connection, Reply};
-use crate::targets::Login;
 
 /// A stamp is a tag, and nanoseconds in so many hexadecimal digits.
 const DIGITS: usize = 16;
@@ -94,12 +93,11 @@ impl Consumers {
         let subscribes = command.verb().is_some_and(|verb| verb.ends_with("subscribe"));
         let (mut request, replies) = (Vec::new(), command.replies());
         command.encode(&Filling::default(), |_, _| {}, &mut request);
-        let Settings { user, password, tls, targets, database, .. } = settings;
-        let login = Login { user: user.clone(), password: password.clone(), tls: tls.clone() };
+        let Settings { login, targets, database, .. } = settings;
         let copies = if subscribes { count as u64 } else { 1 };
         let mut all = Self { stamps: Arc::clone(stamps), sockets: Vec::new(), copies };
         for target in targets.iter().cycle().take(count) {
-            let mut connection = Connection::open(target.address, &login)?;
+            let mut connection = Connection::open(target.address, login)?;
             if *database > 0 {
                 connection.ask(&["SELECT", &database.to_string()])?;
             }

@@ -94,6 +94,7 @@ impl Distribution {
 }
 
 /// The key sequence of one connection.
+#[derive(Clone)]
 pub(crate) struct Stream {
     /// Also used for all other random choices of the connection.
     pub(crate) rng: Rng,

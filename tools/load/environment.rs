@@ -15,6 +15,7 @@ use annulus::message::address::Address;
 use crate::load::dialect::{Dialect, Resp};
 use crate::load::settings::Settings;
 use crate::socket::BlockingSocket;
+use crate::targets::Login;
 
 /// Timeout of the query to a server.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(500);
@@ -41,7 +42,6 @@ impl Beginning {
             text.trim().to_owned()
         };
         let servers = settings.targets.iter().filter(|_| answer && settings.is_program);
-        let password = settings.password.as_deref();
         Environment {
             began_at: self.date,
             seconds,
@@ -49,17 +49,16 @@ impl Beginning {
             kernel: of_kernel("osrelease"),
             cores: std::thread::available_parallelism().map_or(0, usize::from),
             generator: format!("annulus-load {}", env!("CARGO_PKG_VERSION")),
-            servers: servers
-                .map(|target| server(target.address, settings, password).unwrap_or_default())
-                .collect(),
+            servers: servers.map(|target| server(target.address, settings).unwrap_or_default()).collect(),
             arguments: settings.arguments.clone(),
         }
     }
 }
 
 /// Name and version of the server at `address`.
-fn server(address: Address, settings: &Settings, password: Option<&[u8]>) -> Option<String> {
-    let mut stream = BlockingSocket::open(address, ANSWERS_WITHIN, settings.tls.as_ref()).ok()?;
+fn server(address: Address, settings: &Settings) -> Option<String> {
+    let Login { user, password, tls } = &settings.login;
+    let mut stream = BlockingSocket::open(address, ANSWERS_WITHIN, tls.as_ref()).ok()?;
     if settings.protocol == Protocol::Memcached {
         stream.write_all(b"version\r\n").ok()?;
         let mut line = String::new();
@@ -67,7 +66,7 @@ fn server(address: Address, settings: &Settings, password: Option<&[u8]>) -> Opt
         return line.strip_prefix("VERSION ").map(|version| format!("memcached {}", version.trim()));
     }
     let mut greeting = Vec::new();
-    Resp::default().of_user(settings.user.as_deref()).greet(password, &mut greeting);
+    Resp::default().of_user(user.as_deref()).greet(password.as_deref(), &mut greeting);
     stream.write_all(&greeting).ok()?;
     stream.write_all(b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n").ok()?;
     let lines = BufReader::new(stream.take(ANSWER_BYTES_MAX)).lines().map_while(Result::ok);

@@ -1,21 +1,23 @@
 //! Opens connections: connects, sends the greeting with the password if there is one, and then makes the socket
 //! non-blocking.
 //!
-//! Invariant: on a returned socket, the greeting was accepted and nothing is left to read. Nothing here is measured.
+//! Invariant: on a new connection, the greeting was accepted and nothing is left to read. Nothing here is measured.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use annulus::client::open_socket;
 use annulus::message::address::Address;
-use annulus::tls::TlsOptions;
 use rustix::io::Errno;
 use thiserror::Error;
 
+use crate::load::connection::Connection;
 use crate::load::dialect::{Dialect, Malformed, Outcome};
-use crate::load::explain::{Follower, Tap};
-use crate::socket::{BlockingSocket, Socket};
+use crate::load::distribution::Stream;
+use crate::load::explain::Follower;
+use crate::load::settings::Settings;
+use crate::socket::BlockingSocket;
 
 /// Timeout of connecting and of the greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -58,20 +60,22 @@ pub(crate) fn password_advice(reply: &str) -> &'static str {
     }
 }
 
-/// Connects to `address`, which is `target` in error messages, and sends the greeting of `dialect`. With a
-/// `follower`, the connection gets a tap.
+/// Connects to the server with the index `target`, which is now at `address`, and sends the greeting of `dialect`.
+/// With a `follower`, the connection gets a tap.
 pub(crate) fn connect<D: Dialect>(
-    target: &str,
+    settings: &Settings,
+    target: usize,
     address: Address,
-    dialect: &mut D,
-    password: Option<&[u8]>,
-    tls: Option<&TlsOptions>,
+    mut dialect: D,
+    stream: Stream,
     follower: Option<&Arc<Follower>>,
-) -> Result<(Socket, Option<Box<Tap>>), Unwelcome> {
-    let unreachable = |source| Unwelcome::Unreachable { target: target.to_owned(), source };
-    let mut socket = BlockingSocket::open(address, CONNECT_TIMEOUT, tls).map_err(unreachable)?;
+) -> Result<Connection<D>, Unwelcome> {
+    let (login, name) = (&settings.login, || settings.targets[target].name.clone());
+    let unreachable = |source| Unwelcome::Unreachable { target: name(), source };
+    let mut socket =
+        BlockingSocket::open(address, CONNECT_TIMEOUT, login.tls.as_ref()).map_err(unreachable)?;
     let mut greeting = Vec::new();
-    let expected = dialect.greet(password, &mut greeting);
+    let expected = dialect.greet(login.password.as_deref(), &mut greeting);
     socket.write_all(&greeting).map_err(unreachable)?;
     let (mut received, mut received_bytes) = (Vec::new(), 0);
     for _ in 0..expected {
@@ -79,24 +83,25 @@ pub(crate) fn connect<D: Dialect>(
             match dialect.reply(&received) {
                 Ok(Some(reply)) => break (reply.outcome, reply.bytes),
                 Ok(None) => more(&mut socket, &mut received).map_err(|error| match error.kind() {
-                    ErrorKind::WouldBlock | ErrorKind::TimedOut => {
-                        Unwelcome::Silent { target: target.to_owned() }
-                    }
+                    ErrorKind::WouldBlock | ErrorKind::TimedOut => Unwelcome::Silent { target: name() },
                     _ => unreachable(error),
                 })?,
-                Err(source) => return Err(Unwelcome::Malformed { target: target.to_owned(), source }),
+                Err(source) => return Err(Unwelcome::Malformed { target: name(), source }),
             }
         };
         if outcome == Outcome::Error {
             let says = dialect.describe(&received[..taken]);
-            return Err(Unwelcome::Refused { target: target.to_owned(), says });
+            return Err(Unwelcome::Refused { target: name(), says });
         }
         received.drain(..taken);
         received_bytes += taken;
     }
     let tap = follower.map(|follower| follower.tap(&mut socket, greeting.len(), received_bytes));
     let tap = tap.transpose().map_err(unreachable)?;
-    Ok((socket.polled().map_err(unreachable)?, tap))
+    let mut connection =
+        Connection::new(socket.polled().map_err(unreachable)?, dialect, stream, target, Instant::now());
+    connection.tap = tap;
+    Ok(connection)
 }
 
 /// The error message that a server sends on a new connection, for example because it has too many. Only a client that

@@ -203,16 +203,12 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
         if self.stop.is_interrupted() {
             return Err(Failure::Interrupted);
         }
-        let Settings { load, targets, distribution, password, tls, .. } = self.settings;
-        let mut dialect = self.dialect.clone();
-        let server = &targets[target];
+        let Settings { load, targets, distribution, .. } = self.settings;
         // The probe is no part of the load, and is not explained.
         let follower = self.explainer.of(target).filter(|_| number < load.connections);
-        let (socket, tap) =
-            connect(&server.name, server.address, &mut dialect, password.as_deref(), tls.as_ref(), follower)?;
         let stream = distribution.stream(load.seed, number as u64, load.connections as u64);
-        let mut connection = Connection::new(socket, dialect, stream, target, Instant::now());
-        connection.tap = tap;
+        let mut connection =
+            connect(self.settings, target, targets[target].address, self.dialect.clone(), stream, follower)?;
         // The connection's part of the keys, among all connections to the same server.
         let (place, places) = (number / targets.len(), (load.connections - target).div_ceil(targets.len()));
         let part = |place: usize| (u128::from(load.keys) * place as u128 / places as u128) as u64;

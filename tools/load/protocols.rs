@@ -35,10 +35,10 @@ pub(crate) fn connect<'a>(
     gets: &'a Mix,
     stop: &'a Stop,
 ) -> Result<Box<dyn Pool + 'a>, Failure> {
-    let (level, user) = (settings.level, settings.user.as_deref());
+    let (level, user) = (settings.level, settings.login.user.as_deref());
     Ok(match settings.protocol {
         Protocol::Resp => {
-            let resp = Resp::new(level, settings.wait)
+            let resp = Resp::new(level, settings.load.wait)
                 .of_user(user)
                 .in_database(settings.database, settings.load.resp3);
             Box::new(WorkerPool::connect(settings, &resp, shared, gets, stop)?)

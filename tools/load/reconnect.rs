@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::load::connection::Connection;
 use crate::load::dialect::Dialect;
@@ -67,30 +67,21 @@ impl<D: Dialect> Reconnector<D> {
             let finder = settings.primary.as_ref().filter(|_| !self.waiting.is_empty());
             let primary = finder.and_then(PrimaryFinder::find);
             for missing in std::mem::take(&mut self.waiting) {
-                let server = &settings.targets[missing.target];
-                let address = primary.unwrap_or(server.address);
-                let made = if over.load(Ordering::Relaxed) {
-                    None
-                } else {
-                    let Settings { password, tls, .. } = settings;
-                    let (password, follower) = (password.as_deref(), explainer.of(missing.target));
-                    let open = || {
-                        let mut dialect = self.dialect.clone();
-                        connect(&server.name, address, &mut dialect, password, tls.as_ref(), follower)
-                            .map(|(socket, tap)| (socket, tap, dialect))
-                    };
-                    match follower {
-                        Some(follower) => follower.traced(open).ok(),
-                        None => open().ok(),
-                    }
+                let Missing { worker, number, target, ref stream, .. } = missing;
+                let (address, follower) =
+                    (primary.unwrap_or(settings.targets[target].address), explainer.of(target));
+                let open =
+                    || connect(settings, target, address, self.dialect.clone(), stream.clone(), follower);
+                let made = match follower {
+                    _ if over.load(Ordering::Relaxed) => None,
+                    Some(follower) => follower.traced(open).ok(),
+                    None => open().ok(),
                 };
-                let Some((socket, tap, dialect)) = made else {
+                let Some(mut connection) = made else {
                     self.waiting.push(missing);
                     continue;
                 };
-                let Missing { worker, number, target, stream, to_preload } = missing;
-                let mut connection = Connection::new(socket, dialect, stream, target, Instant::now());
-                (connection.to_preload, connection.tap) = (to_preload, tap);
+                connection.to_preload = missing.to_preload;
                 // The receiver exists as long as the run.
                 let _ = self.workers[worker].send((number, connection));
             }

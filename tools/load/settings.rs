@@ -9,7 +9,6 @@ use std::time::Duration;
 use crate::report::LoadSettings;
 use crate::targets::{Login, Target, resolve};
 use crate::{Protocol, Sending};
-use annulus::tls::TlsOptions;
 use annulus::types::Level;
 use thiserror::Error;
 
@@ -72,11 +71,7 @@ pub(crate) struct Settings {
     pub(crate) protocol: Protocol,
     pub(crate) database: u32,
     pub(crate) level: Option<Level>,
-    pub(crate) wait: Option<u8>,
-    pub(crate) user: Option<String>,
-    pub(crate) password: Option<Vec<u8>>,
-    /// How to connect with TLS.
-    pub(crate) tls: Option<TlsOptions>,
+    pub(crate) login: Login,
     pub(crate) keep_going: bool,
     /// Number of the slowest requests to list, if the latency is to be explained.
     pub(crate) slowest: Option<usize>,
@@ -328,8 +323,7 @@ impl RunOptions {
     pub(crate) fn settings_for(&self, servers: &ServerOptions) -> Result<Settings, Refused> {
         let Self { sending, length, work, search, output, .. } = self;
         self.check_together(servers)?;
-        let Resolved { targets, primary, shards, login: Login { user, password, tls } } =
-            servers.resolve()?;
+        let Resolved { targets, primary, shards, login } = servers.resolve()?;
         let Pace { duration, until, mean, rates } = self.pace()?;
         let replay = self.recording()?;
         let Work { mix, mix_text, shape, lengths, key_text, counter_text } = work.meant(replay.as_ref())?;
@@ -337,7 +331,7 @@ impl RunOptions {
         let load = LoadSettings {
             target: targets.iter().map(|target| &*target.name).collect::<Vec<_>>().join(","),
             connections: self.connections(targets.len(), replay.as_ref(), shards.is_some())?,
-            tls: tls.is_some(),
+            tls: login.tls.is_some(),
             value_bytes: lengths.to_string(),
             mix: mix_text,
             distribution: shape.clone(),
@@ -357,10 +351,7 @@ impl RunOptions {
             protocol: servers.protocol,
             database: servers.database,
             level: servers.level,
-            wait: servers.wait,
-            user,
-            password,
-            tls,
+            login,
             slowest: self.explain.slowest(),
             keep_going: servers.keep_going,
             server_pids: servers.server_pids.clone(),

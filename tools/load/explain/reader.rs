@@ -64,9 +64,9 @@ pub(super) struct Reader(BufReader<BlockingSocket>);
 impl Source {
     pub(super) fn of(settings: &Settings, target: usize) -> Self {
         let mut login = Vec::new();
-        let mut dialect = Resp::default().of_user(settings.user.as_deref());
-        let replies = dialect.greet(settings.password.as_deref(), &mut login);
-        let (address, tls) = (settings.targets[target].address, settings.tls.clone());
+        let mut dialect = Resp::default().of_user(settings.login.user.as_deref());
+        let replies = dialect.greet(settings.login.password.as_deref(), &mut login);
+        let (address, tls) = (settings.targets[target].address, settings.login.tls.clone());
         Self { address, tls, greeting: (login, replies), reply_timeout: settings.reply_timeout }
     }
 
