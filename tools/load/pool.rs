@@ -138,6 +138,15 @@ pub(crate) struct StageResult {
     pub(crate) failure: Option<Failure>,
 }
 
+/// The connections of a run, whatever their protocol.
+pub(crate) trait Pool {
+    /// Runs a stage on all threads. Waits for outstanding replies at its end, unless the run is over.
+    fn run(&mut self, stage_plan: &StagePlan, watch: &mut Watch<'_>) -> StageResult;
+
+    /// Lost connections per server.
+    fn losses(&self) -> Vec<TargetLoss>;
+}
+
 /// All threads.
 pub(crate) struct WorkerPool<'a, D> {
     settings: &'a Settings,
@@ -220,12 +229,11 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
 }
 
 impl<'a, D: Dialect> WorkerPool<'a, D> {
-    /// Creates all connections, and the probe, which sends the mix `gets`.
+    /// Creates all connections, and the probe.
     pub(crate) fn connect(
         settings: &'a Settings,
         dialect: &D,
         shared: &'a Shared,
-        gets: &'a Mix,
         stop: &'a Stop,
     ) -> Result<Self, Failure> {
         let Settings { load, targets, .. } = settings;
@@ -245,7 +253,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         }
         let mut probe = None;
         if load.probes_per_second.is_some() {
-            let mut worker = maker.worker(load.threads, gets, 1, &mut reconnector)?;
+            let mut worker = maker.worker(load.threads, &settings.probe_mix, 1, &mut reconnector)?;
             worker.add(maker.connection(load.connections, 0)?)?;
             probe = Some(worker);
         }
@@ -269,29 +277,6 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             explainer,
             consumers: consumers.transpose().map_err(Failure::Consumer)?,
         })
-    }
-
-    /// Runs a stage on all threads. Waits for outstanding replies at its end, unless the run is over.
-    pub(crate) fn run(&mut self, stage_plan: &StagePlan, watch: &mut Watch<'_>) -> StageResult {
-        let shape = Shape {
-            targets: self.settings.targets.len(),
-            operations: if stage_plan.plan == Plan::Preload {
-                1
-            } else {
-                self.settings.mix.operations().len()
-            },
-            open: stage_plan.rate.is_some() || stage_plan.plan == Plan::Replay && self.is_paced_replay(),
-        };
-        let staged = self.staged(stage_plan, shape, watch).unwrap_or_else(|failure| StageResult {
-            phase: None,
-            sum: Counters::new(shape),
-            cut_short: false,
-            failure: Some(failure),
-        });
-        if staged.failure.is_some() {
-            self.stop.abort();
-        }
-        staged
     }
 
     fn is_paced_replay(&self) -> bool {
@@ -492,9 +477,32 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             None => Ok(()),
         }
     }
+}
 
-    /// Lost connections per server.
-    pub(crate) fn losses(&self) -> Vec<TargetLoss> {
+impl<D: Dialect> Pool for WorkerPool<'_, D> {
+    fn run(&mut self, stage_plan: &StagePlan, watch: &mut Watch<'_>) -> StageResult {
+        let shape = Shape {
+            targets: self.settings.targets.len(),
+            operations: if stage_plan.plan == Plan::Preload {
+                1
+            } else {
+                self.settings.mix.operations().len()
+            },
+            open: stage_plan.rate.is_some() || stage_plan.plan == Plan::Replay && self.is_paced_replay(),
+        };
+        let staged = self.staged(stage_plan, shape, watch).unwrap_or_else(|failure| StageResult {
+            phase: None,
+            sum: Counters::new(shape),
+            cut_short: false,
+            failure: Some(failure),
+        });
+        if staged.failure.is_some() {
+            self.stop.abort();
+        }
+        staged
+    }
+
+    fn losses(&self) -> Vec<TargetLoss> {
         let mut losses: Vec<TargetLoss> = Vec::new();
         for loss in &self.losses {
             let target = &self.settings.targets[loss.target].name;

@@ -6,12 +6,10 @@ use std::sync::atomic::Ordering;
 
 use crate::report::{Bound, Objectives, Phase, Report, SearchReport, Step, Verdict};
 
-use crate::load::cores::can_pin;
 use crate::load::environment::Beginning;
-use crate::load::mix::Mix;
 use crate::load::plan::{Plan, Shared};
-use crate::load::pool::{Failure, StagePlan, StageResult};
-use crate::load::protocols::{Pool, connect};
+use crate::load::pool::{Failure, Pool, StagePlan, StageResult};
+use crate::load::protocols::connect;
 use crate::load::search::Search;
 use crate::load::settings::{SearchSettings, Settings, Until};
 use crate::load::stop::Stop;
@@ -23,11 +21,8 @@ pub(crate) fn run(settings: &Settings, stop: &Stop, watch: &mut Watch<'_>) -> Re
     let mut report =
         Report { label: settings.label.clone(), load: settings.load.clone(), ..Report::default() };
     let shared = Shared::new(settings.load.keys);
-    let gets = Mix::gets();
     let mut run = Run { settings, shared: &shared, watch, report: &mut report };
-    let pool =
-        can_pin(&settings.pins).map_err(Failure::from).and_then(|()| connect(settings, &shared, &gets, stop));
-    let outcome = pool.and_then(|mut pool| {
+    let outcome = connect(settings, &shared, stop).and_then(|mut pool| {
         let outcome = run.stages(&mut *pool);
         run.report.losses = pool.losses();
         outcome

@@ -81,6 +81,7 @@ pub(crate) struct Settings {
     /// Cores for the threads, in order; empty if they are not pinned.
     pub(crate) pins: Vec<usize>,
     pub(crate) mix: Mix,
+    pub(crate) probe_mix: Mix,
     /// The values of `--command`.
     pub(crate) commands: Vec<Template>,
     /// The command of the consumers, and their number.
@@ -359,6 +360,7 @@ impl RunOptions {
             arrivals: sending.arrivals,
             pins: sending.pin.clone(),
             mix,
+            probe_mix: Mix::gets(),
             commands: work.command.clone(),
             consume: work.consume.clone().map(|command| (command, work.consumers as usize)),
             preload_command: work.preload_command.clone(),

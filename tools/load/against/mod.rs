@@ -13,12 +13,10 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use crate::load::cores::can_pin;
 use crate::load::environment::Beginning;
-use crate::load::mix::Mix;
 use crate::load::plan::{Plan, Shared};
-use crate::load::pool::{Failure, StagePlan, StageResult};
-use crate::load::protocols::{Pool, connect};
+use crate::load::pool::{Failure, Pool, StagePlan, StageResult};
+use crate::load::protocols::connect;
 use crate::load::settings::{Settings, Until};
 use crate::load::stop::Stop;
 use crate::load::watch::Watch;
@@ -44,11 +42,9 @@ struct Contender<'a> {
 pub(crate) fn run(a: &Settings, against: &AgainstSettings, stop: &Stop, watch: &mut Watch<'_>) -> Report {
     let beginning = Beginning::now();
     let shared = [(); 2].map(|()| Shared::new(a.load.keys));
-    let gets = Mix::gets();
     let mut sides = [Contender::new('A', a, &shared[0]), Contender::new('B', &against.b, &shared[1])];
     let mut pairs = Vec::new();
-    let outcome = (can_pin(&a.pins).map_err(Failure::from))
-        .and_then(|()| sides.iter_mut().try_for_each(|side| side.connect(&gets, stop)))
+    let outcome = (sides.iter_mut().try_for_each(|side| side.connect(stop)))
         .and_then(|()| alternate(&mut sides, against.slices, &mut pairs, watch));
     let [a, b] = sides.map(|side| {
         let environment = beginning.clone().environment(side.settings, outcome.is_ok() && a.is_program);
@@ -132,8 +128,8 @@ impl<'a> Contender<'a> {
         }
     }
 
-    fn connect(&mut self, gets: &'a Mix, stop: &'a Stop) -> Result<(), Failure> {
-        self.pool = Some(connect(self.settings, self.shared, gets, stop)?);
+    fn connect(&mut self, stop: &'a Stop) -> Result<(), Failure> {
+        self.pool = Some(connect(self.settings, self.shared, stop)?);
         Ok(())
     }
 
