@@ -126,14 +126,6 @@ pub(crate) enum Refused {
          give --connections {} or more", threads * targets
     )]
     TooFewConnections { connections: usize, threads: usize, targets: usize },
-    #[error("--password-file: memcached's text protocol has no password")]
-    NoPasswords,
-    #[error("--level is for Annulus' own protocol and RESP, --wait for RESP alone")]
-    NotSpoken,
-    #[error("--command is for RESP, and has no --wait behind it")]
-    NoCommands,
-    #[error("--arrivals is for an open loop; give --rate or --find-max")]
-    NoRate,
     #[error("{0}")]
     Combination(&'static str),
     #[error("--command: two are named {0}; give each a name of its own")]
@@ -158,24 +150,25 @@ impl RunOptions {
     fn check_together(&self, servers: &ServerOptions) -> Result<(), Refused> {
         let Self { sending, work, .. } = self;
         let speaks_resp = servers.protocol == Protocol::Resp;
-        if sending.arrivals != Arrivals::Fixed && !self.is_open() {
-            return Err(Refused::NoRate);
-        }
-        if (servers.level.is_some() && servers.protocol == Protocol::Memcached)
-            || (servers.wait.is_some() && !speaks_resp)
-        {
-            return Err(Refused::NotSpoken);
-        }
-        if (!work.command.is_empty() || work.preload_command.is_some())
-            && (!speaks_resp || servers.wait.is_some())
-        {
-            return Err(Refused::NoCommands);
-        }
         let (is_replay, length) = (self.replay.replay.is_some(), &self.length);
         let preloads = work.preload || work.preload_only;
         // A file that is missing gets its own error.
         let is_stream = |path: &String| path == "-" || fs::metadata(path).is_ok_and(|file| !file.is_file());
         let faults = [
+            (
+                sending.arrivals != Arrivals::Fixed && !self.is_open(),
+                "--arrivals is for an open loop; give --rate or --find-max",
+            ),
+            (
+                (servers.level.is_some() && servers.protocol == Protocol::Memcached)
+                    || (servers.wait.is_some() && !speaks_resp),
+                "--level is for Annulus' own protocol and RESP, --wait for RESP alone",
+            ),
+            (
+                (!work.command.is_empty() || work.preload_command.is_some())
+                    && (!speaks_resp || servers.wait.is_some()),
+                "--command is for RESP, and has no --wait behind it",
+            ),
             (
                 preloads && self.replay.replay.as_ref().is_some_and(is_stream),
                 "--preload reads the recording twice, so --replay needs a file and not a pipe",
@@ -398,7 +391,7 @@ impl ServerOptions {
     fn resolve(&self) -> Result<Resolved, Refused> {
         let (mut targets, login) = resolve(&self.targets, &self.login).map_err(Refused::Targets)?;
         if login.password.is_some() && self.protocol == Protocol::Memcached {
-            return Err(Refused::NoPasswords);
+            return Err(Refused::Combination("--password-file: memcached's text protocol has no password"));
         }
         let (mut primary, mut shards) = (None, None);
         if self.cluster {
@@ -515,6 +508,10 @@ mod tests {
         Options::try_parse_from([&["annulus-load"], arguments].concat()).unwrap().run.settings()
     }
 
+    fn fault(arguments: &[&str]) -> String {
+        settings(arguments).err().unwrap().to_string()
+    }
+
     #[test]
     fn keys_must_fit_their_width() {
         assert!(matches!(settings(&["--key-bytes", "3", "--keys", "1001"]), Err(Refused::Key(_))));
@@ -554,7 +551,7 @@ mod tests {
         let command = ["--command", "SET {key} {value} EX 60"];
         assert_eq!(settings(&command).unwrap().load.mix, command[1]);
         for others in [["--protocol", "native"], ["--wait", "1"]] {
-            assert!(matches!(settings(&[command, others].concat()), Err(Refused::NoCommands)));
+            assert!(fault(&[command, others].concat()).starts_with("--command is for RESP"));
         }
     }
 
@@ -586,7 +583,7 @@ mod tests {
 
     #[test]
     fn arrivals_are_for_an_open_loop() {
-        assert!(matches!(settings(&["--arrivals", "poisson"]), Err(Refused::NoRate)));
+        assert!(fault(&["--arrivals", "poisson"]).starts_with("--arrivals is for an open loop"));
         assert!(settings(&["--arrivals", "poisson", "--rate", "5"]).is_ok());
         assert!(settings(&["--arrivals", "poisson", "--find-max", "--p50", "1ms"]).is_ok());
     }
