@@ -21,7 +21,7 @@ use crate::load::objective::{ErrorsMax, Objective};
 use crate::load::options::{ObjectiveOptions, RunOptions, ServerOptions, WorkOptions};
 use crate::load::primary::PrimaryFinder;
 use crate::load::rates::Rates;
-use crate::load::replay::{Preloading, Replay, Speed};
+use crate::load::replay::{Replay, Speed};
 use crate::load::schedule::Arrivals;
 use crate::load::shards::Shards;
 use crate::load::values::{Lengths, Values};
@@ -280,15 +280,7 @@ impl RunOptions {
     /// Reads the recording for the keys of `--preload`.
     fn replay_preload(&self, settings: &Settings) -> Result<Option<Replay>, Refused> {
         let Some(replay) = settings.replay.as_ref().filter(|_| settings.preload) else { return Ok(None) };
-        let preloading = Preloading {
-            protocol: settings.protocol,
-            targets: settings.targets.len(),
-            connections: settings.load.connections,
-            requests: self.length.requests,
-            length: self.length.duration.map(|duration| duration + settings.warm_up),
-        };
-        let mut rng = fastrand::Rng::with_seed(settings.load.seed);
-        replay.preload(&preloading, &mut || settings.values.draw(&mut rng).len()).map_err(Refused::Recording)
+        replay.preload(settings, self.length.requests, self.length.duration).map_err(Refused::Recording)
     }
 
     /// The part of the report's settings that repeats options.

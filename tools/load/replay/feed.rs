@@ -157,10 +157,7 @@ impl Dealer {
         };
         let (first, latest) = self.times.get_or_insert((at, at));
         *latest = at.max(*latest);
-        let after = match self.speed {
-            Speed::Times(times) => Some((*latest - *first).div_f64(times)),
-            Speed::Max => None,
-        };
+        let after = self.speed.factor().map(|times| (*latest - *first).div_f64(times));
         let (worker, connection) = self.routes[number];
         (worker, Routed { after, connection, place: place.min(self.last_place), request })
     }

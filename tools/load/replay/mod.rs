@@ -24,6 +24,7 @@ use crate::Protocol;
 use crate::load::command::is_name;
 use crate::load::dialect::Recorded;
 use crate::load::pool::usual_interval;
+use crate::load::settings::Settings;
 use crate::report::ReplayReport;
 use lines::Lines;
 use monitor::Monitor;
@@ -43,6 +44,13 @@ pub(crate) enum Speed {
     Times(f64),
     /// A closed loop, which ignores the recorded times.
     Max,
+}
+
+impl Speed {
+    /// The multiple of the recorded speed, in an open loop.
+    const fn factor(self) -> Option<f64> {
+        if let Self::Times(times) = self { Some(times) } else { None }
+    }
 }
 
 impl FromStr for Speed {
@@ -145,11 +153,7 @@ impl Recording {
             Some(_) if protocol != Protocol::Resp => {
                 return Err("the output of MONITOR is replayed over RESP".into());
             }
-            _ => Format::Monitor(Monitor::new(if let Speed::Times(times) = speed {
-                times
-            } else {
-                f64::INFINITY
-            })),
+            _ => Format::Monitor(Monitor::new(speed.factor().unwrap_or(f64::INFINITY))),
         };
         Ok(Self { lines, format, notes: Notes::default(), ahead: VecDeque::new(), left })
     }
@@ -167,16 +171,6 @@ impl Recording {
         self.left = if entry.is_some() { self.left - 1 } else { 0 };
         Ok(entry)
     }
-}
-
-/// What a preload must know of its run.
-pub(crate) struct Preloading {
-    pub(crate) protocol: Protocol,
-    pub(crate) targets: usize,
-    pub(crate) connections: usize,
-    /// The limits of the replay, with its warm-up.
-    pub(crate) requests: Option<u64>,
-    pub(crate) length: Option<Duration>,
 }
 
 /// A recording whose beginning has been read.
@@ -237,21 +231,22 @@ impl Replay {
     }
 
     /// The writes of the keys that this replay expects to find, as a replay of its own; `None` if there are none.
+    /// The replay ends after so many `requests`, or after its warm-up and this `duration`.
     ///
     /// # Errors
     /// As for [`Self::open`].
     pub(crate) fn preload(
         &self,
-        load: &Preloading,
-        value_bytes: &mut dyn FnMut() -> usize,
+        settings: &Settings,
+        requests: Option<u64>,
+        duration: Option<Duration>,
     ) -> Result<Option<Self>, String> {
-        let mut recording = Recording::open(&self.path, self.speed, load.protocol, u64::MAX)?;
-        let (mut survey, mut first) = (Survey::new(value_bytes), None);
-        let span = match self.speed {
-            Speed::Times(times) => load.length.map(|length| length.mul_f64(times)),
-            Speed::Max => None,
-        };
-        for _ in 0..load.requests.unwrap_or(u64::MAX) {
+        let Settings { protocol, targets, load, values, warm_up, .. } = settings;
+        let mut recording = Recording::open(&self.path, self.speed, *protocol, u64::MAX)?;
+        let (mut survey, mut first) = (Survey::new(values, load.seed), None);
+        let span =
+            duration.zip(self.speed.factor()).map(|(length, times)| (length + *warm_up).mul_f64(times));
+        for _ in 0..requests.unwrap_or(u64::MAX) {
             let at = match &mut recording.format {
                 Format::Twitter(twitter) => twitter.survey(&mut recording.lines, &mut survey),
                 _ => monitor::survey(&mut recording.lines, &mut survey),
@@ -261,7 +256,7 @@ impl Replay {
                 break;
             }
         }
-        let writes = survey.writes(load.protocol, load.targets, load.connections);
+        let writes = survey.writes(*protocol, targets.len(), load.connections);
         Ok((!writes.is_empty()).then(|| Self {
             path: self.path.clone(),
             speed: Speed::Max,

@@ -7,11 +7,13 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry as Slot;
 use std::time::Duration;
 
+use fastrand::Rng;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Entry, twitter};
 use crate::Protocol;
 use crate::load::dialect::Recorded;
+use crate::load::values::Values;
 
 /// What a request of a recording tells about a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,13 +39,14 @@ pub(super) struct Survey<'a> {
     /// The place among `wanted` of each key that was seen, by its hash.
     seen: HashMap<u64, Option<usize>>,
     wanted: Vec<Option<Key>>,
-    /// Draws the length of a value that the recording does not tell.
-    value_bytes: &'a mut dyn FnMut() -> usize,
+    /// For the lengths that the recording does not tell.
+    values: &'a Values,
+    rng: Rng,
 }
 
 impl<'a> Survey<'a> {
-    pub(super) fn new(value_bytes: &'a mut dyn FnMut() -> usize) -> Self {
-        Self { seen: HashMap::new(), wanted: Vec::new(), value_bytes }
+    pub(super) fn new(values: &'a Values, seed: u64) -> Self {
+        Self { seen: HashMap::new(), wanted: Vec::new(), values, rng: Rng::with_seed(seed) }
     }
 
     /// Notes the next use of a key.
@@ -51,7 +54,7 @@ impl<'a> Survey<'a> {
         match (self.seen.entry(xxh3_64_with_seed(name, database.into())), used) {
             (Slot::Vacant(slot), Use::Finds(length)) => {
                 slot.insert(Some(self.wanted.len()));
-                let value_bytes = length.unwrap_or_else(&mut self.value_bytes);
+                let value_bytes = length.unwrap_or_else(|| self.values.draw(&mut self.rng).len());
                 self.wanted.push(Some(Key { database, name: name.into(), value_bytes }));
             }
             (Slot::Vacant(slot), _) => _ = slot.insert(None),
