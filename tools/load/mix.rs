@@ -108,13 +108,7 @@ impl Mix {
 
 impl Display for Mix {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
-        for (place, ((_, share), name)) in self.weighted.shares().zip(&self.names).enumerate() {
-            let comma = if place == 0 { "" } else { "," };
-            // Shares are rounded to a ten-thousandth of a percent.
-            let percent = (share * 1e6).round() / 1e4;
-            write!(formatter, "{comma}{name}={percent}")?;
-        }
-        Ok(())
+        self.weighted.write(&self.names, '=', formatter)
     }
 }
 
@@ -130,17 +124,9 @@ impl FromStr for Mix {
     type Err = NoMix;
 
     fn from_str(text: &str) -> Result<Self, NoMix> {
-        let mut weighted: Vec<(Operation, f64)> = Vec::new();
-        for part in text.split(',') {
-            let (name, weight) = part.split_once('=').ok_or(NoMix)?;
-            let operation =
-                Operation::ALL.into_iter().find(|operation| operation.name() == name).ok_or(NoMix)?;
-            if weighted.iter().any(|(earlier, _)| *earlier == operation) {
-                return Err(NoMix);
-            }
-            weighted.push((operation, weight.parse().map_err(|_| NoMix)?));
-        }
-        Weighted::new(weighted).map(Self::of).ok_or(NoMix)
+        let mut unused = Operation::ALL.to_vec();
+        let operation = |name: &str| unused.extract_if(.., |operation| operation.name() == name).next();
+        Weighted::parse(text, '=', operation).map(Self::of).ok_or(NoMix)
     }
 }
 

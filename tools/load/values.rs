@@ -41,12 +41,7 @@ impl FromStr for Lengths {
         if !text.contains(':') {
             return bytes(text).map(Self::Fixed);
         }
-        let weighted = text.split(',').map(|part| {
-            let (length, weight) = part.split_once(':').ok_or(NoLengths)?;
-            Ok((bytes(length)?, weight.parse().map_err(|_| NoLengths)?))
-        });
-        let weighted = weighted.collect::<Result<Vec<(usize, f64)>, NoLengths>>()?;
-        Weighted::new(weighted).map(Self::Histogram).ok_or(NoLengths)
+        Weighted::parse(text, ':', |length| bytes(length).ok()).map(Self::Histogram).ok_or(NoLengths)
     }
 }
 
@@ -59,13 +54,7 @@ impl Display for Lengths {
         match self {
             Self::Fixed(length) => write!(formatter, "{length}"),
             Self::Uniform(least, most) => write!(formatter, "{least}..{most}"),
-            Self::Histogram(weighted) => {
-                for (place, (length, share)) in weighted.shares().enumerate() {
-                    let comma = if place == 0 { "" } else { "," };
-                    write!(formatter, "{comma}{length}:{}", (share * 1e6).round() / 1e4)?;
-                }
-                Ok(())
-            }
+            Self::Histogram(weighted) => weighted.write(weighted.things(), ':', formatter),
         }
     }
 }

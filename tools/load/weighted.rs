@@ -3,6 +3,8 @@
 //! Invariant: the probability of an item is proportional to its weight, with a precision of 2^-32; items without weight
 //! are never drawn.
 
+use std::fmt::{self, Display, Formatter};
+
 use fastrand::Rng;
 
 /// Items with weights.
@@ -41,6 +43,33 @@ impl<T> Weighted<T> {
         // Despite rounding, every number belongs to an item.
         *ends.last_mut().expect("something has weight") = 1 << 32;
         Some(Self { things, ends, shares })
+    }
+
+    /// Parses a list such as `a=80,b=20`, with this `separator` between the name of an item and its weight.
+    pub(crate) fn parse(
+        text: &str,
+        separator: char,
+        mut thing: impl FnMut(&str) -> Option<T>,
+    ) -> Option<Self> {
+        let weighted = text.split(',').map(|part| {
+            let (name, weight) = part.split_once(separator)?;
+            Some((thing(name)?, weight.parse().ok()?))
+        });
+        Self::new(weighted.collect::<Option<Vec<_>>>()?)
+    }
+
+    /// Writes such a list with these `names`. Shares are rounded to a ten-thousandth of a percent.
+    pub(crate) fn write(
+        &self,
+        names: &[impl Display],
+        separator: char,
+        formatter: &mut Formatter<'_>,
+    ) -> fmt::Result {
+        for (place, (name, share)) in names.iter().zip(&self.shares).enumerate() {
+            let comma = if place == 0 { "" } else { "," };
+            write!(formatter, "{comma}{name}{separator}{}", (share * 1e6).round() / 1e4)?;
+        }
+        Ok(())
     }
 
     /// Draws the position of the next item.
