@@ -13,6 +13,8 @@ use hdrhistogram::Histogram;
 use crate::load::connection::{Kind, UnderWay};
 use crate::load::dialect::Outcome;
 
+/// Delay from which a request counts as sent late, which means that the generator is the bottleneck.
+const LATE: Duration = Duration::from_micros(100);
 /// Longer latencies are recorded as this value.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
 /// Significant decimal digits of a recorded latency.
@@ -72,6 +74,11 @@ impl Replies {
         self.count() - self.overdue
     }
 
+    /// The rate of the replies that came in time.
+    pub(crate) fn per_second(&self, duration: Duration) -> f64 {
+        self.in_time() as f64 / duration.as_secs_f64().max(1e-9)
+    }
+
     /// Converts the counters to a part of a phase with this duration.
     pub(crate) fn part(&self, name: &str, duration: Duration) -> Part {
         Part {
@@ -82,7 +89,7 @@ impl Replies {
             stored: self.of(Outcome::Stored),
             errors: self.of(Outcome::Error),
             unanswered: self.unanswered,
-            operations_per_second: self.in_time() as f64 / duration.as_secs_f64().max(1e-9),
+            operations_per_second: self.per_second(duration),
             latency_us: latency_us(&self.latency_ns),
             error_latency_us: self.error_latency_ns.as_ref().map(latency_us),
         }
@@ -175,9 +182,9 @@ impl Counters {
     }
 
     /// Records that a scheduled request was sent with this delay.
-    pub(crate) fn sent(&mut self, late: Duration, is_late: bool) {
+    pub(crate) fn sent(&mut self, late: Duration) {
         self.due += 1;
-        self.sent_late += u64::from(is_late);
+        self.sent_late += u64::from(late > LATE);
         self.late_max = self.late_max.max(late);
     }
 

@@ -423,12 +423,11 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         let phase = start.filter(|_| ended_at > count_from).map(|start| {
             let ends =
                 Ends { start: &start, end: &end, count_from, duration: ended_at - count_from, drained_at };
-            let targets: Vec<&str> = targets.iter().map(|target| &*target.name).collect();
             let operations = match stage_plan.plan {
                 Plan::Preload => &[Operation::Set.name().to_owned()],
                 _ => mix.names(),
             };
-            let phase = summary::phase(&sum, &ends, operations, &targets);
+            let phase = summary::phase(&sum, &ends, operations, targets);
             let phase = Phase {
                 probe: probed.map(|counters| summary::probe(&counters)),
                 explanation: explanation.filter(|_| stage_plan.plan != Plan::Preload),

@@ -16,8 +16,6 @@ use rand_distr::Exp1;
 use crate::load::random;
 use crate::load::rates::{Rates, Stretch};
 
-/// Delay from which a request counts as sent late, which means that the generator is the bottleneck.
-pub(crate) const LATE: Duration = Duration::from_micros(100);
 /// Seconds until the next request when the rate has fallen to 0 for good.
 const NEVER_S: f64 = 1e9;
 

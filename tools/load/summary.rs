@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::report::{BANDS_PER_DECADE, OpenLoop, Part, Phase, Probe, Slice, samples_min};
+use crate::report::{BANDS_PER_DECADE, OpenLoop, Phase, Probe, Slice, samples_min};
+use crate::targets::Target;
 use hdrhistogram::Histogram;
 
 use crate::load::counters::{Counters, Replies, latency_us, percentiles_us};
@@ -38,8 +39,8 @@ impl Ends<'_> {
     }
 }
 
-/// Computes the results of a phase, with the names of its operations and servers.
-pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targets: &[&str]) -> Phase {
+/// Computes the results of a phase, with the names of its operations.
+pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targets: &[Target]) -> Phase {
     let per_operation_us = |nanos| ends.per_operation_us(nanos, sum.answered());
     Phase {
         server_cpu_us_per_operation: ends.end.server_nanos_since(ends.start).map(per_operation_us),
@@ -49,38 +50,32 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targ
 }
 
 /// The results that follow from the counters alone.
-pub(crate) fn counted(sum: &Counters, duration: Duration, operations: &[String], targets: &[&str]) -> Phase {
+pub(crate) fn counted(
+    sum: &Counters,
+    duration: Duration,
+    operations: &[String],
+    targets: &[Target],
+) -> Phase {
     let all = sum.all();
-    let Part {
-        operations: answered,
-        hits,
-        misses,
-        stored,
-        errors,
-        unanswered,
-        operations_per_second,
-        latency_us: latency,
-        error_latency_us,
-        ..
-    } = all.part("", duration);
+    let total = all.part("", duration);
     let by_operation = operations.iter().enumerate();
     let by_target = targets.iter().enumerate().filter(|_| targets.len() > 1);
     Phase {
-        operations: answered,
-        hits,
-        misses,
-        stored,
-        errors,
-        unanswered,
-        error_latency_us,
+        operations: total.operations,
+        hits: total.hits,
+        misses: total.misses,
+        stored: total.stored,
+        errors: total.errors,
+        unanswered: total.unanswered,
+        error_latency_us: total.error_latency_us,
         duration_ms: duration.as_secs_f64() * 1e3,
-        operations_per_second,
-        replies_per_read: answered as f64 / sum.reads.max(1) as f64,
-        latency_us: latency,
+        operations_per_second: total.operations_per_second,
+        replies_per_read: total.operations as f64 / sum.reads.max(1) as f64,
+        latency_us: total.latency_us,
         by_operation: by_operation
             .map(|(place, operation)| sum.of_operation(place).part(operation, duration))
             .collect(),
-        by_target: by_target.map(|(place, name)| sum.of_target(place).part(name, duration)).collect(),
+        by_target: by_target.map(|(place, it)| sum.of_target(place).part(&it.name, duration)).collect(),
         open_loop: sum.service_ns.as_ref().map(|service_ns| OpenLoop {
             due: sum.due,
             sent_late: sum.sent_late,
@@ -112,7 +107,7 @@ pub(crate) fn slice(all: &Replies, at: Duration, length: Duration, server_cpu_us
     let quantile_us = |quantile| all.latency_ns.value_at_quantile(quantile) as f64 / 1e3;
     Slice {
         at_ms: at.as_secs_f64() * 1e3,
-        operations_per_second: all.in_time() as f64 / length.as_secs_f64().max(1e-9),
+        operations_per_second: all.per_second(length),
         due_per_second: None,
         p50_us: quantile_us(0.5),
         p99_us: quantile_us(0.99),

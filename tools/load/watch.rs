@@ -15,7 +15,7 @@ use hdrhistogram::serialization::interval_log::{
 };
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::load::counters::{Counters, Replies};
+use crate::load::counters::Counters;
 use crate::load::plan::Plan;
 use crate::load::pool::StagePlan;
 use crate::load::process::Moment;
@@ -59,9 +59,7 @@ pub(crate) struct Watch<'w> {
     began: Instant,
     /// Names of the operations, used as tags in the log.
     operations: Vec<String>,
-    /// Of the current stage: the start of the measurement, the end of the last interval, and the servers' CPU times
-    /// then.
-    count_from: Instant,
+    /// Of the current stage: the end of the last interval, and the servers' CPU times then.
     seen_until: Instant,
     servers: Option<Moment>,
     series: Vec<Slice>,
@@ -92,7 +90,6 @@ impl<'w> Watch<'w> {
             log_failed: None,
             began: now,
             operations: settings.mix.names().to_vec(),
-            count_from: now,
             seen_until: now,
             servers: None,
             series: Vec::new(),
@@ -101,7 +98,7 @@ impl<'w> Watch<'w> {
 
     /// Begins a stage whose measurement starts at `count_from`.
     pub(crate) fn begin(&mut self, stage_plan: &StagePlan, count_from: Instant) {
-        (self.count_from, self.seen_until) = (count_from, count_from);
+        self.seen_until = count_from;
         self.series.clear();
         self.bar.reset();
         let name = match (stage_plan.plan, &stage_plan.objective) {
@@ -136,7 +133,10 @@ impl<'w> Watch<'w> {
         let end = ended_at.map_or(end, |ended_at| ended_at.clamp(self.seen_until, end));
         let (length, all) = (end - self.seen_until, counters.all());
         let due_per_second = stage.shape.open.then(|| counters.due as f64 / length.as_secs_f64().max(1e-9));
-        let slice = Slice { due_per_second, ..self.slice(end, length, &all, servers.as_ref()) };
+        let spent_ns =
+            servers.as_ref().zip(self.servers.as_ref()).and_then(|(now, then)| now.server_nanos_since(then));
+        let cpu_us = spent_ns.map(|nanos| nanos as f64 / 1e3 / all.count().max(1) as f64);
+        let slice = Slice { due_per_second, ..summary::slice(&all, end - stage.count_from, length, cpu_us) };
         self.bar.set_position(millis(self.bar.elapsed()));
         self.bar.set_message(live(&slice));
         if stage.plan != Plan::Preload {
@@ -147,13 +147,6 @@ impl<'w> Watch<'w> {
             self.series.push(slice);
         }
         (self.seen_until, self.servers) = (end, servers);
-    }
-
-    fn slice(&self, end: Instant, length: Duration, all: &Replies, servers: Option<&Moment>) -> Slice {
-        let spent_ns =
-            servers.zip(self.servers.as_ref()).and_then(|(now, then)| now.server_nanos_since(then));
-        let cpu_us = spent_ns.map(|nanos| nanos as f64 / 1e3 / all.count().max(1) as f64);
-        summary::slice(all, end - self.count_from, length, cpu_us)
     }
 
     /// Names the next stage in the live line.

@@ -25,7 +25,7 @@ use crate::load::dialect::{Dialect, Outcome};
 use crate::load::explain::Absences;
 use crate::load::plan::{Plan, Requests};
 use crate::load::reconnect::{Missing, Replacements};
-use crate::load::schedule::{LATE, Schedule};
+use crate::load::schedule::Schedule;
 use crate::load::served::Served;
 use crate::load::shards::Shards;
 use crate::load::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
@@ -545,8 +545,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             let times = Times { due: schedule.due(), sent: now };
             let request = self.requests.choose(connection, times);
             if self.measurement.counts(times.due) {
-                let late = now - times.due;
-                self.counters.sent(late, late > LATE);
+                self.counters.sent(now - times.due);
             }
             schedule.advance();
             self.enqueue(number, request, None);

@@ -54,8 +54,7 @@ impl Total {
     /// The phase of all slices; `None` without any.
     pub(super) fn phase(self, settings: &Settings) -> Option<Phase> {
         let sum = self.sum?;
-        let targets: Vec<&str> = settings.targets.iter().map(|target| &*target.name).collect();
-        let mut phase = summary::counted(&sum, self.duration, settings.mix.names(), &targets);
+        let mut phase = summary::counted(&sum, self.duration, settings.mix.names(), &settings.targets);
         if let Some(open) = &mut phase.open_loop {
             // Each slice ends with requests in flight, even if the server keeps up.
             let slice_us = phase.duration_ms * 1e3 / self.series.len() as f64;

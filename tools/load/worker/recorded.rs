@@ -9,7 +9,6 @@ use super::{DUE_PER_TURN_MAX, WAIT_MAX, Worker};
 use crate::load::connection::{Connection, Kind, Times, UnderWay};
 use crate::load::dialect::Dialect;
 use crate::load::replay::Feed;
-use crate::load::schedule::LATE;
 use crate::load::stage::Failed;
 
 /// A connection with more unwritten bytes takes no further request.
@@ -92,7 +91,7 @@ impl<D: Dialect> Worker<'_, D> {
             connection.push(UnderWay { times, index: 0, place: next.place, kind });
             self.outstanding += 1;
             if let Some(due) = scheduled.filter(|due| self.measurement.counts(*due) && kind == Kind::Plain) {
-                self.counters.sent(now - due, now - due > LATE);
+                self.counters.sent(now - due);
             }
             self.touched.push(number);
             replaying.feed.pop();
