@@ -14,11 +14,12 @@ mod processor;
 mod rates;
 
 use crate::load::marks::marks;
-use crate::load::sections::{self, SECTIONS, VERDICTS, or_dash, percentile, unless_zero};
+use crate::load::sections::{
+    self, LATENCIES, SECTIONS, Section, VERDICTS, latency_cells, or_dash, unless_zero,
+};
 use crate::load::sheet::Sheet;
 use crate::load::sides::Side;
 use crate::readable::{escaped, latency, rate};
-use crate::report::Report;
 use crate::table::Table;
 use canvas::{Plotted, plotted};
 
@@ -53,7 +54,7 @@ pub(crate) fn page(sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
 }
 
 /// Writes `sections` for each result.
-fn for_each(plotted: &[Plotted<'_>], sections: &[fn(&Report, &mut Sheet)], sheet: &mut Sheet) {
+fn for_each(plotted: &[Plotted<'_>], sections: &[Section], sheet: &mut Sheet) {
     for Plotted { name, report, .. } in plotted {
         sheet.set_subject((plotted.len() > 1).then_some(name.as_str()));
         sections.iter().for_each(|section| section(report, sheet));
@@ -63,7 +64,6 @@ fn for_each(plotted: &[Plotted<'_>], sections: &[fn(&Report, &mut Sheet)], sheet
 
 /// A row for each result.
 fn overview(plotted: &[Plotted<'_>], sheet: &mut Sheet) {
-    const LATENCIES: [&str; 5] = ["p50", "p99", "p99.9", "p99.99", "max"];
     let rest = ["sent late", "errors", "unanswered", "server CPU/operation"];
     let mut table = Table::new([&["", "rate"][..], &LATENCIES, &rest].concat());
     for Plotted { name, report, .. } in plotted {
@@ -71,7 +71,7 @@ fn overview(plotted: &[Plotted<'_>], sheet: &mut Sheet) {
         let sent_late = phase.open_loop.as_ref().map_or(0, |open| open.sent_late);
         let cells = [name.clone(), rate(phase.operations_per_second)]
             .into_iter()
-            .chain(LATENCIES.map(|name| percentile(&phase.latency_us, name)))
+            .chain(latency_cells(&phase.latency_us))
             .chain([sent_late, phase.errors, phase.unanswered].map(unless_zero))
             .chain([or_dash(phase.server_cpu_us_per_operation.map(latency))]);
         table.row(cells);
@@ -85,7 +85,7 @@ fn overview(plotted: &[Plotted<'_>], sheet: &mut Sheet) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::{Outage, Slice};
+    use crate::report::{Outage, Report, Slice};
 
     fn example() -> Report {
         serde_json::from_str(include_str!("page_example.json")).expect("an earlier report still loads")

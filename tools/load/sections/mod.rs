@@ -17,7 +17,7 @@ use crate::load::sheet::Sheet;
 use crate::readable;
 use crate::report::{Latency, Report};
 
-type Section = fn(&Report, &mut Sheet);
+pub(crate) type Section = fn(&Report, &mut Sheet);
 
 /// The details of a run, in order.
 pub(crate) const SECTIONS: &[Section] = &[
@@ -53,9 +53,12 @@ pub(crate) fn text(report: &Report) -> String {
     sheet.finish()
 }
 
-/// The percentile `name` with its unit, or a dash if there are too few samples for it.
-pub(crate) fn percentile(latency: &Latency, name: &str) -> String {
-    or_dash(latency.at(name).map(readable::latency))
+/// The columns of latencies in a table.
+pub(crate) const LATENCIES: [&str; 5] = ["p50", "p99", "p99.9", "p99.99", "max"];
+
+/// The cells of the [`LATENCIES`]: each with its unit, or a dash if there are too few samples for it.
+pub(crate) fn latency_cells(latency: &Latency) -> [String; 5] {
+    LATENCIES.map(|name| or_dash(latency.at(name).map(readable::latency)))
 }
 
 /// The text of a cell that may have no value.

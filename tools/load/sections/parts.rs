@@ -1,12 +1,10 @@
 //! The section with a row for each operation, each server and the probe.
 
-use super::{percentile, unless_zero};
+use super::{LATENCIES, latency_cells, unless_zero};
 use crate::load::sheet::Sheet;
 use crate::readable::{count, rate};
 use crate::report::{Latency, Report};
 use crate::table::Table;
-
-const LATENCIES: [&str; 5] = ["p50", "p99", "p99.9", "p99.99", "max"];
 
 pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     let Some(phase) = &report.measured else { return };
@@ -14,9 +12,7 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
         Table::new([&["", "count", "rate"][..], &LATENCIES, &["misses", "errors", "unanswered"]].concat());
     let mut row = |name: String, operations: u64, per_second: f64, latency: &Latency, failures: [u64; 3]| {
         let cells = [name, count(operations), rate(per_second)].into_iter();
-        table.row(
-            cells.chain(LATENCIES.map(|name| percentile(latency, name))).chain(failures.map(unless_zero)),
-        );
+        table.row(cells.chain(latency_cells(latency)).chain(failures.map(unless_zero)));
     };
     // A single operation would repeat the totals.
     let operations = if phase.by_operation.len() > 1 { &phase.by_operation[..] } else { &[] };

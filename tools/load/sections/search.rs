@@ -1,12 +1,10 @@
 //! The section with the steps and the result of a search for the highest rate.
 
-use super::percentile;
+use super::{LATENCIES, latency_cells};
 use crate::load::sheet::Sheet;
 use crate::readable::{latency, rate};
 use crate::report::{Bound, ErrorObjective, Report, Step, Verdict};
 use crate::table::Table;
-
-const LATENCIES: [&str; 5] = ["p50", "p99", "p99.9", "p99.99", "max"];
 
 pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     let Some(search) = &report.search else { return };
@@ -14,8 +12,7 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     let mut table = Table::new([&["step", "rate", "answered"][..], &LATENCIES, &["objective"]].concat());
     for (number, step) in (1_usize..).zip(&search.steps) {
         let cells = [number.to_string(), rate(step.rate_per_second), rate(step.operations_per_second)];
-        let latencies = LATENCIES.map(|name| percentile(&step.latency_us, name));
-        table.row(cells.into_iter().chain(latencies).chain([verdict(step)]));
+        table.row(cells.into_iter().chain(latency_cells(&step.latency_us)).chain([verdict(step)]));
     }
     let bound = |bound: &Bound| format!("{} within {}", bound.percentile, latency(bound.latency_us));
     let errors = search.steps.first().and_then(errors).map(|errors| format!("errors up to {}", errors.limit));
