@@ -90,15 +90,13 @@ impl Dialect for Resp {
     const REPLY_OVERHEAD_BYTES: usize = 7;
 
     fn greet(&mut self, password: Option<&[u8]>, output: &mut Vec<u8>) -> usize {
-        if let Some(password) = password {
-            output.extend_from_slice(if self.user.is_some() { b"*3" } else { b"*2" });
-            output.extend_from_slice(b"\r\n$4\r\nAUTH\r\n");
-            self.user.iter().for_each(|user| push_bulk(output, user.as_bytes()));
-            push_bulk(output, password);
+        match (&self.user, password) {
+            (Some(user), Some(password)) => push_command(output, &[b"AUTH", user.as_bytes(), password]),
+            (None, Some(password)) => push_command(output, &[b"AUTH", password]),
+            (_, None) => {}
         }
         if let Some(level) = self.level {
-            output.extend_from_slice(b"*2\r\n$11\r\nCONSISTENCY\r\n");
-            push_bulk(output, level.name().as_bytes());
+            push_command(output, &["CONSISTENCY", level.name()]);
         }
         if self.is_version_3 {
             push_command(output, &["HELLO", "3"]);
@@ -125,9 +123,7 @@ impl Dialect for Resp {
         }
         if let Some(replicas) = self.wait.filter(|_| !matches!(request, Request::Get { .. })) {
             output.extend_from_slice(b"*3\r\n$4\r\nWAIT\r\n");
-            let mut digits = Vec::new();
-            push_decimal(&mut digits, replicas.into());
-            push_bulk(output, &digits);
+            push_bulk(output, itoa::Buffer::new().format(replicas).as_bytes());
             // Timeout in milliseconds.
             output.extend_from_slice(b"$4\r\n1000\r\n");
         }
