@@ -3,13 +3,13 @@
 //! Invariant: CPU times are read when the measurement starts and when the last thread has ended. If a thread fails, all
 //! others end; if the objective cannot be met any more, the stage ends.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use crate::load::counters::Counters;
 use crate::load::dialect::Outcome;
+use crate::load::locked;
 use crate::load::pool::StagePlan;
 use crate::load::process::{Moment, Unreadable};
 use crate::load::settings::Settings;
@@ -109,5 +109,5 @@ fn is_lost(stage_plan: &StagePlan, sum: &Counters) -> bool {
 fn recycle(stage: &Stage<'_>, spare: Option<Counters>) {
     let Some(mut spare) = spare else { return };
     spare.clear();
-    stage.spares.lock().unwrap_or_else(PoisonError::into_inner).push(spare);
+    locked(&stage.spares).push(spare);
 }

@@ -5,7 +5,7 @@
 
 use std::io::{self, Write};
 use std::net::{Shutdown, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use hdrhistogram::Histogram;
 
 use crate::load::command::{Filling, Template};
 use crate::load::counters::{histogram, latency_us};
+use crate::load::locked;
 use crate::load::settings::Settings;
 use crate::report::Delivery;
 use crate::resp::{Connection, Reply};
@@ -46,13 +47,9 @@ impl Stamps {
         Self { origin: now, tag: format!("t{:07x}", fastrand::u32(..) >> 4), tally: tally.into() }
     }
 
-    fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Replaces `stamp` by that of a request which is `due` at this time.
     pub(crate) fn make(&self, due: Instant, stamp: &mut Vec<u8>) {
-        let mut tally = self.tally();
+        let mut tally = locked(&self.tally);
         tally.produced += u64::from(due >= tally.count_from);
         stamp.clear();
         // Writing to a vector cannot fail.
@@ -65,7 +62,7 @@ impl Stamps {
         }
         let nanos = |rest: &str| u64::from_str_radix(rest.get(..DIGITS)?, 16).ok();
         for due in reply.text().split(&self.tag).skip(1).filter_map(nanos) {
-            let (due, mut tally) = (self.origin + Duration::from_nanos(due), self.tally());
+            let (due, mut tally) = (self.origin + Duration::from_nanos(due), locked(&self.tally));
             tally.heard_at = now;
             if due >= tally.count_from {
                 tally.latency_ns.saturating_record((now - due).as_nanos() as u64);
@@ -115,7 +112,7 @@ impl Consumers {
                         .and_then(|()| connection.send(&again))
                 };
                 let failure = std::iter::repeat_with(consume).find_map(Result::err);
-                stamps.tally().failure = failure;
+                locked(&stamps.tally).failure = failure;
             })?;
         }
         Ok(all)
@@ -123,7 +120,7 @@ impl Consumers {
 
     /// Begins a stage whose measurement starts at `count_from`.
     pub(crate) fn begin(&self, count_from: Instant) {
-        let mut tally = self.stamps.tally();
+        let mut tally = locked(&self.stamps.tally);
         (tally.count_from, tally.produced) = (count_from, 0);
         tally.latency_ns.reset();
     }
@@ -132,7 +129,7 @@ impl Consumers {
     pub(crate) fn end(&self, patience: Duration) -> io::Result<Delivery> {
         let ended_at = Instant::now();
         loop {
-            let mut tally = self.stamps.tally();
+            let mut tally = locked(&self.stamps.tally);
             tally.failure.take().map_or(Ok(()), Err)?;
             let (produced, received) = (tally.produced, tally.latency_ns.len());
             if received >= produced * self.copies || tally.heard_at.max(ended_at).elapsed() >= patience {

@@ -6,8 +6,10 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use crate::load::locked;
 
 /// The growing set of keys, shared by all connections. Indexes are relative to the first key.
 pub(crate) struct Inserts {
@@ -30,7 +32,7 @@ impl Inserts {
 
     /// The insert of `index` was answered or has failed.
     pub(crate) fn settle(&self, index: u64) {
-        let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut early = locked(&self.early);
         early.push(Reverse(index));
         let mut answered = self.answered.load(Ordering::Relaxed);
         while early.peek() == Some(&Reverse(answered)) {

@@ -76,6 +76,7 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::report::{Against, Report};
 use crate::targets::without_logins;
@@ -237,6 +238,12 @@ fn print(report: &Report, output: &OutputOptions) -> Result<(), Error> {
 
 fn json(report: &Report) -> io::Result<String> {
     Ok(serde_json::to_string_pretty(report)? + "\n")
+}
+
+/// Takes a lock, even if a thread has panicked while holding it.
+#[inline]
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn fail(cause: &dyn Display, code: u8) -> ExitCode {

@@ -4,10 +4,11 @@
 //! measurement. Error replies do not count as successful.
 
 use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::load::locked;
 use crate::report::{Outage, Phase, Slice};
 
 /// A shorter gap is no outage.
@@ -51,7 +52,7 @@ impl Served {
 
     #[cold]
     fn keep(&self, from_ns: u64, gap_ns: u64) {
-        let mut gaps_ns = self.gaps_ns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gaps_ns = locked(&self.gaps_ns);
         gaps_ns.insert((gap_ns, from_ns));
         if gaps_ns.len() > GAPS_MAX {
             gaps_ns.pop_first();
@@ -62,7 +63,7 @@ impl Served {
     pub(crate) fn outages(&self, phase: &Phase) -> Vec<Outage> {
         let end_ns = (phase.duration_ms * 1e6) as u64;
         let last_ns = self.last_ns.load(Ordering::Relaxed);
-        let gaps_ns = self.gaps_ns.lock().unwrap_or_else(PoisonError::into_inner);
+        let gaps_ns = locked(&self.gaps_ns);
         let tail = (end_ns.saturating_sub(last_ns), last_ns);
         let within = |(gap_ns, from_ns): (u64, u64)| (gap_ns.min(end_ns.saturating_sub(from_ns)), from_ns);
         let has_served = phase.operations > phase.errors;

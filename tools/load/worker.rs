@@ -10,7 +10,6 @@ mod sharded;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::thread;
@@ -23,6 +22,7 @@ use crate::load::connection::{Broken, Connection, Kind, Read, ReadBuffer, Times,
 use crate::load::counters::{Counters, Shape};
 use crate::load::dialect::{Dialect, Outcome};
 use crate::load::explain::Absences;
+use crate::load::locked;
 use crate::load::plan::{Plan, Requests};
 use crate::load::reconnect::{Missing, Replacements};
 use crate::load::schedule::Schedule;
@@ -343,7 +343,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let passed = (now - stage.count_from).as_nanos() / stage.interval.as_nanos().max(1);
         let number = u32::try_from(passed).unwrap_or(u32::MAX - 1);
         if self.counting {
-            let spare = stage.spares.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            let spare = locked(&stage.spares).pop();
             let room = spare.unwrap_or_else(|| Counters::new(stage.shape));
             let counters = std::mem::replace(&mut self.counters, room);
             let _ = tell.send(WorkerMessage::Interval {

@@ -4,7 +4,7 @@
 
 use std::io::{self, BufReader, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use super::nanos;
 use super::reader::{NoTrace, Reader, Source, line};
 use super::tap::{Client, Sample, Tap};
 use crate::Protocol;
+use crate::load::locked;
 use crate::load::settings::Settings;
 use crate::socket::BlockingSocket;
 
@@ -43,10 +44,6 @@ pub(crate) struct Follower {
     inbox: Mutex<Inbox>,
     joiner: Mutex<Joiner>,
     has_ended: AtomicBool,
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Follower {

@@ -5,12 +5,13 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, thread};
 
 use super::{Entry, Notes, Recording, Replay, Speed};
 use crate::load::dialect::Recorded;
+use crate::load::locked;
 
 /// Maximum number and length of the requests in one batch for each worker, taken together.
 const BATCH_MAX: usize = 1024;
@@ -72,7 +73,7 @@ impl Replay {
     /// Begins to read the recording, and returns the feeds of `workers` once each has its first batch. `routes` has the
     /// worker of each connection, and its number there.
     pub(crate) fn feeds(&self, workers: usize, routes: Vec<(usize, usize)>) -> io::Result<Vec<Feed>> {
-        let recording = self.recording.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let recording = locked(&self.recording).take();
         let recording = recording.ok_or_else(|| io::Error::other("a recording can be replayed only once"))?;
         let (senders, receivers): (_, Vec<_>) = (0..workers).map(|_| mpsc::sync_channel(BATCHES_MAX)).unzip();
         let dealer = Dealer {
@@ -124,7 +125,7 @@ impl Dealer {
                 let (worker, routed) = self.route(entry);
                 batches[worker].push_back(routed);
             }
-            notes.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&self.recording.notes);
+            locked(notes).clone_from(&self.recording.notes);
             for (sender, batch) in self.senders.iter().zip(batches) {
                 is_finished |= sender.send(batch).is_err();
             }

@@ -15,7 +15,7 @@ mod twitter;
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub(crate) use feed::Feed;
@@ -23,6 +23,7 @@ pub(crate) use feed::Feed;
 use crate::Protocol;
 use crate::load::command::is_name;
 use crate::load::dialect::Recorded;
+use crate::load::locked;
 use crate::load::pool::usual_interval;
 use crate::load::settings::Settings;
 use crate::report::ReplayReport;
@@ -280,7 +281,7 @@ impl Replay {
 
     /// What was not replayed as it was recorded, and why the recording could not be read to its end.
     pub(crate) fn report(&self) -> (ReplayReport, Option<String>) {
-        let notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let notes = locked(&self.notes).clone();
         let report = ReplayReport {
             format: self.format.to_owned(),
             skipped: notes.skipped.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
