@@ -595,6 +595,8 @@ pub enum SeededBug {
     StopCutsVisitorsShort,
     /// A proposer that finds a lock decides without the replicas that may hold its earlier attempt.
     LockHidesAttempt,
+    /// A round that a majority has accepted starts over in the next epoch if the forwarding node has not yet replied.
+    ChosenRoundStartsOver,
     /// Pipelined changes of a collection run as one program although a client is blocked on their key.
     SeriesPassesBlockedClients,
     /// A node that is no longer a home goes on with the programs that have come to it.

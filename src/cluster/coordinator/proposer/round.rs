@@ -504,6 +504,7 @@ impl Proposer {
         // A round that an epoch has ended says nothing of other proposers.
         self.failures = self.failures.min(ROUNDS_AT_ONCE - 1);
         self.move_to_epoch(env);
+        self.end_if_former_is_chosen(env);
         if !self.is_idle() {
             self.prepare(env);
         }

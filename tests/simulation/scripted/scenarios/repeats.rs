@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use annulus::cluster::coordinator::{Action, Coordinator};
+use annulus::cluster::coordinator::{Action, ClientTag, Coordinator};
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
-use annulus::message::peer::{Cell, Content, Proposed};
+use annulus::message::peer::{Cell, Content, OperationId, Proposal, Proposed};
 use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
@@ -150,6 +150,36 @@ fn acceptances_that_arrive_in_the_next_epoch_count_with_each_other() {
     };
     differs(|| count(&[n0, n1]), &["told 1"], SeededBug::AcceptancesEndWithTheEpoch, &["unknown"]);
     differs(|| count(&[n1]), &["unknown"], SeededBug::FormerMinorityCounts, &["told 1"]);
+}
+
+#[test]
+fn a_change_that_a_majority_has_accepted_is_done_when_the_epoch_ends_before_the_forwarding_node_replies() {
+    let [n0, n1, n2] = replicas();
+    let interrupt = || {
+        let (mut stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        let proposal = Proposal {
+            operation: OperationId::Operation { slot: 0, round: 0 },
+            epoch: Epoch(1),
+            remaining_ms: 1000,
+            key: KEY,
+            report: None,
+            proposed: Proposed::Change(b"+"),
+            durable: false,
+        };
+        proposer.propose(ClientTag(0), Some(n1), stage.store(n0).hash(KEY), &proposal, &mut told);
+        stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n2]);
+        assert!(told.told.is_empty(), "the reply is left to n1");
+        let writer = WriterId::new(9, 0).expect("few");
+        let version = Version { stamp: Stamp::at(WallTime(WALL.0 + 10)), writer };
+        stage.put(&replicas(), KEY, Cell { version, ..cell(0, b"7") });
+        let mut next = view(n0, &replicas());
+        (next.epoch, stage.epoch) = (Epoch(2), Epoch(2));
+        proposer.observe(Timestamp(2), WallTime(WALL.0 + 20));
+        proposer.adopt(Arc::new(next), &mut told);
+        stage.deliver(&mut proposer, &mut told, &replicas().repeat(4));
+        told.told
+    };
+    differs(interrupt, &["told 1"], SeededBug::ChosenRoundStartsOver, &["unknown"]);
 }
 
 #[test]

@@ -67,6 +67,18 @@ impl Proposer {
         true
     }
 
+    /// Replies at once if a majority had accepted, and the round was only waiting for the node that was to reply.
+    pub(super) fn end_if_former_is_chosen<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        seeded_bug!(ChosenRoundStartsOver => return);
+        let is_last =
+            |former: &FormerAcceptance| self.attempts.last().is_some_and(|it| it.version == former.version);
+        let is_chosen = self.former.as_deref().is_some_and(|it| is_last(it) && it.quorum.is_met(it.given));
+        if is_chosen && self.phase == Phase::Accepting {
+            self.former = None;
+            self.reply_to_former(env);
+        }
+    }
+
     /// Replies to the changes of the last attempt, and abandons the round that was to find out about it.
     fn reply_to_former<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let Some(attempt) = self.attempts.last() else { return };
