@@ -109,5 +109,5 @@ fn is_lost(stage_plan: &StagePlan, sum: &Counters) -> bool {
 fn recycle(stage: &Stage<'_>, spare: Option<Counters>) {
     let Some(mut spare) = spare else { return };
     spare.clear();
-    locked(&stage.spares).push(spare);
+    locked(stage.spares).push(spare);
 }

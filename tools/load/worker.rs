@@ -343,7 +343,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         let passed = (now - stage.count_from).as_nanos() / stage.interval.as_nanos().max(1);
         let number = u32::try_from(passed).unwrap_or(u32::MAX - 1);
         if self.counting {
-            let spare = locked(&stage.spares).pop();
+            let spare = locked(stage.spares).pop();
             let room = spare.unwrap_or_else(|| Counters::new(stage.shape));
             let counters = std::mem::replace(&mut self.counters, room);
             let _ = tell.send(WorkerMessage::Interval {
