@@ -243,6 +243,11 @@ def main(folder, resources):
     for node in nodes:
         eventually(f"{node.name} is ready", node.is_ready)
     with nodes[0].client() as client:
+        # Entries of the slow log must not make the console longer than the screen.
+        client.config_set("slowlog-log-slower-than", 0)
+        for _ in range(8):
+            client.ping()
+        client.config_set("slowlog-log-slower-than", 10000)
         client.set(HOSTILE, "harmed")
         for number in range(KEYS):
             client.set(f"key:{number}", "value")
