@@ -159,8 +159,12 @@ fn a_standalone_node_shows_one_order_to_all_its_clients() {
 
 /// Asserts that some seed fails with a bug, and holds without it.
 fn histories_find(bug: SeededBug) {
-    let is_violated = |seed: &u64| run(*seed, false).is_err_and(|why| !why.contains("has given up"));
-    let seed = with_bug(bug, || (0..SEEDS_FOR_A_BUG).find(is_violated));
+    let is_violated = |&seed: &u64| {
+        // An assertion of the node may find the bug before the history does.
+        let verdict = std::thread::spawn(move || with_bug(bug, || run(seed, false))).join();
+        verdict.map_or(true, |verdict| verdict.is_err_and(|why| !why.contains("has given up")))
+    };
+    let seed = (0..SEEDS_FOR_A_BUG).find(is_violated);
     let seed = seed.unwrap_or_else(|| panic!("{bug:?} is not found"));
     println!("seed {seed} finds {bug:?}");
     run(seed, false).unwrap_or_else(|why| panic!("{why}\nSTANDALONE_SEED={seed} shows what happened"));
