@@ -133,7 +133,7 @@ fn judge(cluster: &Cluster, exchanges: &[Exchange]) -> Verdict {
 #[test]
 fn programs_have_more_time_where_replicas_answer_slowly() {
     let contend = |cluster: &Rc<Cluster>| {
-        slow_down(cluster, 60, 40);
+        slow_down(cluster, 80, 60);
         let request = |_: &_, client, _| if client < 9 { ADD_JOB } else { "GET ids" }.into();
         exchange(cluster, (12, 5), request).map(drop)
     };
