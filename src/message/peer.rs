@@ -656,6 +656,11 @@ impl<'a> Content<'a> {
 }
 
 impl Kind {
+    /// Whether a transaction has locked the cell.
+    pub(crate) const fn has_lock(self) -> bool {
+        matches!(self, Self::Value { expires_at: Some(at), .. } if at.marks_lock())
+    }
+
     /// A string.
     #[inline]
     #[must_use]

@@ -184,8 +184,9 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     Ok(())
 }
 
-/// Runs requests about the keys with these hashes as one program, for a client whose rules need no check. `on_error` gets
-/// the number of each request that has failed, and the replies from its own on. Returns `None` if nothing was done.
+/// Runs requests about the keys with these hashes as one program, for a client whose rules need no check.
+/// `on_error` gets the number of each request that has failed, and the replies from its own on. Returns `None` if
+/// nothing was done.
 #[inline]
 pub(crate) fn run_series<'a>(
     engine: &mut Engine,

@@ -11,16 +11,12 @@ use crate::cluster::coordinator::env::Env;
 use crate::config::coordinator::GATHERED_MAX;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposed, Summary};
-use crate::types::{Timestamp, WallTime};
-
-pub(super) fn has_lock(cell: Summary) -> bool {
-    matches!(cell.kind, Kind::Value { expires_at, .. } if expires_at.is_some_and(WallTime::marks_lock))
-}
+use crate::types::Timestamp;
 
 impl Proposer {
     /// Whether the cell on which the next decision is based has a lock.
     pub(super) fn is_locked(&self) -> bool {
-        self.base.is_some_and(has_lock)
+        self.base.is_some_and(|base| base.kind.has_lock())
     }
 
     /// Parks the present change, which `locks` the key if it runs, and the reads and plain writes behind it. The ballot

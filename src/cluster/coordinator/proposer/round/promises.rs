@@ -5,7 +5,6 @@
 
 use super::super::Change;
 use super::acceptances::Acceptances;
-use super::parked::has_lock;
 use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
@@ -158,7 +157,7 @@ impl Proposer {
         // One replica without any room does not refuse a change that the others can take.
         let is_full = || self.promises.rooms.contains(&Some(Room::Bytes(0)));
         // A change with an attempt cannot wait for a lock. The others may show the attempt, which is then completed.
-        let meets_lock = !self.attempts.is_empty() && newest.is_some_and(has_lock);
+        let meets_lock = !self.attempts.is_empty() && newest.is_some_and(|cell| cell.kind.has_lock());
         seeded_bug!(LockHidesAttempt => let meets_lock = false);
         if self.round.hedges == 0
             && !self.round.pending.is_empty()
