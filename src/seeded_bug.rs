@@ -583,6 +583,10 @@ pub enum SeededBug {
     OneAnswerPrepares,
     /// The refusal of an acceptance proves nothing after a second copy, although the replica has put off the first.
     PutOffCountsAsRepeated,
+    /// When one replica has put off an acceptance, those that have refused it or are about to answer get it again too.
+    AllAreAskedAgain,
+    /// A replica that has put off an acceptance, or does not serve, counts as one that may have accepted it.
+    UnservedMayAccept,
     /// That a replica had nothing above a proposed write is forgotten in the next epoch.
     ShownEndsWithTheEpoch,
     /// A proposer that has lost its rounds may rest until the time of its changes is over.

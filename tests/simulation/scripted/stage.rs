@@ -217,12 +217,18 @@ pub(crate) fn moving_key(ring: &Ring, node: NodeNumber) -> String {
 pub(crate) struct Stage {
     pub(crate) stores: Vec<Store>,
     pub(crate) epoch: Epoch,
+    pub(crate) role: ReplicaRole,
     pub(crate) wall: WallTime,
 }
 
 impl Stage {
     pub(crate) fn new(nodes: usize) -> Self {
-        Self { stores: (0..=nodes).map(|_| store()).collect(), epoch: Epoch(1), wall: WALL }
+        Self {
+            stores: (0..=nodes).map(|_| store()).collect(),
+            epoch: Epoch(1),
+            role: ReplicaRole::Active,
+            wall: WALL,
+        }
     }
 
     pub(crate) fn store(&self, node: NodeNumber) -> &Store {
@@ -275,7 +281,7 @@ impl Stage {
         let mut answer = Vec::new();
         let replica = Replica {
             epoch: self.epoch,
-            role: ReplicaRole::Active,
+            role: self.role,
             drift_max: Duration::from_millis(500),
             clock_bound: WallTime(u64::MAX),
             suspended_ms: 0,

@@ -375,6 +375,7 @@ impl Proposer {
 
     fn send<O: Effects>(&mut self, place: usize, task: ReplicaTask<'_>, env: &mut Env<'_, O>) {
         self.round.parked.remove(place);
+        self.acceptances.unserved.remove(place);
         self.round.pending.insert(place);
         let operation = OperationId::Proposal { slot: env.slot, round: self.round.number };
         let (remaining_ms, durable) = (env.remaining_ms, self.durable > 0);

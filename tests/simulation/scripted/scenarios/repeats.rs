@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use annulus::cluster::coordinator::{Action, ClientTag, Coordinator};
-use annulus::cluster::replica::Cells;
+use annulus::cluster::replica::{Cells, ReplicaRole};
 use annulus::cluster::view::RoutingView;
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, Content, OperationId, Proposal, Proposed};
@@ -336,34 +336,64 @@ fn a_first_change_that_an_epoch_interrupts_is_repeated_although_a_read_had_its_b
     differs(interrupt, &["told 1"], SeededBug::OldPromiseForAbsence, &["unknown"]);
 }
 
+/// The replicas that are `behind` do not serve an acceptance, because they are in this epoch and role. Then all catch up
+/// and get a plain write. The `quick` ones refuse the acceptance before the proposer's timer, and the others after it.
+fn decline_and_refuse(
+    behind: &[NodeNumber],
+    state: (Epoch, ReplicaRole),
+    quick: &[NodeNumber],
+) -> Vec<String> {
+    let [n0, n1, _] = replicas();
+    let mut ahead = view(n0, &replicas());
+    ahead.epoch = Epoch(2);
+    let (mut stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(ahead, 2, 0));
+    stage.put(&replicas(), KEY, cell(400, b"0"));
+    stage.epoch = Epoch(2);
+    increment(&mut proposer, &mut told, stage.store(n0), KEY);
+    stage.deliver(&mut proposer, &mut told, &[n0, n1]);
+    assert!(told.asks_to_accept());
+    (stage.epoch, stage.role) = state;
+    stage.deliver(&mut proposer, &mut told, &behind.repeat(2));
+    let (wall, writer) = (WallTime(WALL.0 + 20), WriterId::new(9, 0).expect("few"));
+    (stage.epoch, stage.role, stage.wall) = (Epoch(2), ReplicaRole::Active, wall);
+    stage.put(
+        &replicas(),
+        KEY,
+        Cell { version: Version { stamp: Stamp::at(wall), writer }, ..cell(0, b"7") },
+    );
+    proposer.observe(Timestamp(21 * MS), WallTime(wall.0 + 1));
+    stage.deliver(&mut proposer, &mut told, quick);
+    proposer.handle_timeout(Timestamp(21 * MS), &mut told);
+    stage.deliver(&mut proposer, &mut told, &replicas().repeat(6));
+    told.told
+}
+
+fn put_off_and_refuse(behind: &[NodeNumber], quick: &[NodeNumber]) -> Vec<String> {
+    decline_and_refuse(behind, (Epoch(1), ReplicaRole::Active), quick)
+}
+
 #[test]
 fn a_change_that_replicas_have_put_off_and_then_refused_is_evaluated_again() {
+    let all = || put_off_and_refuse(&replicas(), &[]);
+    differs(all, &["told 8"], SeededBug::PutOffCountsAsRepeated, &["unknown"]);
+}
+
+#[test]
+fn only_the_replicas_that_have_put_off_a_change_are_asked_again() {
     let [n0, n1, n2] = replicas();
-    let put_off_and_refuse = || {
-        let mut ahead = view(n0, &replicas());
-        ahead.epoch = Epoch(2);
-        let (mut stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(ahead, 2, 0));
-        stage.put(&replicas(), KEY, cell(400, b"0"));
-        stage.epoch = Epoch(2);
-        increment(&mut proposer, &mut told, stage.store(n0), KEY);
-        stage.deliver(&mut proposer, &mut told, &[n0, n1]);
-        assert!(told.asks_to_accept());
-        println!("the replicas are in the epoch before, and get a plain write when they have caught up");
-        stage.epoch = Epoch(1);
-        stage.deliver(&mut proposer, &mut told, &[n0, n1, n2].repeat(2));
-        let (wall, writer) = (WallTime(WALL.0 + 20), WriterId::new(9, 0).expect("few"));
-        (stage.epoch, stage.wall) = (Epoch(2), wall);
-        stage.put(
-            &replicas(),
-            KEY,
-            Cell { version: Version { stamp: Stamp::at(wall), writer }, ..cell(0, b"7") },
-        );
-        proposer.observe(Timestamp(21 * MS), WallTime(wall.0 + 1));
-        proposer.handle_timeout(Timestamp(21 * MS), &mut told);
-        stage.deliver(&mut proposer, &mut told, &replicas().repeat(6));
-        told.told
-    };
-    differs(put_off_and_refuse, &["told 8"], SeededBug::PutOffCountsAsRepeated, &["unknown"]);
+    let one_has_refused = || put_off_and_refuse(&[n1, n2], &[n0]);
+    differs(one_has_refused, &["told 8"], SeededBug::AllAreAskedAgain, &["unknown"]);
+    let one_has_not_answered = || put_off_and_refuse(&[n0, n1], &[]);
+    differs(one_has_not_answered, &["told 8"], SeededBug::AllAreAskedAgain, &["unknown"]);
+}
+
+#[test]
+fn a_change_that_one_replica_has_not_served_and_the_others_have_refused_is_evaluated_again() {
+    let [n0, n1, n2] = replicas();
+    let most_refuse = || put_off_and_refuse(&[n2], &[n0, n1]);
+    differs(most_refuse, &["told 8"], SeededBug::UnservedMayAccept, &["unknown"]);
+    let one_is_starting = || decline_and_refuse(&[n2], (Epoch(2), ReplicaRole::Absent), &[n0, n1]);
+    differs(one_is_starting, &["told 8"], SeededBug::UnservedMayAccept, &["unknown"]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::message::peer::{
     LastAcceptance, OperationId, Proposed, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession,
 };
 use crate::seeded_bug::seeded_bug;
-use crate::types::Version;
+use crate::types::{Timestamp, Version};
 
 /// The state of the last acceptance.
 #[derive(Default)]
@@ -31,6 +31,8 @@ pub(super) struct Acceptances {
     /// previous cell.
     pub(super) refused: Set,
     pub(super) lagging: Set,
+    /// Replicas that could not serve the last copy that they were sent, and have stored nothing of it.
+    pub(super) unserved: Set,
     /// Replicas whose answers are not needed if the others accept.
     pub(super) spare: Set,
     /// The replica that is asked last, until it is asked: the local one, so that nothing is accepted if all others
@@ -50,6 +52,8 @@ pub(super) struct Acceptances {
     /// Whether a replica was asked again before it had put the request off. It may then have accepted one copy, and
     /// refuse the other.
     pub(super) is_repeated: bool,
+    /// When those that had put it off were last asked again.
+    pub(super) asked_again_at: Timestamp,
 }
 
 /// What is known of the last acceptance of the epoch before.
@@ -64,6 +68,12 @@ pub(super) struct FormerAcceptance {
 }
 
 impl Acceptances {
+    /// Replicas that have accepted, or may do so without being asked again. That holds only if none was asked twice.
+    pub(super) fn possible(&self) -> Set {
+        seeded_bug!(UnservedMayAccept => return self.asked.without(self.never));
+        self.asked.without(self.never).without(self.unserved)
+    }
+
     /// Replicas that lack the base of the patch, and were not asked again.
     pub(super) fn unsupplied(&self) -> Set {
         if self.is_patched { self.lacking.without(self.supplied) } else { Set::default() }
@@ -193,6 +203,9 @@ impl Proposer {
     ) {
         if !matches!(result, ReplicaResult::Accepted { .. }) {
             self.acceptances.refused.insert(place);
+            if matches!(result, ReplicaResult::Refused(_)) {
+                self.acceptances.unserved.insert(place);
+            }
             seeded_bug!(RacesUnnoticed => let result = &ReplicaResult::Summary(None));
             if names_plain_write(result) {
                 env.expect_refusals();
@@ -290,7 +303,7 @@ impl Proposer {
             if self.may_win(env) {
                 return;
             }
-            let others = self.acceptances.asked.without(self.acceptances.never);
+            let others = self.acceptances.possible();
             let first = !self.acceptances.is_repeated;
             seeded_bug!(LaterCopyCountsAsFirst => let first = true);
             let is_refused = first && others.is_empty();

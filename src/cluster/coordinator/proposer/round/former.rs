@@ -10,7 +10,7 @@ use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
-use crate::message::peer::{ReplicaRefusal, ReplicaResult};
+use crate::message::peer::ReplicaResult;
 use crate::seeded_bug::seeded_bug;
 use crate::types::NodeNumber;
 
@@ -23,7 +23,7 @@ impl Proposer {
         }
         let (round, acceptances) = (&self.round, &self.acceptances);
         let is_first = !acceptances.is_repeated && acceptances.supplied.is_empty();
-        let possible = acceptances.asked.without(acceptances.never).without(round.parked);
+        let possible = acceptances.possible();
         let former = FormerAcceptance {
             round: round.number,
             version: round.ballot,
@@ -54,7 +54,7 @@ impl Proposer {
         let Some(place) = former.replicas.place_of(from) else { return false };
         match (result, &mut former.possible) {
             (ReplicaResult::Accepted { .. }, _) => former.given.insert(place),
-            (ReplicaResult::Refused(ReplicaRefusal::Epoch(_)), Some(possible)) => _ = possible.remove(place),
+            (ReplicaResult::Refused(_), Some(possible)) => _ = possible.remove(place),
             _ => {}
         }
         let is_chosen = former.quorum.is_met(former.given);

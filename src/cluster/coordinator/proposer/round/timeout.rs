@@ -39,7 +39,9 @@ impl Proposer {
         self.look_at_parked(env);
         let asked = matches!(self.phase, Phase::Preparing | Phase::Accepting);
         // The timer is that of the key, so the present round may have only just begun.
-        if asked && self.round.parked.is_empty() && now < self.round.asked_at.after(self.patience(env)) {
+        let asked_at = self.round.asked_at.max(self.acceptances.asked_again_at);
+        let is_patient = now < asked_at.after(self.patience(env));
+        if asked && self.round.parked.is_empty() && is_patient {
             return;
         }
         self.round.hedges += 1;
@@ -63,25 +65,37 @@ impl Proposer {
                 self.promises.whole = Set::default();
                 self.judge_promises(env);
             }
-            Phase::Accepting => {
-                let Acceptances { given, lacking, is_patched, tells, .. } = self.acceptances;
-                (self.acceptances.spare, self.acceptances.tells) = (Set::default(), None);
-                let answered = if is_patched { given.union(lacking) } else { given };
-                let again = self.askable(env.view).without(answered);
-                let was_put_off = again.is_within(self.round.parked) && !is_patched && tells.is_none();
-                seeded_bug!(PutOffCountsAsRepeated => let was_put_off = false);
-                self.acceptances.is_repeated |= !was_put_off;
-                for place in again.iter() {
-                    self.send_accept(place, env);
-                }
-                // The silent replicas have not even promised, and may be gone.
-                if is_patched && !self.quorum.is_met(self.promises.given.without(lacking).union(given)) {
-                    self.supply(env);
-                }
-                self.judge_acceptances(env);
-            }
+            Phase::Accepting => self.ask_again(is_patient, env),
         }
         self.resume(env);
+    }
+
+    /// Asks replicas to accept once more. If it can, it asks only those that have put the request off: after a second
+    /// copy for any other, refusals no longer prove that the round had no effect.
+    fn ask_again<O: Effects>(&mut self, is_patient: bool, env: &mut Env<'_, O>) {
+        let Acceptances { given, lacking, never, unserved, is_patched, tells, .. } = self.acceptances;
+        (self.acceptances.spare, self.acceptances.tells) = (Set::default(), None);
+        let answered = if is_patched { given.union(lacking) } else { given };
+        let mut again = self.askable(env.view).without(answered);
+        let answer_soon = if is_patient { self.round.pending } else { Set::default() };
+        let spared = never.union(unserved).union(answer_soon);
+        seeded_bug!(AllAreAskedAgain => let spared = Set::default());
+        let was_put_off =
+            again.without(spared).is_within(self.round.parked) && !is_patched && tells.is_none();
+        seeded_bug!(PutOffCountsAsRepeated => let was_put_off = false);
+        if was_put_off && !self.round.parked.is_empty() {
+            (again, self.acceptances.asked_again_at) = (again.common(self.round.parked), env.now);
+        } else {
+            self.acceptances.is_repeated |= !was_put_off || !again.is_empty();
+        }
+        for place in again.iter() {
+            self.send_accept(place, env);
+        }
+        // The silent replicas have not even promised, and may be gone.
+        if is_patched && !self.quorum.is_met(self.promises.given.without(lacking).union(given)) {
+            self.supply(env);
+        }
+        self.judge_acceptances(env);
     }
 
     /// Whether it rests until the next timer, so that a competing proposer succeeds. That is the more likely the more
