@@ -46,6 +46,7 @@ impl Ran<'_> {
             keys += usize::from(last.replace(hash) != Some(hash));
             let is_awaited = shared.waiters.may_wait_for(hash);
             seeded_bug!(SeriesPassesBlockedClients => let is_awaited = false);
+            seeded_bug!(SeriesLooksAtOneKey => let is_awaited = is_awaited && keys == 1);
             bytes <= SERIES_BYTES_MAX && !is_awaited && may_lock(shared, keys)
         };
         let count = requests.iter().take(SERIES_COMMANDS_MAX).take_while(is_part).count();

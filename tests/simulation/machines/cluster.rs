@@ -342,7 +342,9 @@ impl Cluster {
             },
         };
         let is_standalone = self.layout.is_standalone;
-        let shards = ShardCount::new(if is_standalone { 16 } else { 4 }).expect("it is a power of two");
+        // With few shards, workers meet often. With many, a series of pipelined commands may have several keys.
+        let shards = if is_standalone { [16, 16, 512][fastrand::usize(..3)] } else { 4 };
+        let shards = ShardCount::new(shards).expect("it is a power of two");
         Config {
             listen: address_of(node, CLIENT_PORT),
             workers: WorkerCount::new(workers).expect("they are few"),

@@ -264,14 +264,15 @@ fn messages_arrive_in_the_order_of_their_times() {
     );
 }
 
-/// A client pushes an element and pops in one pipeline, while another is blocked on the list.
-fn pop_behind_a_push(cluster: &Rc<Cluster>) -> Verdict {
+/// A client sends the requests `before`, a push and a pop in one pipeline, while another is blocked on the list.
+fn pop_behind_a_push(cluster: &Rc<Cluster>, before: &[&[&str]]) -> Verdict {
     let (waiter, mut pusher) = (connect(cluster)?, connect(cluster)?);
     let mut pipeline = || -> std::io::Result<_> {
         waiter.post(&[&["BLPOP", "jobs", "0"]])?;
         let has_one = |info: &[u8]| String::from_utf8_lossy(info).contains("\nblocked_clients:1");
         while !matches!(pusher.call(&["INFO", "clients"])?, Reply::Bulk(info) if has_one(&info)) {}
-        pusher.post(&[&["RPUSH", "jobs", "first"], &["LPOP", "jobs"]])?;
+        pusher.post(&[before, &[&["RPUSH", "jobs", "first"], &["LPOP", "jobs"]]].concat())?;
+        before.iter().try_for_each(|_| pusher.reply().map(drop))?;
         Ok([pusher.reply()?, pusher.reply()?])
     };
     match pipeline().map_err(|error| error.to_string())? {
@@ -282,11 +283,11 @@ fn pop_behind_a_push(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_pipeline_takes_nothing_from_a_blocked_client() {
-    holds_and_finds(
-        pop_behind_a_push,
-        SeededBug::SeriesPassesBlockedClients,
-        "a pop has passed a blocked client",
-    );
+    let fault = "a pop has passed a blocked client";
+    holds_and_finds(|cluster| pop_behind_a_push(cluster, &[]), SeededBug::SeriesPassesBlockedClients, fault);
+    let behind_a_hash =
+        |cluster: &Rc<Cluster>| pop_behind_a_push(cluster, &[&["HSET", "job", "state", "new"]]);
+    holds_and_finds(behind_a_hash, SeededBug::SeriesLooksAtOneKey, fault);
 }
 
 #[test]
