@@ -581,10 +581,8 @@ pub enum SeededBug {
     LaterAnswersPrepareNothing,
     /// It counts as made if one replica had nothing above it, although the plain write may have ended before it began.
     OneAnswerPrepares,
-    /// The refusal of an acceptance proves nothing after a second copy, although the replica has put off the first.
-    PutOffCountsAsRepeated,
-    /// When one replica has put off an acceptance, those that have refused it or are about to answer get it again too.
-    AllAreAskedAgain,
+    /// Refusals prove nothing after a replica has got a second copy of an acceptance, although it refuses both.
+    RepeatedRoundProvesNothing,
     /// A replica that has put off an acceptance, or does not serve, counts as one that may have accepted it.
     UnservedMayAccept,
     /// That a replica had nothing above a proposed write is forgotten in the next epoch.

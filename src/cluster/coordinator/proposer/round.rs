@@ -19,6 +19,7 @@
 mod acceptances;
 mod aside;
 mod catch_up;
+mod copies;
 mod decide;
 mod former;
 mod history;
@@ -274,6 +275,11 @@ impl Proposer {
         self.phase == Phase::Idle
     }
 
+    /// Whether the present round has asked for acceptances, and cannot get a majority of them.
+    fn is_lost(&self) -> bool {
+        self.phase == Phase::Accepting && self.acceptances.lost_at.is_some()
+    }
+
     /// Whether it is idle, and no request waits for a lock either.
     pub(super) fn is_unused(&self) -> bool {
         self.is_idle() && self.parked.is_empty()
@@ -375,8 +381,10 @@ impl Proposer {
 
     fn send<O: Effects>(&mut self, place: usize, task: ReplicaTask<'_>, env: &mut Env<'_, O>) {
         self.round.parked.remove(place);
-        self.acceptances.unserved.remove(place);
         self.round.pending.insert(place);
+        if self.phase == Phase::Accepting {
+            self.acceptances.copies.note_sent(place);
+        }
         let operation = OperationId::Proposal { slot: env.slot, round: self.round.number };
         let (remaining_ms, durable) = (env.remaining_ms, self.durable > 0);
         seeded_bug!(AcceptedBeforeSynced => let durable = false);
@@ -410,7 +418,14 @@ impl Proposer {
         let Some(place) = place else { return };
         self.note_lag(place, round, result, env.now);
         if round == self.round.number {
+            if self.phase == Phase::Accepting {
+                self.acceptances.copies.note_answer(place, result);
+            }
             if !self.round.pending.remove(place) {
+                if self.is_lost() {
+                    self.judge_acceptances(env);
+                    self.resume(env);
+                }
                 return;
             }
             self.promises.whole.remove(place);
@@ -475,7 +490,8 @@ impl Proposer {
         self.round.parked.remove(place);
         self.promises.whole.remove(place);
         self.lags.get_mut(place).into_iter().for_each(|lag| lag.link_lost(env.now));
-        if self.round.pending.remove(place) {
+        self.acceptances.copies.note_link_lost(place);
+        if self.round.pending.remove(place) || self.is_lost() {
             match self.phase {
                 Phase::Preparing => self.judge_promises(env),
                 Phase::Accepting => self.judge_acceptances(env),

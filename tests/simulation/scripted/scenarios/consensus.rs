@@ -31,8 +31,11 @@ fn acceptances_that_are_asked_for_again() -> [Vec<String>; 2] {
     increment(&mut second, &mut second_told, stage.store(n0), KEY);
     stage.deliver(&mut second, &mut second_told, &[n0, n1, n0, n1]);
     println!("the first is asked for again");
-    first.handle_timeout(Timestamp(10_000_000).after(ACCEPT_REPEATED_AFTER), &mut told);
-    stage.deliver(&mut first, &mut told, &[n0, n1].repeat(6));
+    // The second timer ends the wait for the answers that were lost.
+    for times in [1, 3] {
+        first.handle_timeout(Timestamp(10_000_000).after(times * ACCEPT_REPEATED_AFTER), &mut told);
+        stage.deliver(&mut first, &mut told, &[n0, n1].repeat(6));
+    }
     [told.told, second_told.told]
 }
 

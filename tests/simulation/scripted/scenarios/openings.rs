@@ -147,7 +147,7 @@ fn a_replica_whose_promise_is_not_used_gets_the_cell_under_a_higher_ballot() {
     assert_eq!(value.as_deref(), Some(&b"3"[..]));
 }
 
-/// After one lost race, an increment of another key is repeated, and a plain write overtakes it.
+/// After one lost race, the requests for an increment of another key are lost. A plain write overtakes their copies.
 fn races_of_two_keys() -> Vec<String> {
     let (stage, [n0, n1, n2]) = (behind(), replicas());
     let (mut proposer, mut sink) = quick_coordinator(view(n0, &replicas()), 2, 0);
@@ -155,9 +155,13 @@ fn races_of_two_keys() -> Vec<String> {
     finish(&stage, &mut proposer, &mut sink);
     increment(&mut proposer, &mut sink, stage.store(n0), b"other");
     stage.deliver(&mut proposer, &mut sink, &[n0]);
-    proposer.handle_timeout(Timestamp(10_000_000).after(ACCEPT_REPEATED_AFTER), &mut sink);
+    sink.sent.clear();
+    let repeated_at = Timestamp(10_000_000).after(ACCEPT_REPEATED_AFTER);
+    proposer.handle_timeout(repeated_at, &mut sink);
     let version = Version { stamp: Stamp::last_of(WALL), ..version(0) };
     stage.put(&[n1, n2], b"other", Cell { version, ..cell(0, b"70") });
+    finish(&stage, &mut proposer, &mut sink);
+    proposer.handle_timeout(repeated_at.after(2 * ACCEPT_REPEATED_AFTER), &mut sink);
     finish(&stage, &mut proposer, &mut sink);
     sink.told
 }

@@ -374,17 +374,16 @@ fn put_off_and_refuse(behind: &[NodeNumber], quick: &[NodeNumber]) -> Vec<String
 
 #[test]
 fn a_change_that_replicas_have_put_off_and_then_refused_is_evaluated_again() {
-    let all = || put_off_and_refuse(&replicas(), &[]);
-    differs(all, &["told 8"], SeededBug::PutOffCountsAsRepeated, &["unknown"]);
+    let [n0, n1, n2] = replicas();
+    differs(|| put_off_and_refuse(&replicas(), &[]), &["told 8"], SeededBug::UnservedMayAccept, &["unknown"]);
+    differs(|| put_off_and_refuse(&[n1, n2], &[n0]), &["told 8"], SeededBug::UnservedMayAccept, &["unknown"]);
 }
 
 #[test]
-fn only_the_replicas_that_have_put_off_a_change_are_asked_again() {
-    let [n0, n1, n2] = replicas();
-    let one_has_refused = || put_off_and_refuse(&[n1, n2], &[n0]);
-    differs(one_has_refused, &["told 8"], SeededBug::AllAreAskedAgain, &["unknown"]);
-    let one_has_not_answered = || put_off_and_refuse(&[n0, n1], &[]);
-    differs(one_has_not_answered, &["told 8"], SeededBug::AllAreAskedAgain, &["unknown"]);
+fn a_change_is_evaluated_again_if_a_slow_replica_refuses_both_its_copies() {
+    let [n0, n1, _] = replicas();
+    let one_is_slow = || put_off_and_refuse(&[n0, n1], &[]);
+    differs(one_is_slow, &["told 8"], SeededBug::RepeatedRoundProvesNothing, &["unknown"]);
 }
 
 #[test]

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 
 use super::super::Change;
+use super::copies::Copies;
 use super::{Proposer, RoundReplies};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
@@ -23,16 +24,14 @@ use crate::types::{Timestamp, Version};
 #[derive(Default)]
 pub(super) struct Acceptances {
     pub(super) given: Set,
-    /// Replicas that were asked, and those that will never accept it: they hold or have promised something higher, or
-    /// had no memory for the only copy.
+    /// Replicas that were asked, and those that will not accept it: they hold or have promised something higher, or
+    /// have no memory.
     pub(super) asked: Set,
     pub(super) never: Set,
     /// Replicas that refused, for good or for now; and those that had not promised the ballot, because they lack the
     /// previous cell.
     pub(super) refused: Set,
     pub(super) lagging: Set,
-    /// Replicas that could not serve the last copy that they were sent, and have stored nothing of it.
-    pub(super) unserved: Set,
     /// Replicas whose answers are not needed if the others accept.
     pub(super) spare: Set,
     /// The replica that is asked last, until it is asked: the local one, so that nothing is accepted if all others
@@ -49,11 +48,9 @@ pub(super) struct Acceptances {
     pub(super) patch: Bytes,
     /// Replicas that lack the base of the patch, and were asked again with all that they need.
     pub(super) supplied: Set,
-    /// Whether a replica was asked again before it had put the request off. It may then have accepted one copy, and
-    /// refuse the other.
-    pub(super) is_repeated: bool,
-    /// When those that had put it off were last asked again.
-    pub(super) asked_again_at: Timestamp,
+    pub(super) copies: Copies,
+    /// Since when no majority can accept. The round then waits only for the answers that may show that it had no effect.
+    pub(super) lost_at: Option<Timestamp>,
 }
 
 /// What is known of the last acceptance of the epoch before.
@@ -63,17 +60,10 @@ pub(super) struct FormerAcceptance {
     pub(super) replicas: Replicas,
     pub(super) quorum: Quorum,
     pub(super) given: Set,
-    /// Replicas that may have accepted it; `None` if any was asked twice, so that a refusal proves nothing.
-    pub(super) possible: Option<Set>,
+    pub(super) copies: Copies,
 }
 
 impl Acceptances {
-    /// Replicas that have accepted, or may do so without being asked again. That holds only if none was asked twice.
-    pub(super) fn possible(&self) -> Set {
-        seeded_bug!(UnservedMayAccept => return self.asked.without(self.never));
-        self.asked.without(self.never).without(self.unserved)
-    }
-
     /// Replicas that lack the base of the patch, and were not asked again.
     pub(super) fn unsupplied(&self) -> Set {
         if self.is_patched { self.lacking.without(self.supplied) } else { Set::default() }
@@ -167,6 +157,7 @@ impl Proposer {
         self.acceptances.held_back = self.acceptances.held_back.filter(|&last| last != place);
         if self.acceptances.tells == Some(place) {
             self.round.pending.insert(place);
+            self.acceptances.copies.note_sent(place);
             return self.leave(env);
         }
         let Some(decided_on) = self.acceptances.decided_on.filter(|_| self.acceptances.is_patched) else {
@@ -203,9 +194,6 @@ impl Proposer {
     ) {
         if !matches!(result, ReplicaResult::Accepted { .. }) {
             self.acceptances.refused.insert(place);
-            if matches!(result, ReplicaResult::Refused(_)) {
-                self.acceptances.unserved.insert(place);
-            }
             seeded_bug!(RacesUnnoticed => let result = &ReplicaResult::Summary(None));
             if names_plain_write(result) {
                 env.expect_refusals();
@@ -232,7 +220,6 @@ impl Proposer {
                 if what != Supersession::Held {
                     self.acceptances.never.insert(place);
                 }
-                seeded_bug!(HeldCountsAsRefused => self.acceptances.never.insert(place));
             }
             ReplicaResult::Summary(holds) if self.acceptances.is_patched => {
                 self.handle_other_base(place, holds.map(|holds| holds.rank));
@@ -257,8 +244,6 @@ impl Proposer {
             }
             ReplicaResult::Refused(refusal) if refusal.passes() => self.round.parked.insert(place),
             ReplicaResult::Refused(ReplicaRefusal::NotPromised) => self.acceptances.lagging.insert(place),
-            // The replica may have memory later. But if only one copy was sent, none is left that it could still
-            // accept.
             ReplicaResult::Refused(ReplicaRefusal::OutOfMemory | ReplicaRefusal::DeadCells) => {
                 env.expect_refusals();
                 self.acceptances.never.insert(place);
@@ -301,18 +286,16 @@ impl Proposer {
         self.check_invariants();
         if !self.quorum.is_met(self.acceptances.given) {
             if self.may_win(env) {
+                self.acceptances.lost_at = None;
                 return;
             }
-            let others = self.acceptances.possible();
-            let first = !self.acceptances.is_repeated;
-            seeded_bug!(LaterCopyCountsAsFirst => let first = true);
-            let is_refused = first && others.is_empty();
+            let is_refused = self.acceptances.copies.are_all_declined();
             seeded_bug!(RefusalOfOneSuffices => let is_refused = is_refused || !self.acceptances.never.is_empty());
             if is_refused {
                 // No replica has accepted it or ever will, so it does not count as an attempt.
                 self.attempts.pop();
-            } else if first && others.without(self.round.pending).is_empty() {
-                // If the remaining replicas refuse it too, it does not count as an attempt.
+            } else if self.acceptances.copies.may_all_be_declined() {
+                self.acceptances.lost_at.get_or_insert(env.now);
                 return;
             }
             return self.lose(env);

@@ -9,7 +9,6 @@ use super::acceptances::FormerAcceptance;
 use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::Set;
 use crate::message::peer::ReplicaResult;
 use crate::seeded_bug::seeded_bug;
 use crate::types::NodeNumber;
@@ -22,17 +21,15 @@ impl Proposer {
             return;
         }
         let (round, acceptances) = (&self.round, &self.acceptances);
-        let is_first = !acceptances.is_repeated && acceptances.supplied.is_empty();
-        let possible = acceptances.possible();
         let former = FormerAcceptance {
             round: round.number,
             version: round.ballot,
             replicas: self.replicas,
             quorum: self.quorum,
             given: acceptances.given,
-            possible: is_first.then_some(possible.union(acceptances.given)),
+            copies: acceptances.copies,
         };
-        if former.possible.is_some_and(Set::is_empty) {
+        if former.copies.are_all_declined() {
             self.attempts.pop();
         } else {
             self.former = Some(Box::new(former));
@@ -52,16 +49,15 @@ impl Proposer {
         self.former.take_if(|former| !is_open || last != Some(former.version));
         let Some(former) = self.former.as_mut().filter(|former| former.round == round) else { return false };
         let Some(place) = former.replicas.place_of(from) else { return false };
-        match (result, &mut former.possible) {
-            (ReplicaResult::Accepted { .. }, _) => former.given.insert(place),
-            (ReplicaResult::Refused(_), Some(possible)) => _ = possible.remove(place),
-            _ => {}
+        former.copies.note_answer(place, result);
+        if let ReplicaResult::Accepted { .. } = result {
+            former.given.insert(place);
         }
         let is_chosen = former.quorum.is_met(former.given);
         seeded_bug!(FormerMinorityCounts => let is_chosen = !former.given.is_empty());
         if is_chosen {
             self.reply_to_former(env);
-        } else if former.possible.is_some_and(Set::is_empty) {
+        } else if former.copies.are_all_declined() {
             self.attempts.pop();
         }
         true

@@ -39,9 +39,9 @@ impl Proposer {
         self.look_at_parked(env);
         let asked = matches!(self.phase, Phase::Preparing | Phase::Accepting);
         // The timer is that of the key, so the present round may have only just begun.
-        let asked_at = self.round.asked_at.max(self.acceptances.asked_again_at);
-        let is_patient = now < asked_at.after(self.patience(env));
-        if asked && self.round.parked.is_empty() && is_patient {
+        let since = self.acceptances.lost_at.unwrap_or(self.round.asked_at);
+        let asks_at_once = !self.round.parked.is_empty() && !self.is_lost();
+        if asked && !asks_at_once && now < since.after(self.patience(env)) {
             return;
         }
         self.round.hedges += 1;
@@ -51,7 +51,7 @@ impl Proposer {
             Phase::Resting if self.backs_off(env) => {}
             Phase::Resting if env.handover.is_awaited(self.hash, env.view, now) => {}
             Phase::Resting => self.prepare(env),
-            Phase::Accepting if self.abandons_round(env) => self.lose(env),
+            Phase::Accepting if self.is_lost() || self.abandons_round(env) => self.lose(env),
             Phase::Preparing if self.round.opening.only_asked().is_some() => self.prepare(env),
             Phase::Preparing => {
                 // Silent holders of the value are asked again only when every other one has been asked.
@@ -65,37 +65,21 @@ impl Proposer {
                 self.promises.whole = Set::default();
                 self.judge_promises(env);
             }
-            Phase::Accepting => self.ask_again(is_patient, env),
+            Phase::Accepting => {
+                let Acceptances { given, lacking, is_patched, .. } = self.acceptances;
+                (self.acceptances.spare, self.acceptances.tells) = (Set::default(), None);
+                let answered = if is_patched { given.union(lacking) } else { given };
+                for place in self.askable(env.view).without(answered).iter() {
+                    self.send_accept(place, env);
+                }
+                // The silent replicas have not even promised, and may be gone.
+                if is_patched && !self.quorum.is_met(self.promises.given.without(lacking).union(given)) {
+                    self.supply(env);
+                }
+                self.judge_acceptances(env);
+            }
         }
         self.resume(env);
-    }
-
-    /// Asks replicas to accept once more. If it can, it asks only those that have put the request off: after a second
-    /// copy for any other, refusals no longer prove that the round had no effect.
-    fn ask_again<O: Effects>(&mut self, is_patient: bool, env: &mut Env<'_, O>) {
-        let Acceptances { given, lacking, never, unserved, is_patched, tells, .. } = self.acceptances;
-        (self.acceptances.spare, self.acceptances.tells) = (Set::default(), None);
-        let answered = if is_patched { given.union(lacking) } else { given };
-        let mut again = self.askable(env.view).without(answered);
-        let answer_soon = if is_patient { self.round.pending } else { Set::default() };
-        let spared = never.union(unserved).union(answer_soon);
-        seeded_bug!(AllAreAskedAgain => let spared = Set::default());
-        let was_put_off =
-            again.without(spared).is_within(self.round.parked) && !is_patched && tells.is_none();
-        seeded_bug!(PutOffCountsAsRepeated => let was_put_off = false);
-        if was_put_off && !self.round.parked.is_empty() {
-            (again, self.acceptances.asked_again_at) = (again.common(self.round.parked), env.now);
-        } else {
-            self.acceptances.is_repeated |= !was_put_off || !again.is_empty();
-        }
-        for place in again.iter() {
-            self.send_accept(place, env);
-        }
-        // The silent replicas have not even promised, and may be gone.
-        if is_patched && !self.quorum.is_met(self.promises.given.without(lacking).union(given)) {
-            self.supply(env);
-        }
-        self.judge_acceptances(env);
     }
 
     /// Whether it rests until the next timer, so that a competing proposer succeeds. That is the more likely the more
@@ -106,8 +90,8 @@ impl Proposer {
         env.random.u32(..self.failures.clamp(1, 8)) > 0 && has_time
     }
 
-    /// How long the present round waits before it asks again. An acceptance waits longer: every replica has been asked,
-    /// and after a second request a refusal no longer proves that the first had no effect.
+    /// How long the present round waits before it asks again. An acceptance waits longer, because every replica has
+    /// been asked.
     fn patience<O>(&self, env: &Env<'_, O>) -> Duration {
         let CoordinatorConfig { hedge_after, timeout, .. } = *env.config;
         seeded_bug!(AnswerTimesIgnored => return hedge_after);
