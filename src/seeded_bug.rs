@@ -585,6 +585,8 @@ pub enum SeededBug {
     RepeatedRoundProvesNothing,
     /// A replica that has put off an acceptance, or does not serve, counts as one that may have accepted it.
     UnservedMayAccept,
+    /// A read or a round waits for a value whose only holder has gone since it reported the version.
+    GoneHolderAwaited,
     /// That a replica had nothing above a proposed write is forgotten in the next epoch.
     ShownEndsWithTheEpoch,
     /// A proposer that has lost its rounds may rest until the time of its changes is over.

@@ -4,6 +4,7 @@
 
 use crate::cluster::coordinator::replicas::Set;
 use crate::message::peer::Summary;
+use crate::seeded_bug::seeded_bug;
 
 /// The newest cell; `None` if no replica has one.
 #[derive(Clone, Copy, Default, Debug)]
@@ -26,6 +27,13 @@ impl Newest {
             self.holders.insert(place);
         }
         self.cell = Some(if cell.order() > newest.order() { cell } else { newest });
+    }
+
+    /// Whether no `reachable` replica is known to hold the cell. Its value cannot be fetched then, but the others may
+    /// still answer without it.
+    pub(super) fn is_out_of_reach(&self, reachable: Set) -> bool {
+        seeded_bug!(GoneHolderAwaited => return false);
+        self.holders.common(reachable).is_empty()
     }
 }
 

@@ -236,6 +236,11 @@ impl Read {
             || context.level() == Level::One && matches!(newest.kind, Kind::Value { .. });
         let is_described = self.has_collection() && !self.passes_locks;
         if is_needed && !is_described && self.held != Some(newest.rank) {
+            if self.newest.is_out_of_reach(context.replicas.reachable(env.view)) {
+                context.forget_value();
+                let Self { repairs, confirmed, passes_locks, .. } = *self;
+                return Step::Become(State::Read(Self { confirmed, passes_locks, ..Self::new(repairs) }));
+            }
             // A replica that was asked for its value may still send it; if it takes long, another holder is asked. One
             // that has just refused would refuse again, and is not asked for a while.
             let holders = self.newest.holders.without(self.refusing);

@@ -1,6 +1,8 @@
 //! Rounds whose first phase costs no message: the promises come with the change, or with the acceptances. In most
 //! scenarios the proposer's replica has missed a write.
 
+use std::sync::Arc;
+
 use annulus::cluster::coordinator::{Action, Coordinator};
 use annulus::cluster::replica::Cells;
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
@@ -10,8 +12,8 @@ use annulus::seeded_bug::SeededBug;
 use annulus::types::{Level, NodeNumber, Stamp, Timestamp, Version};
 
 use crate::scripted::stage::{
-    KEY, Sink, Stage, WALL, begin, cell, differs, increment, next_message, quick_coordinator, replicas,
-    version, view,
+    KEY, Sink, Stage, WALL, begin, cell, coordinator, differs, increment, next_message, quick_coordinator,
+    replicas, version, view,
 };
 
 /// The proposer's replica has 0, and the others have 5.
@@ -169,6 +171,31 @@ fn races_of_two_keys() -> Vec<String> {
 #[test]
 fn promises_come_first_while_plain_writes_race_with_changes() {
     differs(races_of_two_keys, &["told 6", "told 71"], SeededBug::RacesUnnoticed, &["told 6", "unknown"]);
+}
+
+/// One replica reports a write that the others lack, and stops before it has sent the value.
+fn lose_the_only_holder(ask: impl Fn(&mut Coordinator, &mut Sink, &Stage)) -> Vec<String> {
+    let (stage, [n0, n1, n2]) = (Stage::new(3), replicas());
+    stage.put(&replicas(), KEY, cell(400, b"0"));
+    stage.put(&[n1], KEY, cell(300, b"5"));
+    let (mut node, mut sink) = coordinator(view(n0, &[n0, n1]), 2, 0);
+    ask(&mut node, &mut sink, &stage);
+    stage.deliver(&mut node, &mut sink, &[n0, n1]);
+    assert!(sink.sent.iter().any(|(to, _)| *to == n1), "the value is asked for");
+    node.adopt(Arc::new(view(n0, &[n0, n2])), &mut sink);
+    node.link_lost(n1, &mut sink);
+    stage.deliver(&mut node, &mut sink, &[n0, n2].repeat(4));
+    node.handle_timeout(Timestamp(2_000_000_000), &mut sink);
+    sink.told
+}
+
+#[test]
+fn a_request_does_without_a_value_whose_only_holder_has_gone() {
+    let read = || lose_the_only_holder(|node, sink, _| begin((node, sink), KEY, Level::Quorum, Action::Get));
+    differs(read, &["reads 0"], SeededBug::GoneHolderAwaited, &["refused"]);
+    let change =
+        || lose_the_only_holder(|node, sink, stage| increment(node, sink, stage.store(replicas()[0]), KEY));
+    differs(change, &["told 1"], SeededBug::GoneHolderAwaited, &["refused"]);
 }
 
 /// The third replica lacks a write of a moment ago when it promises the ballot of a request that keeps the key. The

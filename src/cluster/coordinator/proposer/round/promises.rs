@@ -169,6 +169,9 @@ impl Proposer {
             && !self.hold(newest, env)
             && !self.hold_own_patch(newest, env)
         {
+            if self.promises.newest.is_out_of_reach(self.replicas.reachable(env.view)) {
+                return self.lose(env);
+            }
             if self.rests_for_patches(env) {
                 return;
             }
