@@ -69,8 +69,9 @@ pub const TERM_RAISES_MAX: u32 = 32;
 pub const TERM_RAISE_INTERVAL: Duration = Duration::from_secs(2);
 /// After a request to transfer leadership, a follower ignores further ones for this long.
 pub const TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
-/// A node that leaves has at least so long to finish the rounds and programs that it has begun for other nodes.
-pub const LEAVE_LASTS_MIN: Duration = Duration::from_secs(1);
+/// A node that leaves has at least so long to finish the rounds and programs that it has begun for other nodes. On a
+/// slow network, one attempt of a contended program can take more than a second.
+pub const LEAVE_LASTS_MIN: Duration = Duration::from_secs(3);
 /// Maximum number of users that operators create.
 pub const USERS_MAX: usize = 1024;
 /// Maximum total length of their names and rules, in bytes: they are written to disk with every change of the log.

@@ -15,7 +15,7 @@ use super::exchanges::{
     slow_down,
 };
 use super::{Scenario, ensure, saving};
-use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::cluster::{Cluster, Layout, Verdict, name};
 use crate::machines::operator;
 
 #[test]
@@ -183,18 +183,26 @@ fn a_proposer_that_returns_does_not_compete_with_its_deputy() {
 
 #[test]
 fn a_home_that_leaves_finishes_its_programs() {
+    const GOES_ON: &str = "the former home begins further attempts";
     let contend = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 40, 30);
         let request = |client, _| format!("{TRANSFER} {{{0}}}:from {{{0}}}:to", client % 4);
         let leave = |cluster: &Cluster| {
             cluster.sleep_ms(1_500);
-            operator::retire(cluster, fastrand::usize(1..4), "LEAVE")
+            let node = fastrand::usize(1..4);
+            cluster.served(0, &["CLUSTER", "LEAVE", &name(node)])?;
+            let [early, late] = [900, 1_500].map(|ms| {
+                cluster.sleep_ms(ms);
+                cluster.info(node, "transaction_attempts")
+            });
+            operator::retire(cluster, node, "LEAVE")?;
+            ensure(late.is_none_or(|late| Some(late) == early), GOES_ON)
         };
         exchange_beside(cluster, leave, request).map(drop)
     };
     Scenario(Layout { nodes: 4, workers: 2, has_few_promises: false, ..saving(Durability::Always) }, contend)
         .holds()
-        .finds(SeededBug::FormerHomeCompetes, ERROR)
+        .finds(SeededBug::FormerHomeCompetes, GOES_ON)
         .finds(SeededBug::LeaveEndsAtOnce, ERROR);
 }
 

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
+use annulus::config::topology::LEAVE_LASTS_MIN;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
@@ -98,7 +99,7 @@ fn a_node_that_was_removed_while_it_took_all_others_for_dead_learns_that_and_end
     Scenario(Layout { nodes: 4, ..Layout::default() }, remove_behind_its_back).holds();
 }
 
-/// A voter dies, and another one leaves before that is known.
+/// A voter dies, and the leave of another one ends before that is known.
 fn leave_beside_a_dead_voter(cluster: &Rc<Cluster>) -> Verdict {
     cluster.sleep_ms(1_000);
     let described = cluster.describe(0).ok_or("a node does not answer")?;
@@ -108,10 +109,11 @@ fn leave_beside_a_dead_voter(cluster: &Rc<Cluster>) -> Verdict {
         panic!("three vote")
     };
     let staying = (0..4).find(|node| !follows(node)).expect("one leads");
-    cluster.kill(dead);
     // The leader needs this disk to commit a report, so the next one arrives before that.
     cluster.machine(leaving, |machine| machine.disk.sync_time = Duration::from_millis(30));
     cluster.call(staying, &["CLUSTER", "LEAVE", &name(leaving)]);
+    cluster.sleep_ms(LEAVE_LASTS_MIN.as_millis() as u64 - 1_000);
+    cluster.kill(dead);
     cluster.sleep_ms(4_000);
     ensure(
         cluster.describe(staying).is_some_and(|it| it.leader.is_some()),
