@@ -587,6 +587,8 @@ pub enum SeededBug {
     UnservedMayAccept,
     /// A read or a round waits for a value whose only holder has gone since it reported the version.
     GoneHolderAwaited,
+    /// A proposer uses its promised ballot unchecked, although another node may have proposed in its place.
+    BallotOutlastsDeputy,
     /// That a replica had nothing above a proposed write is forgotten in the next epoch.
     ShownEndsWithTheEpoch,
     /// A proposer that has lost its rounds may rest until the time of its changes is over.

@@ -455,7 +455,9 @@ impl Coordinator {
             self.with_proposers(out, |proposers, env| proposers.end_before_flush(&view, env));
         }
         self.common.view = view;
-        if !same_epoch {
+        if same_epoch {
+            self.with_proposers(out, Proposers::expect_deputies);
+        } else {
             for slot in self.slots() {
                 self.with(slot, out, Operation::start_over);
             }

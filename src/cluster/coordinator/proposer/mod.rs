@@ -24,6 +24,7 @@ use crate::config::coordinator::HISTORY_BYTES_MAX;
 use crate::config::link::EXTENSION_MAX;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Proposed, ReplicaResponse, Report};
+use crate::seeded_bug::seeded_bug;
 use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 use promised_ballots::{ByHash, PromisedBallots};
@@ -242,6 +243,12 @@ impl Proposers {
         self.with_each(env, |proposer, env| {
             proposer.refuse_parked(Timestamp(u64::MAX), Cause::NoProposer, env);
         });
+    }
+
+    /// Handles another view of the same epoch, with which other nodes may propose for a while.
+    pub(super) fn expect_deputies<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        seeded_bug!(BallotOutlastsDeputy => return);
+        self.with_each(env, |proposer, _| proposer.doubt_promises());
     }
 
     /// Starts over in a new epoch.

@@ -469,6 +469,12 @@ impl Proposer {
         self.next = NextBallot { ballot: Some(ballot), given, over, ..NextBallot::default() };
     }
 
+    /// Has the local replica confirm the promised ballot before it is used. If another proposer has passed the ballot,
+    /// a replica that knows nothing of that could accept it, and the outcome would be unknown.
+    pub(super) fn doubt_promises(&mut self) {
+        self.next.until = Timestamp::default();
+    }
+
     fn forget_promises(&mut self) {
         (self.next.ballot, self.next.given, self.next.expected) = (None, Set::default(), Set::default());
     }

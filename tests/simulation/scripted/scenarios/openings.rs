@@ -198,6 +198,24 @@ fn a_request_does_without_a_value_whose_only_holder_has_gone() {
     differs(change, &["told 1"], SeededBug::GoneHolderAwaited, &["refused"]);
 }
 
+#[test]
+fn a_proposer_checks_its_promised_ballot_after_a_deputy_may_have_proposed() {
+    let [n0, n1, n2] = replicas();
+    let come_back = || {
+        let (stage, (mut proposer, mut sink)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+        finish(&stage, &mut proposer, &mut sink);
+        proposer.adopt(Arc::new(view(n0, &replicas())), &mut sink);
+        let (mut deputy, mut told) = coordinator(view(n1, &[n0, n1]), 3, 20);
+        increment(&mut deputy, &mut told, stage.store(n1), KEY);
+        stage.deliver(&mut deputy, &mut told, &[n0, n1].repeat(3));
+        increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+        stage.deliver(&mut proposer, &mut sink, &[n0, n1, n2].repeat(6));
+        sink.told
+    };
+    differs(come_back, &["told 1", "told 3"], SeededBug::BallotOutlastsDeputy, &["told 1", "unknown"]);
+}
+
 /// The third replica lacks a write of a moment ago when it promises the ballot of a request that keeps the key. The
 /// replica at the place `second` answers after the proposer's. Returns the reply, and what each one holds afterwards.
 fn promise_before_the_copy(action: Action<'_>, second: usize) -> Vec<String> {
