@@ -336,8 +336,8 @@ fn a_first_change_that_an_epoch_interrupts_is_repeated_although_a_read_had_its_b
     differs(interrupt, &["told 1"], SeededBug::OldPromiseForAbsence, &["unknown"]);
 }
 
-/// The replicas that are `behind` do not serve an acceptance, because they are in this epoch and role. Then all catch up
-/// and get a plain write. The `quick` ones refuse the acceptance before the proposer's timer, and the others after it.
+/// The replicas that are `behind` do not serve an acceptance, because they are in this `state`. Then all catch up and
+/// get a plain write. The `quick` ones refuse the acceptance before the proposer's timer, and the others after it.
 fn decline_and_refuse(
     behind: &[NodeNumber],
     state: (Epoch, ReplicaRole),

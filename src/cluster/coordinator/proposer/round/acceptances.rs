@@ -49,7 +49,7 @@ pub(super) struct Acceptances {
     /// Replicas that lack the base of the patch, and were asked again with all that they need.
     pub(super) supplied: Set,
     pub(super) copies: Copies,
-    /// Since when no majority can accept. The round then waits only for the answers that may show that it had no effect.
+    /// Since when no majority can accept. The round then only waits for answers that may show that it had no effect.
     pub(super) lost_at: Option<Timestamp>,
 }
 
