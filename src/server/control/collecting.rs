@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use crate::config::anti_entropy::{
     FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL, PATIENCE,
 };
+use crate::config::topology::LEAVE_LASTS_MIN;
 use crate::message::control::{ControlMessage, Needs};
 use crate::message::topology::NodeState;
 use crate::server::control::asking::Wanted;
@@ -124,7 +125,11 @@ impl Collecting {
     ) {
         let (own, topology) = (core.metadata.number, core.log.topology());
         if let Some((rebalance, command)) = topology.rebalance.as_ref().zip(topology.cancellation()) {
-            let is_overdue = rebalance.pending.iter().all(|node| transfers.is_overdue(*node, now));
+            // The leader holds back the end of a leave, and that time is no stall.
+            let has_leaving = topology.nodes.keys().any(|node| topology.is_leaving(*node));
+            let held_ns = if has_leaving { LEAVE_LASTS_MIN.as_nanos() as u64 } else { 0 };
+            let judged_at = Timestamp(now.0.saturating_sub(held_ns));
+            let is_overdue = rebalance.pending.iter().all(|node| transfers.is_overdue(*node, judged_at));
             if is_needy && (is_overdue || topology.paused) {
                 tracing::warn!(
                     "dead cells are near their limit, and cannot be dropped during a rebalance: asked to cancel it; \

@@ -262,7 +262,12 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
 fn whole_nodes_keep_their_promises_under_random_faults() {
     match number_in_environment("MACHINES_SEED") {
         Some(seed) => println!("{:?}", run(seed, true).unwrap_or_else(|why| panic!("{why}"))),
-        None => many("MACHINES").map_or_else(|| run_and_tell(fixed_and_fresh(60)), run_and_tell),
+        None => {
+            // Every fault must occur. The first three seeds remove a node, which is rare; the last has a node leave
+            // while dead cells need room.
+            let chosen = [77, 83, 86, 14_000_832];
+            many("MACHINES").map_or_else(|| run_and_tell(fixed_and_fresh(60).chain(chosen)), run_and_tell);
+        }
     }
 }
 
