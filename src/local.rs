@@ -16,6 +16,8 @@ use std::ops::RangeInclusive;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -357,21 +359,32 @@ pub fn workers_each(nodes: usize) -> usize {
 /// Ports outside the range for outgoing connections, so that none is taken meanwhile.
 const PORTS: RangeInclusive<u16> = 10_240..=32_000;
 
-/// This number of unused loopback addresses.
+/// This number of unused loopback addresses. A process gets a port again only after it has tried all others, so its
+/// threads do not get the port of a server that is yet to start, or to restart.
 ///
 /// # Errors
 /// If the system has none.
 pub fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
-    // All listeners stay open until all ports are known, so that the ports differ.
-    let mut listeners = Vec::new();
-    for _ in 0..PORTS.len() {
-        if listeners.len() == count {
-            break;
-        }
-        listeners.extend(TcpListener::bind((Ipv4Addr::LOCALHOST, fastrand::u16(PORTS))));
-    }
-    if listeners.len() < count {
+    // Each process begins elsewhere.
+    static TRIED: LazyLock<AtomicUsize> = LazyLock::new(|| fastrand::usize(..PORTS.len()).into());
+    let next = || PORTS.start() + (TRIED.fetch_add(1, Ordering::Relaxed) % PORTS.len()) as u16;
+    let tried = PORTS.map(|_| SocketAddr::from((Ipv4Addr::LOCALHOST, next())));
+    let free: Vec<_> = tried.filter(|address| TcpListener::bind(address).is_ok()).take(count).collect();
+    if free.len() < count {
         return Err(io::ErrorKind::AddrInUse.into());
     }
-    listeners.iter().map(TcpListener::local_addr).collect()
+    Ok(free)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::free_addresses;
+
+    #[test]
+    fn a_port_that_nobody_listens_on_yet_is_not_given_out_again() {
+        let given: BTreeSet<_> = (0..500).flat_map(|_| free_addresses(2).unwrap()).collect();
+        assert_eq!(given.len(), 1000);
+    }
 }
