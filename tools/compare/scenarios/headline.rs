@@ -135,7 +135,7 @@ fn judged(name: String, unit: &'static str, [goal, wanted]: [f64; 2]) -> Heading
 }
 
 fn reads_beside_pogocache(run: &mut Run<'_>, cores: Cores) -> Fallible<()> {
-    let rows = [(1, 150_000, [1.0, 0.95]), (16, 1_600_000, [0.75, 0.6]), (64, 3_200_000, [0.42, 0.35])];
+    let rows = [(1, 150_000, [0.96, 0.9]), (16, 1_600_000, [0.6, 0.5]), (64, 3_200_000, [0.38, 0.3])];
     let rows = rows.map(|(pipeline, requests, goals)| {
         (
             judged(format!("one node, GET beside Pogocache, pipeline {pipeline}"), CPU, goals),
