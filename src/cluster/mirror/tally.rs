@@ -34,6 +34,12 @@ impl Tally {
         self.first
     }
 
+    /// The nodes that it counts.
+    #[must_use]
+    pub fn members(&self) -> &BTreeSet<NodeNumber> {
+        &self.members
+    }
+
     /// Adopts the members after one of them was replaced.
     pub fn set_members(&mut self, members: &BTreeSet<NodeNumber>) {
         self.members.clone_from(members);

@@ -142,6 +142,9 @@ impl Leading {
         }
         self.heed_disks(host, mirror, now);
         self.commit(host, history);
+        let members = self.tally.members();
+        let fit = self.fit_followers(now).filter(|(node, _)| members.contains(node)).count();
+        host.mirror().set_members_in_step(fit + 1, members.len());
         if self.committed.is_some() {
             let (until, time) = self.tally.lease(self.beat);
             let beat = self.lease_ends.iter().find(|(end, _)| *end <= until);
@@ -205,8 +208,6 @@ impl Leading {
         host.mirror().is_durable.store(self.tally.is_durable(host.saves()), Ordering::Relaxed);
         host.shared.store.set_memory_ceiling(self.tally.memory_bytes_max());
         seeded_bug!(LimitsOfFollowersIgnored => host.shared.store.set_memory_ceiling(None));
-        let fit = self.fit_followers(now).filter(|(node, _)| mirror.members.contains(node)).count();
-        host.mirror().set_members_in_step(fit + 1, mirror.members.len());
     }
 
     /// Has the followers compare the next shard, if it is time to.

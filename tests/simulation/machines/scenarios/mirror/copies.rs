@@ -226,3 +226,26 @@ fn a_witness_that_restarts_before_its_copy_is_saved_has_its_files() {
         .holds()
         .finds(SeededBug::PreviousFilesUnmarked, "is served");
 }
+
+#[test]
+fn a_follower_counts_for_the_level_all_once_the_primary_lists_it_as_whole() {
+    let return_often = |cluster: &Rc<Cluster>| {
+        let [primary, follower, _] = roles(cluster)?;
+        let whole = || {
+            let followers = member(cluster, primary).followers;
+            followers.iter().filter(|it| it.standing == "whole" && it.position > 0).count()
+        };
+        // Each return falls elsewhere between two heartbeats.
+        for pause_ms in (100..150).step_by(10) {
+            cluster.kill(follower);
+            watch(cluster, "the follower is missed", || whole() < 2)?;
+            cluster.sleep_ms(pause_ms);
+            cluster.start(follower);
+            watch(cluster, "the follower is whole", || whole() == 2)?;
+            let reply = cluster.call(primary, &["AT", "ALL", "SET", "key", "new"]);
+            ensure(reply == Some(Reply::ok()), &format!("a write at the level all gets {reply:?}"))?;
+        }
+        Ok(())
+    };
+    Scenario(mirror(Durability::None), return_often).holds();
+}
