@@ -563,6 +563,8 @@ pub enum SeededBug {
     NewProposerHurries,
     /// A former proposer goes on with the plain writes of which replicas have copies.
     FormerProposerKeepsWrites,
+    /// A former proposer tries a request that it keeps again at once, although the key is still locked.
+    KeptRequestUnparked,
     /// A node's leave ends as soon as its keys have moved.
     LeaveEndsAtOnce,
     /// A proposer gives up on its attempt as soon as one replica reports a higher cell.

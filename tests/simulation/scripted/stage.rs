@@ -219,6 +219,8 @@ pub(crate) struct Stage {
     pub(crate) epoch: Epoch,
     pub(crate) role: ReplicaRole,
     pub(crate) wall: WallTime,
+    /// Whether durable requests are served like others. The stores have no disks, and refuse them otherwise.
+    pub(crate) syncs_at_once: bool,
 }
 
 impl Stage {
@@ -228,6 +230,7 @@ impl Stage {
             epoch: Epoch(1),
             role: ReplicaRole::Active,
             wall: WALL,
+            syncs_at_once: false,
         }
     }
 
@@ -275,9 +278,10 @@ impl Stage {
     pub(crate) fn serve(&self, node: NodeNumber, bytes: &[u8]) -> Vec<u8> {
         let limits = FrameLimits::default();
         let Ok(Split::Frame(frame)) = split_frame(bytes, &limits) else { panic!("it was encoded") };
-        let Ok(PeerMessage::ReplicaRequest(request)) = decode_peer(frame, &limits) else {
+        let Ok(PeerMessage::ReplicaRequest(mut request)) = decode_peer(frame, &limits) else {
             panic!("it is one")
         };
+        request.durable &= !self.syncs_at_once;
         let mut answer = Vec::new();
         let replica = Replica {
             epoch: self.epoch,

@@ -338,6 +338,7 @@ impl Proposer {
 
     /// Begins the next changes, as long as it is idle.
     fn resume<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        let mut queued_before = usize::MAX;
         while self.is_idle() {
             self.clean_up(env);
             let hands_over = env.handover.is_recent(env.now);
@@ -348,6 +349,8 @@ impl Proposer {
             if self.queue.is_empty() {
                 return;
             }
+            debug_assert!(self.queue.len() < queued_before, "a round that ends at once shortens the queue");
+            queued_before = self.queue.len();
             self.attempts.clear();
             self.failures = 0;
             env.remaining_ms = self.remaining_ms(env.now);

@@ -413,3 +413,46 @@ fn a_former_proposer_passes_on_a_write_of_which_replicas_have_copies() {
     };
     differs(hand_over, &["passes on 1"], SeededBug::FormerProposerKeepsWrites, &["passes on 0"]);
 }
+
+#[test]
+fn a_former_proposer_lets_a_write_that_it_keeps_wait_for_a_lock() {
+    let [_, n1, n2] = replicas();
+    let hand_over = || {
+        let (mut stage, (mut deputy, mut told)) = (Stage::new(3), coordinator(view(n1, &[n1, n2]), 2, 0));
+        stage.syncs_at_once = true;
+        let written = cell(400, b"1");
+        stage.put(&replicas(), KEY, written);
+        increment(&mut deputy, &mut told, stage.store(n1), KEY);
+        stage.deliver(&mut deputy, &mut told, &[n1, n2].repeat(2));
+        let version = Version { stamp: Stamp::at(WallTime(WALL.0 + 1)), writer: WriterId(9).of_ballots() };
+        stage.put(&replicas(), KEY, Cell { version, content: Content::string(b"2", Some(WallTime::LOCKED)) });
+        // Only the deputy knows that the increment has built on this write, which still needs a round for the disks.
+        let proposal = Proposal {
+            operation: OperationId::Operation { slot: 0, round: 0 },
+            epoch: Epoch(1),
+            remaining_ms: 1000,
+            key: KEY,
+            report: None,
+            proposed: Proposed::Write { content: written.content, above: written.version },
+            durable: true,
+        };
+        deputy.propose(ClientTag(0), None, stage.store(n1).hash(KEY), &proposal, &mut told);
+        let mut next = view(n1, &replicas());
+        (next.epoch, stage.epoch) = (Epoch(2), Epoch(2));
+        deputy.expect_handover(Timestamp(1));
+        deputy.adopt(Arc::new(next), &mut told);
+        stage.deliver(&mut deputy, &mut told, &replicas().repeat(4));
+        told.told.push(format!("{} messages while it waits", told.sent.len() + told.proposed.len()));
+        let unlocked = Version { stamp: Stamp::at(WallTime(WALL.0 + 50)), ..version };
+        stage.put(&replicas(), KEY, Cell { version: unlocked, content: Content::string(b"3", None) });
+        let due = deputy.next_timeout().expect("a request waits");
+        deputy.observe(due, WallTime(WALL.0 + 100));
+        deputy.handle_timeout(due, &mut told);
+        stage.deliver(&mut deputy, &mut told, &replicas().repeat(4));
+        told.told
+    };
+    // An assertion stops a proposer that would go round without end.
+    let watched = || std::panic::catch_unwind(hand_over).unwrap_or_else(|_| vec!["spins".into()]);
+    let right = ["told 2", "0 messages while it waits", "written"];
+    differs(watched, &right, SeededBug::KeptRequestUnparked, &["spins"]);
+}

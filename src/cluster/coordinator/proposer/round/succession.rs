@@ -23,7 +23,12 @@ impl Proposer {
         if self.replicas.proposer(env.view).is_none_or(|node| node == env.view.own) {
             return;
         }
+        // A parked request that stays must go on waiting, or it would be parked and taken back without end.
+        let (kept, leaving) = std::mem::take(&mut self.parked).into_iter().partition(|it| self.must_keep(it));
+        self.parked = leaving;
         self.unpark();
+        self.parked = kept;
+        seeded_bug!(KeptRequestUnparked => self.unpark());
         let mut place = 0;
         while let Some(change) = self.queue.get(place) {
             if self.must_keep(change) {
