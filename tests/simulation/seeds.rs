@@ -2,12 +2,18 @@
 //!
 //! Invariant: the output names each failing seed and how to repeat it, and contains the range of random seeds.
 
+use std::io::Write;
 use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
 
 /// A run of many seeds ends when so many have failed.
 const BROKEN_MAX: usize = 12;
+
+/// A seed needs a few seconds of real time at most. After so many, it is taken to loop without end.
+const SEED_SECONDS_MAX: u32 = 300;
 
 /// The combined counters of several runs.
 pub(crate) trait Total: Default + Send {
@@ -48,6 +54,31 @@ impl Drop for Running<'_> {
     }
 }
 
+/// Runs `run`, and calls `overdue` on another thread if that takes more than `seconds`. They are counted one by one, so
+/// that the time for which the process was suspended is left out.
+fn with_limit<R>(seconds: u32, overdue: impl FnOnce() + Send, run: impl FnOnce() -> R) -> R {
+    std::thread::scope(|scope| {
+        let (_runs, ended) = channel::<()>();
+        scope.spawn(move || {
+            if (0..seconds)
+                .all(|_| ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout))
+            {
+                overdue();
+            }
+        });
+        run()
+    })
+}
+
+/// Ends the process, since a thread cannot be stopped. The test harness would lose what `println!` has written.
+fn end_for(name: &str, seed: u64) {
+    let text = format!(
+        "seed {seed} has not ended after {SEED_SECONDS_MAX} s\n{name}_SEED={seed} shows what happened\n"
+    );
+    _ = std::io::stderr().write_all(text.as_bytes());
+    std::process::exit(1);
+}
+
 /// Runs seeds on all cores. Returns their number and combined counters. `name` is the prefix of the environment
 /// variables.
 ///
@@ -64,7 +95,7 @@ pub(crate) fn hold<T: Total>(
         while !stop.load(Ordering::Relaxed) {
             let Some(seed) = seeds.lock().expect("no thread panics with it").next() else { break };
             let running = Running(name, seed);
-            let (counted, why) = run(seed);
+            let (counted, why) = with_limit(SEED_SECONDS_MAX, || end_for(name, seed), || run(seed));
             drop(running);
             let mut total = total.lock().expect("no thread panics with it");
             total.0 += 1;
@@ -91,4 +122,13 @@ pub(crate) fn hold<T: Total>(
 pub(crate) fn cpu_seconds() -> f64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
+
+#[test]
+fn only_a_run_that_exceeds_its_limit_is_reported() {
+    let (report, reported) = channel();
+    let overdue = || report.send(()).expect("it is awaited");
+    with_limit(SEED_SECONDS_MAX, overdue, || ());
+    assert!(reported.try_recv().is_err());
+    assert_eq!(with_limit(1, overdue, || reported.recv_timeout(Duration::from_secs(60))), Ok(()));
 }
