@@ -296,7 +296,7 @@ impl Nodes {
             let settled = cluster.open && cluster.rebalance.is_none() && cluster.leader.is_some();
             let is_ready = cluster.mirror.as_ref().is_none_or(|it| {
                 // A follower is ready a moment before its primary knows that, which the level `all` needs.
-                let known = it.own.followers.iter().filter(|it| it.standing == "whole" && it.position > 0);
+                let known = it.own.followers.iter().filter(|it| it.is_in_step());
                 let knows_all = !it.own.is_primary || known.count() + 1 >= names.len();
                 it.own.is_ready && cluster.primary().is_some() && knows_all
             });

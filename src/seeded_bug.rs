@@ -467,6 +467,8 @@ pub enum SeededBug {
     PassedRequestRepeated,
     /// A primary ignores the memory limits of its followers.
     LimitsOfFollowersIgnored,
+    /// A primary counts the followers that are in step only when it sends a heartbeat.
+    FollowersCountedAtBeats,
     /// A primary with too much that is not committed does not make the group that completes a follower's copy.
     CopyWaitsForCommit,
     /// The files to which a member returns, after a restart while it saved a copy, do not say that they are whole.

@@ -56,7 +56,7 @@ impl Survey {
     /// Whether a node is a whole follower of the primary, by the word of both.
     pub(super) fn follows(&self, node: &ClusterNode) -> bool {
         self.members.get(&node.name).is_some_and(|member| member.is_ready)
-            && self.follower(&node.name).is_some_and(|follower| follower.standing == "whole")
+            && self.follower(&node.name).is_some_and(FollowerDescription::is_in_step)
     }
 
     pub(super) fn lags(&self, node: &ClusterNode) -> bool {

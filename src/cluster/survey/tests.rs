@@ -148,6 +148,7 @@ fn mirror(count: u16) -> Survey {
     let follower = |name: &String| FollowerDescription {
         name: name.clone(),
         standing: "whole".into(),
+        position: 1,
         ..Default::default()
     };
     survey.members = members.iter().map(|name| (name.clone(), whole.clone())).collect();
@@ -167,12 +168,13 @@ fn member<'s>(survey: &'s mut Survey, name: &str) -> &'s mut MemberDescription {
 #[test]
 fn no_member_of_three_may_stop_while_another_is_out_of_step_in_any_way() {
     type Trouble = (&'static str, fn(&mut Survey));
-    let troubles: [Trouble; 7] = [
+    let troubles: [Trouble; 8] = [
         ("node_unreachable", |survey| _ = (survey.reports.remove("n2"), survey.members.remove("n2"))),
         ("node_not_serving", |survey| report(survey, "n2").state = "stopping".into()),
         ("follower_not_whole", |survey| member(survey, "n2").standing = "forgetful".into()),
         ("follower_lagging", |survey| member(survey, "n2").is_ready = false),
         ("follower_lagging", |survey| _ = member(survey, "n1").followers.remove(0)),
+        ("follower_lagging", |survey| member(survey, "n1").followers[0].position = 0),
         ("follower_lagging", |survey| member(survey, "n1").followers[0].lag_ms = 2000),
         ("follower_lagging", |survey| member(survey, "n1").followers[0].lag_bytes = 1 << 30),
     ];

@@ -60,6 +60,14 @@ pub struct FollowerDescription {
     pub lag_ms: u64,
 }
 
+impl FollowerDescription {
+    /// Whether it is whole and has confirmed a group, which the level `all` needs.
+    #[must_use]
+    pub fn is_in_step(&self) -> bool {
+        self.standing == "whole" && self.position > 0
+    }
+}
+
 impl MemberDescription {
     /// Whether it has every change up to its position.
     #[must_use]

@@ -142,9 +142,7 @@ impl Leading {
         }
         self.heed_disks(host, mirror, now);
         self.commit(host, history);
-        let members = self.tally.members();
-        let fit = self.fit_followers(now).filter(|(node, _)| members.contains(node)).count();
-        host.mirror().set_members_in_step(fit + 1, members.len());
+        self.count_members_in_step(host, now);
         if self.committed.is_some() {
             let (until, time) = self.tally.lease(self.beat);
             let beat = self.lease_ends.iter().find(|(end, _)| *end <= until);
@@ -166,6 +164,14 @@ impl Leading {
             self.choose_prompt(mirror);
         }
         self.send_to(host, history, if flushes { Audience::All } else { Audience::Prompt });
+    }
+
+    /// Tells the workers how many members can take a write at the level `all`.
+    fn count_members_in_step(&self, host: &Host, now: Timestamp) {
+        seeded_bug!(FollowersCountedAtBeats => if now != self.beat.sent { return });
+        let members = self.tally.members();
+        let fit = self.fit_followers(now).filter(|(node, _)| members.contains(node)).count();
+        host.mirror().set_members_in_step(fit + 1, members.len());
     }
 
     /// Refuses values while a majority needs a follower whose disk is full. They would use up the space that it keeps

@@ -233,7 +233,7 @@ fn a_follower_counts_for_the_level_all_once_the_primary_lists_it_as_whole() {
         let [primary, follower, _] = roles(cluster)?;
         let whole = || {
             let followers = member(cluster, primary).followers;
-            followers.iter().filter(|it| it.standing == "whole" && it.position > 0).count()
+            followers.iter().filter(|it| it.is_in_step()).count()
         };
         // Each return falls elsewhere between two heartbeats.
         for pause_ms in (100..150).step_by(10) {
@@ -247,5 +247,7 @@ fn a_follower_counts_for_the_level_all_once_the_primary_lists_it_as_whole() {
         }
         Ok(())
     };
-    Scenario(mirror(Durability::None), return_often).holds();
+    Scenario(mirror(Durability::None), return_often)
+        .holds()
+        .finds(SeededBug::FollowersCountedAtBeats, "a write at the level all gets");
 }
