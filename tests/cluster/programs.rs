@@ -48,7 +48,8 @@ fn the_node_of_the_client_judges_and_logs_as_a_standalone_node_does() {
 
 #[test]
 fn a_cluster_replies_as_a_standalone_node_does() {
-    let cluster = Cluster::start_with_options(5, &PATIENT);
+    // A script runs into this limit. To fill the default of 1 GiB can take longer than a client waits.
+    let cluster = Cluster::start_with_options(5, &[PATIENT, ["--program-memory-max", "64MiB"]].concat());
     converse(&mut cluster.resp(0), TRANSACTIONS);
     converse(&mut cluster.resp(1), SCRIPTS);
     watches_notice_every_write(&mut cluster.resp(2), &mut cluster.resp(3));
