@@ -9,7 +9,7 @@ use annulus::config::{KEY_BYTES_MAX, ShardCount, VALUE_BYTES_MAX_DEFAULT};
 use annulus::message::Refusal;
 use annulus::protocol::FrameLimits;
 use annulus::types::Version;
-use support::harness::{Client, Reply, assert_serves, node};
+use support::harness::{Client, DEADLINE, Reply, assert_serves, node};
 
 #[test]
 fn a_value_is_replaced_only_if_it_is_the_one_expected() {
@@ -311,7 +311,7 @@ fn a_batch_of_scans_is_bounded_by_its_frame() {
         assert_eq!(resp.call(&[&b"SET"[..], &key, b""]), Reply::ok());
     }
     let limits = FrameLimits { frame_bytes_max: 1 << 30, ..FrameLimits::default() };
-    let options = ClientOptions { limits, ..ClientOptions::default() };
+    let options = ClientOptions { limits, read_timeout: Some(DEADLINE), ..ClientOptions::default() };
     let mut client = NativeClient::connect_with(node.address(), options).unwrap();
     let mut batch = client.batch();
     for _ in 0..100 {
