@@ -12,6 +12,9 @@ use crate::script::state::Stack;
 /// The slot of the third argument of `gsub`.
 const REPLACEMENT: Slot = 3;
 
+/// What Lua allocates for a string beyond its text: a header, and a zero byte.
+const STRING_OVERHEAD_BYTES: usize = 25;
+
 pub(super) fn fill(stack: &Stack<'_>, table: Slot) {
     stack.set_functions(
         table,
@@ -176,9 +179,10 @@ fn put_replacement(
 fn rep(stack: &Stack<'_>) -> Outcome {
     let text = stack.bytes_argument(1)?;
     let count = usize::try_from(stack.integer_argument(2)?).unwrap_or(0);
-    let length = text.len().saturating_mul(count);
-    stack.charge(length)?;
-    stack.release(length);
+    // Lua's copy must fit, or the run would be stopped only after the string has been built and copied.
+    let copy_bytes = text.len().saturating_mul(count).saturating_add(STRING_OVERHEAD_BYTES);
+    stack.charge(copy_bytes)?;
+    stack.release(copy_bytes);
     stack.push_bytes(&text.repeat(count));
     Ok(1)
 }

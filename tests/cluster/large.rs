@@ -185,10 +185,7 @@ fn changes_of_long_values_take_a_few_times_their_length_of_memory() {
     }
     clients.iter_mut().for_each(|client| assert!(matches!(client.reply(), Reply::Integer(_))));
     for (node, before) in before.into_iter().enumerate() {
-        let status = std::fs::read_to_string(process(node) + "/status").unwrap();
-        let most = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-        let most = most.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10;
-        let grown = most.saturating_sub(before);
+        let grown = cluster.nodes[node].peak_resident_bytes().saturating_sub(before);
         println!("node {node}: {} MiB more at most", grown >> 20);
         assert!(grown <= 4 * CHANGES * LIMIT, "node {node}: {} MiB", grown >> 20);
     }

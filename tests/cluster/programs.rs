@@ -48,8 +48,7 @@ fn the_node_of_the_client_judges_and_logs_as_a_standalone_node_does() {
 
 #[test]
 fn a_cluster_replies_as_a_standalone_node_does() {
-    // A script runs into this limit. To fill the default of 1 GiB can take longer than a client waits.
-    let cluster = Cluster::start_with_options(5, &[PATIENT, ["--program-memory-max", "64MiB"]].concat());
+    let cluster = Cluster::start_with_options(5, &PATIENT);
     converse(&mut cluster.resp(0), TRANSACTIONS);
     converse(&mut cluster.resp(1), SCRIPTS);
     watches_notice_every_write(&mut cluster.resp(2), &mut cluster.resp(3));

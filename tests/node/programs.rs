@@ -362,6 +362,21 @@ fn a_transaction_beyond_its_limit_is_refused_and_not_kept() {
 }
 
 #[test]
+fn a_string_beyond_the_limit_of_a_script_is_refused_before_it_is_built() {
+    const LIMIT: usize = 128 << 20;
+    let process = Process::start(&["--program-memory-max", &LIMIT.to_string()]);
+    let (mut client, before) = (Client::connect(process.address), process.peak_resident_bytes());
+    // Lua keeps 25 bytes beside the text of a string.
+    for length in [LIMIT + 1, LIMIT, LIMIT - 24] {
+        let script = format!("EVAL|return #string.rep('x', {length})|0");
+        converse(&mut client, &[(&script, "-ERR nothing was changed")]);
+        let grown = process.peak_resident_bytes().saturating_sub(before);
+        assert!(grown < LIMIT / 2, "the node grew by {} MiB for {length} bytes", grown >> 20);
+    }
+    converse(&mut client, &[("EVAL|return #string.rep('x', 100000000)|0", ":100000000")]);
+}
+
+#[test]
 fn transactions_and_loaded_scripts_survive_a_kill() {
     let directory = Directory::new("programs");
     let process = directory.start("always");
