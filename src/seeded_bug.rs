@@ -487,6 +487,8 @@ pub enum SeededBug {
     BuiltOnWriteStoredAgain,
     /// A proposer takes a round for each plain write.
     EachWriteHasItsRound,
+    /// A proposer moves later requests ahead of a waiting one again and again.
+    OvertakenWithoutBound,
     /// A flush ends the writes of all databases.
     FlushEndsAllWrites,
     /// A link on which an answer is late counts as silent, without a heartbeat that would tell.

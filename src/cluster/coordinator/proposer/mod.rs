@@ -71,6 +71,8 @@ struct Change {
     /// Whether it has met a lock, and whether it then asked for the next one.
     has_waited: bool,
     locks: bool,
+    /// Whether later requests were moved ahead of it, to share a round.
+    is_overtaken: bool,
 }
 
 impl Change {
@@ -187,6 +189,7 @@ impl Proposers {
             deadline: wanted.deadline,
             latest: wanted.deadline.after(EXTENSION_MAX),
             has_waited: false,
+            is_overtaken: false,
             locks: false,
         };
         let was_unused = self.with(slot, env, |proposer, env| {

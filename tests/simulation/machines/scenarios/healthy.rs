@@ -46,6 +46,19 @@ fn the_writes_and_reads_of_a_hot_key_share_their_rounds() {
 }
 
 #[test]
+fn changes_that_need_a_round_each_do_not_starve_a_plain_write() {
+    let write_between_changes = |cluster: &Rc<Cluster>| {
+        slow_down(cluster, 20, 0);
+        let request = |_: &_, client, number| match client {
+            0 => format!("SET hot {number}"),
+            _ => "EVAL redis.call('INCR',KEYS[1])~return~string.rep('x',65536) 1 hot".into(),
+        };
+        exchange(cluster, (7, 20), request).map(drop)
+    };
+    Scenario(Layout::default(), write_between_changes).holds().finds(SeededBug::OvertakenWithoutBound, ERROR);
+}
+
+#[test]
 fn a_proposer_whose_answer_takes_long_is_not_taken_for_silent() {
     let count = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 1, 170);

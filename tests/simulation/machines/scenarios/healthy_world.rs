@@ -205,12 +205,16 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     println!("{seeds} seeds of healthy rings: {requests} requests, and no error");
 }
 
+/// A seed in which transactions lock a key one after the other, while a plain write waits for it.
+const SERIES_OF_LOCKS: u64 = 23_002_237;
+
 #[test]
 fn hot_keys_of_a_healthy_ring_give_no_error() {
     match number_in_environment("HEALTHY_SEED") {
         Some(seed) => {
             _ = simulate(seed, true, random_layout, use_hot_keys).unwrap_or_else(|why| panic!("{why}"));
         }
-        None => many("HEALTHY").map_or_else(|| run_and_tell(fixed_and_fresh(10)), run_and_tell),
+        None => many("HEALTHY")
+            .map_or_else(|| run_and_tell(fixed_and_fresh(10).chain([SERIES_OF_LOCKS])), run_and_tell),
     }
 }

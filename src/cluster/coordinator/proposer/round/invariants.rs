@@ -68,6 +68,7 @@ mod tests {
                     deadline,
                     latest,
                     has_waited: false,
+                    is_overtaken: false,
                     locks: false,
                 }
             };

@@ -34,6 +34,25 @@ impl Change {
     }
 }
 
+/// Moves the requests forward that can share a round with the first one, unless that would overtake a request for the
+/// second time. A steady stream of one kind, such as the locks of transactions, would otherwise starve the others.
+fn sort_by_kind(requests: &mut [Change]) {
+    let begins_with_change = requests.first().is_some_and(|it| matches!(it.proposed, Proposed::Change(_)));
+    // Reads need no place in a round: they get the cell that it stores.
+    let waits = |request: &Change| match request.proposed {
+        Proposed::Change(_) => !begins_with_change,
+        Proposed::Write { .. } => begins_with_change,
+        Proposed::Confirm => true,
+    };
+    let Some(last) = requests.iter().rposition(|it| !waits(it)) else { return };
+    let would_starve = requests[..last].iter().any(|it| waits(it) && it.is_overtaken);
+    seeded_bug!(OvertakenWithoutBound => let would_starve = false);
+    if !would_starve {
+        requests[..last].iter_mut().filter(|it| waits(it)).for_each(|it| it.is_overtaken = true);
+        requests.sort_by_key(waits);
+    }
+}
+
 impl Proposer {
     /// Remembers the plain write on which a successful round was based, as long as that may be handed over.
     pub(super) fn note_built_on<O>(&mut self, version: Version, env: &Env<'_, O>) {
@@ -75,14 +94,7 @@ impl Proposer {
             }
         }
         seeded_bug!(EachWriteHasItsRound => return);
-        let begins_with_change =
-            self.queue.front().is_some_and(|it| matches!(it.proposed, Proposed::Change(_)));
-        // Reads need no place in a round: they get the cell that it stores.
-        self.queue.make_contiguous()[..place].sort_by_key(|it| match it.proposed {
-            Proposed::Change(_) => !begins_with_change,
-            Proposed::Write { .. } => begins_with_change,
-            Proposed::Confirm => true,
-        });
+        sort_by_kind(&mut self.queue.make_contiguous()[..place]);
         self.prepared_for = 0;
         let writes = self.queue.iter().take(place).take_while(|it| it.is_write());
         self.highest = writes.map(|it| it.proposed.above()).fold(self.highest, Ord::max);
