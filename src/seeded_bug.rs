@@ -565,6 +565,10 @@ pub enum SeededBug {
     FormerProposerCompetes,
     /// A node that has taken over a key begins its first round at once.
     NewProposerHurries,
+    /// The pause of a new proposer counts against the time of its requests.
+    HandoverTakesTimeOfRequests,
+    /// A node that has passed a request on does not tell its sender that the deadline was extended.
+    ExtensionNotPassedBack,
     /// A former proposer goes on with the plain writes of which replicas have copies.
     FormerProposerKeepsWrites,
     /// A former proposer tries a request that it keeps again at once, although the key is still locked.

@@ -260,6 +260,9 @@ impl Forward {
             ReplicaResult::Proposal(ProposalOutcome::Extended { remaining_ms }) => {
                 self.extensions += 1;
                 context.extended_ms = Some(remaining_ms);
+                // A former proposer has passed the request on, and the node that sent it there waits too.
+                seeded_bug!(ExtensionNotPassedBack => return Step::Wait);
+                env.out.extend(context.client(), remaining_ms);
                 Step::Wait
             }
             ReplicaResult::Summary(Some(written))

@@ -314,7 +314,10 @@ impl Proposer {
         self.queue.front().map_or(0, |front| front.remaining_ms(now))
     }
 
-    pub(super) fn enqueue<O: Effects>(&mut self, change: Change, env: &mut Env<'_, O>) {
+    pub(super) fn enqueue<O: Effects>(&mut self, mut change: Change, env: &mut Env<'_, O>) {
+        if env.handover.is_recent(env.now) {
+            self.make_up_for_handover(&mut change, env);
+        }
         if self.is_unused() {
             self.busy = env.next_round();
             if self.epoch != env.view.epoch {

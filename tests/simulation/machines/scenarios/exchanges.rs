@@ -115,7 +115,7 @@ pub(super) fn pass_token(cluster: &Cluster, client: usize, number: usize) -> Str
 pub(super) fn exchange_beside(
     cluster: &Rc<Cluster>,
     trouble: fn(&Cluster) -> Verdict,
-    request: fn(usize, usize) -> String,
+    request: impl Fn(usize, usize) -> String + Copy + 'static,
 ) -> Verdict<Vec<Exchange>> {
     let (own, ended) = (Rc::clone(cluster), Rc::new(Cell::new(None)));
     let ends = Rc::clone(&ended);

@@ -18,6 +18,9 @@ use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};
 use crate::machines::operator;
 
+/// A change of one key whose reply is so long that it ends its round.
+const INCR_IN_OWN_ROUND: &str = "EVAL redis.call('INCR',KEYS[1])~return~string.rep('x',65536) 1";
+
 #[test]
 fn an_acceptance_that_is_slow_is_waited_for() {
     let count = |cluster: &Rc<Cluster>| {
@@ -51,11 +54,28 @@ fn changes_that_need_a_round_each_do_not_starve_a_plain_write() {
         slow_down(cluster, 20, 0);
         let request = |_: &_, client, number| match client {
             0 => format!("SET hot {number}"),
-            _ => "EVAL redis.call('INCR',KEYS[1])~return~string.rep('x',65536) 1 hot".into(),
+            _ => format!("{INCR_IN_OWN_ROUND} hot"),
         };
         exchange(cluster, (7, 20), request).map(drop)
     };
     Scenario(Layout::default(), write_between_changes).holds().finds(SeededBug::OvertakenWithoutBound, ERROR);
+}
+
+#[test]
+fn requests_that_have_waited_long_outlast_the_change_of_their_proposer() {
+    let queue_beside_join = |cluster: &Rc<Cluster>| {
+        slow_down(cluster, 64, 0);
+        let join = |cluster: &Cluster| {
+            cluster.start(3);
+            cluster.wait_until_healthy()
+        };
+        let key = fastrand::u8(..);
+        exchange_beside(cluster, join, move |_, _| format!("{INCR_IN_OWN_ROUND} hot:{key}")).map(drop)
+    };
+    Scenario(Layout::default(), queue_beside_join)
+        .holds()
+        .finds(SeededBug::HandoverTakesTimeOfRequests, ERROR)
+        .finds(SeededBug::ExtensionNotPassedBack, ERROR);
 }
 
 #[test]

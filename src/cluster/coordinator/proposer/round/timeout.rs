@@ -1,7 +1,7 @@
 //! Timeouts of a proposer.
 //!
 //! Invariant: each change gets an outcome by its deadline. The deadline of the present change is extended, within a
-//! bound, while a long message of it is in transfer, or while a helper evaluates it.
+//! bound, while a long message of it is in transfer, or while a helper evaluates it. A handover extends all.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::config::CoordinatorConfig;
-use crate::config::coordinator::{ACCEPT_REPEATED_AFTER, HEDGES_IN_TIMEOUT};
+use crate::config::coordinator::{ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT};
 use crate::config::link::{LONG_VALUE_BYTES_MIN, UNANSWERED_TENTHS};
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::OperationId;
@@ -135,13 +135,31 @@ impl Proposer {
 
     /// Gives the present change so much `time` from now on, within its bound.
     pub(super) fn extend_by<O: Effects>(&mut self, time: Duration, env: &mut Env<'_, O>) {
-        let Some(front) = self.queue.front_mut() else { return };
-        let deadline = env.now.after(time).min(front.latest);
-        if deadline > front.deadline {
-            front.deadline = deadline;
-            let remaining_ms = front.remaining_ms(env.now);
-            env.out.extend(front.client, remaining_ms);
+        if let Some(remaining_ms) = self.queue.front_mut().and_then(|front| front.extend_by(time, env)) {
             env.remaining_ms = remaining_ms;
         }
+    }
+
+    /// Gives a request that arrives in the pause of a new proposer its whole time after that pause. It may have waited
+    /// at the former proposer too.
+    #[cold]
+    pub(super) fn make_up_for_handover<O: Effects>(&self, change: &mut Change, env: &mut Env<'_, O>) {
+        seeded_bug!(HandoverTakesTimeOfRequests => return);
+        if env.handover.is_awaited(self.hash, env.view, env.now) {
+            change.extend_by(HANDOVER_PAUSE + env.config.timeout, env);
+        }
+    }
+}
+
+impl Change {
+    /// Gives it so much `time` from now on, within its bound. Returns its remaining time if that has grown.
+    fn extend_by<O: Effects>(&mut self, time: Duration, env: &mut Env<'_, O>) -> Option<u16> {
+        let deadline = env.now.after(time).min(self.latest);
+        (deadline > self.deadline).then(|| {
+            self.deadline = deadline;
+            let remaining_ms = self.remaining_ms(env.now);
+            env.out.extend(self.client, remaining_ms);
+            remaining_ms
+        })
     }
 }
