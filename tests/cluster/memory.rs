@@ -324,9 +324,9 @@ fn a_full_cluster_removes_a_key_although_the_write_behind_the_removal_is_refused
     (0..3).for_each(|node| {
         assert_eq!(cluster.resp(node).call(&["CONFIG", "SET", "maxmemory", "16MiB"]), Reply::ok());
     });
-    assert!(client.call(&["SET", "other", "v"]).error().starts_with("OOM"));
-    let mut removed = 1;
     // A write that was sent twice to a late replica ends as unknown, even if both copies are refused.
+    wait_until("the cluster is full", || client.call(&["SET", "other", "v"]).error().starts_with("OOM"));
+    let mut removed = 1;
     wait_until("the write is refused", || {
         client.send(&[request(&["DEL", "key"]), request(&["SET", "key", &"v".repeat(2000)])].concat());
         assert_eq!(client.reply(), Reply::Integer(std::mem::take(&mut removed)));
