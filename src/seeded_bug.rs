@@ -493,6 +493,8 @@ pub enum SeededBug {
     FlushEndsAllWrites,
     /// A link on which an answer is late counts as silent, without a heartbeat that would tell.
     SilenceNotProbed,
+    /// A worker that has stood still takes that time for the silence of other nodes.
+    OwnPauseCountsAsSilence,
     /// A node whose disk hangs answers heartbeats, and so stays the proposer of its keys.
     HeartbeatPassesDisk,
     /// A reader writes a fresh cell back to a replica whose promise awaits an acceptance.

@@ -1,7 +1,8 @@
 //! Detects links whose other end does not answer.
 //!
 //! Invariant: on a link whose other end sends answers, one is always expected sooner or later, because an idle link
-//! gets a heartbeat. Silence is measured from the first unanswered message, and not while a long message is being sent.
+//! gets a heartbeat. Silence is measured from the first unanswered message, and not while a long message is being sent
+//! or this end stands still.
 
 use std::time::Duration;
 
@@ -54,6 +55,13 @@ impl LinkLiveness {
     /// Notes that the other end is receiving a long message, of which a socket holds only some parts.
     pub fn note_taking(&mut self, now: Timestamp) {
         self.silent_since = self.silent_since.map(|_| now);
+    }
+
+    /// Notes that this end has not run for so long. Its messages may have left that much later, or the whole machine
+    /// has stood still, and the other end with it.
+    pub fn note_pause(&mut self, pause: Duration) {
+        seeded_bug!(OwnPauseCountsAsSilence => return);
+        self.silent_since = self.silent_since.map(|since| since.after(pause));
     }
 
     /// Notes that something arrived.

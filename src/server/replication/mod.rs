@@ -395,6 +395,10 @@ impl Replication {
         let [last, before] = self.turns_at;
         self.replica.suspended_ms = now.nanos_since(before.after(TICK_INTERVAL * 2)) / 1_000_000;
         self.turns_at = [now, last];
+        let pause_ns = now.nanos_since(last.after(TICK_INTERVAL));
+        if pause_ns > 0 {
+            self.links.iter_mut().for_each(|link| link.note_pause(Duration::from_nanos(pause_ns)));
+        }
         // Work on long values for other nodes has its own budget, so that busy clients do not delay them.
         let peer_budget = &mut Budget::new(work::STEPS);
         let served = self.inbound_links.replica_requests.served;

@@ -180,6 +180,13 @@ impl Link {
         matches!(&self.state, State::Up { liveness, .. } if liveness.is_silent_for(now, longest))
     }
 
+    /// Leaves a pause of this thread out of the other end's silence.
+    pub(crate) fn note_pause(&mut self, pause: Duration) {
+        if let State::Up { liveness, .. } = &mut self.state {
+            liveness.note_pause(pause);
+        }
+    }
+
     /// Bytes of memory in its buffers.
     #[inline]
     pub(crate) fn held_bytes(&self) -> usize {

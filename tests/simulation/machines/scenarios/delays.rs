@@ -9,6 +9,7 @@ use annulus::seeded_bug::SeededBug;
 use annulus::types::Level;
 use support::harness::Reply;
 
+use super::exchanges::{ERROR, exchange_beside, slow_down};
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
@@ -32,6 +33,25 @@ fn pause_two_replicas(cluster: &Rc<Cluster>) -> Verdict {
 #[test]
 fn a_paused_node_does_nothing_for_requests_that_have_ended_meanwhile() {
     Scenario(Layout::default(), pause_two_replicas).holds().finds(SeededBug::DeadlineIgnored, LATE);
+}
+
+/// All nodes stand still while changes are forwarded, as on one machine, and the node of the clients goes on first.
+fn pause_all_nodes(cluster: &Rc<Cluster>) -> Verdict {
+    slow_down(cluster, 10, 0);
+    let pause = |cluster: &Cluster| {
+        let now = cluster.system.elapsed();
+        for (node, ms) in [400, 420, 420].into_iter().enumerate() {
+            cluster.machine(node, |machine| machine.paused_until = now + Duration::from_millis(ms));
+        }
+        cluster.sleep_ms(1_000);
+        Ok(())
+    };
+    exchange_beside(cluster, pause, |client, _| format!("INCR key:{client}")).map(drop)
+}
+
+#[test]
+fn a_node_does_not_take_its_own_pause_for_the_silence_of_others() {
+    Scenario(Layout::default(), pause_all_nodes).holds().finds(SeededBug::OwnPauseCountsAsSilence, ERROR);
 }
 
 /// Increments wait in the mailbox of a worker until long after their deadline.
