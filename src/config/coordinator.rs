@@ -90,7 +90,7 @@ impl Default for CoordinatorConfig {
     }
 }
 
-/// Maximum number of ballots that a node has promised and that are unused: 7 MiB once there is one.
+/// Maximum number of ballots that a node has promised and that are unused: 7 MiB in a node of a ring.
 pub const PROMISES_MAX: usize = 256 << 10;
 
 /// How long a promise without an accepted value delays plain writes of its key, as the difference of the two versions

@@ -256,6 +256,7 @@ impl RunningNode {
     fn replication(&self, config: &Config, listener: TcpListener, index: u32) -> Option<Box<Replication>> {
         let (settings, cluster) = (config.cluster.as_ref()?, self.shared.cluster.clone()?);
         let (limits, seed) = (&self.shared.limits, fastrand::u64(..));
+        self.shared.store.expect_promises();
         // Proposed changes count toward the limit of link buffers, and may use only a part of it.
         let proposed_bytes_max = limits.peer_buffered_bytes_max / (2 * config.workers.get());
         let coordinator = CoordinatorConfig { proposed_bytes_max, ..settings.coordinator.clone() };

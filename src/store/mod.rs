@@ -224,6 +224,12 @@ impl Store {
         Self { promises: Promises::new(promises_max), ..self }
     }
 
+    /// Allocates the table of promises. Otherwise the first promise does, which holds up its worker for tens of
+    /// milliseconds.
+    pub(crate) fn expect_promises(&self) {
+        self.promises.allocate();
+    }
+
     /// Refuses all ballots and versions up to `fence` from now on, for all keys. This node may have promised such
     /// ballots before it restarted, and has forgotten them.
     pub fn raise_fence(&self, fence: Stamp) {

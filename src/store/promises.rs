@@ -122,10 +122,18 @@ impl Promises {
         (hash.0 % self.buckets_count as u64) as usize
     }
 
+    /// Allocates the buckets, unless that is done.
+    pub(super) fn allocate(&self) {
+        self.buckets();
+    }
+
+    #[inline]
+    fn buckets(&self) -> &[Mutex<Bucket>] {
+        self.buckets.get_or_init(|| (0..self.buckets_count).map(|_| Mutex::default()).collect())
+    }
+
     fn with<R>(&self, hash: KeyHash, act: impl FnOnce(&mut Bucket) -> R) -> R {
-        let buckets =
-            self.buckets.get_or_init(|| (0..self.buckets_count).map(|_| Mutex::default()).collect());
-        let bucket = &buckets[self.place_of(hash)];
+        let bucket = &self.buckets()[self.place_of(hash)];
         act(&mut bucket.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -333,3 +333,16 @@ fn a_full_cluster_removes_a_key_although_the_write_behind_the_removal_is_refused
         client.reply().error().starts_with("OOM")
     });
 }
+
+#[test]
+fn the_first_changes_do_not_wait_for_the_table_of_promises_to_be_filled() {
+    let cluster = Cluster::start(3);
+    let mut client = cluster.resp(0);
+    assert_eq!(client.call(&["AT", "ALL", "SET", "key", "0"]), Reply::ok());
+    let resident = || [0, 1, 2].map(|node| cluster.nodes[node].resident_bytes());
+    let before = resident();
+    assert_eq!(client.call(&["INCR", "key"]), Reply::Integer(1));
+    // The table has 7 MiB, and two of the nodes have promised by now.
+    let grown = resident().into_iter().zip(before).filter(|(now, before)| *now > before + (6 << 20));
+    assert!(grown.count() < 2, "from {before:?} to {:?} bytes", resident());
+}
