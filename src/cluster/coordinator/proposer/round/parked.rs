@@ -46,9 +46,8 @@ impl Proposer {
         // Where replicas answer slowly, the holder of the lock has more time too.
         let time = env.config.timeout_of_waiting();
         for parked in self.parked[first..].iter_mut().filter(|_| time > env.config.timeout) {
-            if parked.deadline < env.now.after(time) && parked.deadline < parked.latest {
-                parked.deadline = env.now.after(2 * time).min(parked.latest);
-                env.out.extend(parked.client, parked.remaining_ms(env.now));
+            if parked.deadline < env.now.after(time) {
+                parked.extend_by(2 * time, env);
             }
         }
     }

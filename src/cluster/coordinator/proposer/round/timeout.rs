@@ -1,7 +1,8 @@
 //! Timeouts of a proposer.
 //!
 //! Invariant: each change gets an outcome by its deadline. The deadline of the present change is extended, within a
-//! bound, while a long message of it is in transfer, or while a helper evaluates it. A handover extends all.
+//! bound, while a long message of it is in transfer, or while a helper evaluates it. So is that of a request that
+//! arrives in the pause after a handover.
 
 use std::time::Duration;
 
@@ -153,7 +154,7 @@ impl Proposer {
 
 impl Change {
     /// Gives it so much `time` from now on, within its bound. Returns its remaining time if that has grown.
-    fn extend_by<O: Effects>(&mut self, time: Duration, env: &mut Env<'_, O>) -> Option<u16> {
+    pub(super) fn extend_by<O: Effects>(&mut self, time: Duration, env: &mut Env<'_, O>) -> Option<u16> {
         let deadline = env.now.after(time).min(self.latest);
         (deadline > self.deadline).then(|| {
             self.deadline = deadline;
