@@ -603,6 +603,10 @@ pub enum SeededBug {
     BallotOutlastsDeputy,
     /// That a replica had nothing above a proposed write is forgotten in the next epoch.
     ShownEndsWithTheEpoch,
+    /// It suffices that a majority of the present replicas had nothing above a write of the epoch before.
+    PresentReplicasShowAlone,
+    /// It suffices that a majority of the replicas of that epoch had nothing above it.
+    FormerReplicasShowAlone,
     /// A proposer that has lost its rounds may rest until the time of its changes is over.
     RestsWithoutBound,
     /// A ballot that was promised for an absent key is used when a version under it may count as collected.

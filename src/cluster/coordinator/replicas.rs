@@ -167,6 +167,11 @@ impl Replicas {
         self.nodes().iter().position(|&present| present == node)
     }
 
+    /// The places here of the nodes that have the places `some` among `others`.
+    pub(super) fn places_of(&self, some: Set, others: &Self) -> Set {
+        self.those(|node| others.place_of(node).is_some_and(|place| some.contains(place)))
+    }
+
     /// The quorum of `level`. During a rebalance it needs enough of both sets. If there are no replicas, it cannot be
     /// met.
     #[inline]

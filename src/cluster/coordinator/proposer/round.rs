@@ -97,18 +97,19 @@ struct AcceptAttempt {
     replies: RoundReplies,
     /// Whether a majority has reported nothing above that version after all its changes had arrived.
     is_prepared: bool,
-    /// `None` once the key has other replicas, or the epoch has changed twice.
+    /// `None` once the epoch has changed twice.
     shown: Option<Shown>,
 }
 
 /// The replicas that have shown nothing above an attempt.
 struct Shown {
+    /// Their places among the present replicas.
     by: Set,
     /// The round that asked for the attempt, and its epoch.
     asked_in: u32,
     epoch: Epoch,
-    /// The quorum of that epoch, which they must meet beside the present one.
-    quorum: Quorum,
+    /// The replicas of that epoch, whose quorum they must meet beside the present one.
+    replicas: Replicas,
 }
 
 impl AcceptAttempt {
@@ -549,9 +550,9 @@ impl Proposer {
         // The history stays: a node that returns begins a new epoch, and may lack just these patches.
         self.lags.clear();
         for attempt in &mut self.attempts {
-            let lasts = before.nodes() == self.replicas.nodes();
-            seeded_bug!(ShownEndsWithTheEpoch => let lasts = false);
-            attempt.shown.take_if(|shown| !lasts || shown.epoch.0 + 1 != self.epoch.0);
+            seeded_bug!(ShownEndsWithTheEpoch => attempt.shown = None);
+            attempt.shown.take_if(|shown| shown.epoch.0 + 1 != self.epoch.0);
+            attempt.shown.iter_mut().for_each(|shown| shown.by = self.replicas.places_of(shown.by, &before));
         }
         self.chosen = None;
     }

@@ -207,6 +207,8 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
 
 /// A seed in which transactions lock a key one after the other, while a plain write waits for it.
 const SERIES_OF_LOCKS: u64 = 23_002_237;
+/// A seed in which a leave adds a replica while only one has accepted a plain write.
+const WRITE_BESIDE_LEAVE: u64 = 24_002_042;
 
 #[test]
 fn hot_keys_of_a_healthy_ring_give_no_error() {
@@ -214,7 +216,9 @@ fn hot_keys_of_a_healthy_ring_give_no_error() {
         Some(seed) => {
             _ = simulate(seed, true, random_layout, use_hot_keys).unwrap_or_else(|why| panic!("{why}"));
         }
-        None => many("HEALTHY")
-            .map_or_else(|| run_and_tell(fixed_and_fresh(10).chain([SERIES_OF_LOCKS])), run_and_tell),
+        None => many("HEALTHY").map_or_else(
+            || run_and_tell(fixed_and_fresh(10).chain([SERIES_OF_LOCKS, WRITE_BESIDE_LEAVE])),
+            run_and_tell,
+        ),
     }
 }

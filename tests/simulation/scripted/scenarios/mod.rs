@@ -13,11 +13,11 @@ mod long_values;
 mod openings;
 mod pairs;
 mod patches;
+mod proposed_writes;
 mod quorums;
 mod reads;
 mod rejoining;
 mod repeats;
-
 mod streamed;
 mod terms;
 mod transfers;

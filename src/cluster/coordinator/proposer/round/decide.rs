@@ -360,7 +360,7 @@ impl Proposer {
             by: Set::default(),
             asked_in: self.round.number,
             epoch: self.epoch,
-            quorum: self.quorum,
+            replicas: self.replicas,
         });
         self.attempts.push(AcceptAttempt { version: self.round.ballot, replies, is_prepared, shown });
         (self.phase, self.accepted_for) = (Phase::Accepting, self.queue.len());

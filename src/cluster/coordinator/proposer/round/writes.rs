@@ -13,7 +13,7 @@ use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Content, Promise, Proposed, ReplicaResult};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Version, WORKERS_MAX, WriterId};
+use crate::types::{Level, Version, WORKERS_MAX, WriterId};
 
 const _: () = assert!(CHANGES_PER_ROUND_MAX < WORKERS_MAX as usize);
 
@@ -153,7 +153,12 @@ impl Proposer {
         };
         if has_nothing_above {
             shown.by.insert(place);
-            *is_prepared |= self.quorum.is_met(shown.by) && shown.quorum.is_met(shown.by);
+            let former = shown.replicas.places_of(shown.by, &self.replicas);
+            let were_enough = shown.replicas.quorum(Level::Linearizable).is_met(former);
+            seeded_bug!(PresentReplicasShowAlone => let were_enough = true);
+            let are_enough = self.quorum.is_met(shown.by);
+            seeded_bug!(FormerReplicasShowAlone => let are_enough = true);
+            *is_prepared |= were_enough && are_enough;
             seeded_bug!(OneAnswerPrepares => *is_prepared = true);
         }
     }

@@ -1,0 +1,58 @@
+//! Plain writes that reach the proposer of their key while it moves to other replicas.
+
+use std::sync::Arc;
+
+use annulus::cluster::view::RoutingView;
+use annulus::message::peer::{Cell, Content, Proposed};
+use annulus::seeded_bug::SeededBug;
+use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
+
+use crate::scripted::stage::{KEY, Stage, WALL, cell, coordinator, differs, increment, propose, ring, store};
+
+const DONE: [&str; 2] = ["told 1", "written"];
+const UNKNOWN: [&str; 2] = ["told 1", "unknown"];
+
+/// A cell that another node has written plainly at this time.
+fn plain_cell(wall: WallTime, value: &[u8]) -> Cell<'_> {
+    let version = Version { stamp: Stamp::at(wall), writer: WriterId::new(9, 0).expect("few") };
+    Cell { version, ..cell(0, value) }
+}
+
+/// Only the first of five nodes accepts a write before the epoch ends. Then the nodes at the places `holders` get a
+/// plain write. Each of the two `epochs` has the present number of replicas, and the future one if keys move.
+fn replace_across(epochs: [(usize, Option<usize>); 2], holders: &[usize]) -> Vec<String> {
+    let nodes = ring(5, 5).preference_list(store().hash(KEY).token()).to_vec();
+    let view = |epoch, (present, future): (usize, Option<usize>)| {
+        let mut view = RoutingView::new(epoch, ring(5, present), nodes[0], nodes.iter().copied());
+        view.next_ring = future.map(|future| ring(5, future));
+        view
+    };
+    let (stage, (mut proposer, mut told)) = (Stage::new(5), coordinator(view(Epoch(1), epochs[0]), 2, 0));
+    increment(&mut proposer, &mut told, stage.store(nodes[0]), KEY);
+    stage.deliver(&mut proposer, &mut told, &nodes.repeat(3));
+    let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
+    propose(&mut proposer, &mut told, stage.store(nodes[0]), KEY, proposed);
+    assert!(told.asks_to_accept(), "the ballot came with the last acceptance");
+    stage.deliver(&mut proposer, &mut told, &nodes[..1]);
+    let later = Stage { wall: WallTime(WALL.0 + 2_000), epoch: Epoch(2), ..stage };
+    let holders: Vec<NodeNumber> = holders.iter().map(|place| nodes[*place]).collect();
+    later.put(&holders, KEY, plain_cell(later.wall, b"7"));
+    proposer.observe(Timestamp(2), WallTime(later.wall.0 + 1));
+    proposer.adopt(Arc::new(view(Epoch(2), epochs[1])), &mut told);
+    later.deliver(&mut proposer, &mut told, &[1, 3, 4, 0, 2].map(|place| nodes[place]).repeat(6));
+    told.told
+}
+
+#[test]
+fn a_write_counts_as_replaced_although_its_key_has_begun_to_move() {
+    let replace = || replace_across([(3, None), (3, Some(5))], &[0, 2]);
+    differs(replace, &DONE, SeededBug::ShownEndsWithTheEpoch, &UNKNOWN);
+}
+
+#[test]
+fn a_write_counts_as_replaced_only_if_the_majorities_of_both_epochs_lacked_the_plain_write() {
+    let as_a_move_begins = || replace_across([(3, None), (3, Some(5))], &[0, 2, 3, 4]);
+    differs(as_a_move_begins, &UNKNOWN, SeededBug::FormerReplicasShowAlone, &DONE);
+    let as_a_move_ends = || replace_across([(5, Some(3)), (3, None)], &[0, 2]);
+    differs(as_a_move_ends, &UNKNOWN, SeededBug::PresentReplicasShowAlone, &DONE);
+}
