@@ -485,6 +485,8 @@ pub enum SeededBug {
     AnswerTimesIgnored,
     /// A proposer stores a plain write although it has built on a copy of that write.
     BuiltOnWriteStoredAgain,
+    /// It forgets that after the timeout, although the time of the write may have been extended.
+    ExtendedWriteForgotten,
     /// A proposer takes a round for each plain write.
     EachWriteHasItsRound,
     /// A proposer moves later requests ahead of a waiting one again and again.

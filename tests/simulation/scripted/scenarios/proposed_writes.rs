@@ -1,4 +1,4 @@
-//! Plain writes that reach the proposer of their key while it moves to other replicas.
+//! Plain writes that reach the proposer of their key while it moves to other replicas, or after a long wait.
 
 use std::sync::Arc;
 
@@ -7,7 +7,10 @@ use annulus::message::peer::{Cell, Content, Proposed};
 use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
-use crate::scripted::stage::{KEY, Stage, WALL, cell, coordinator, differs, increment, propose, ring, store};
+use crate::MS;
+use crate::scripted::stage::{
+    KEY, Stage, WALL, cell, coordinator, differs, increment, propose, replicas, ring, store, view,
+};
 
 const DONE: [&str; 2] = ["told 1", "written"];
 const UNKNOWN: [&str; 2] = ["told 1", "unknown"];
@@ -55,4 +58,30 @@ fn a_write_counts_as_replaced_only_if_the_majorities_of_both_epochs_lacked_the_p
     differs(as_a_move_begins, &UNKNOWN, SeededBug::FormerReplicasShowAlone, &DONE);
     let as_a_move_ends = || replace_across([(5, Some(3)), (3, None)], &[0, 2]);
     differs(as_a_move_ends, &UNKNOWN, SeededBug::PresentReplicasShowAlone, &DONE);
+}
+
+#[test]
+fn a_write_that_was_built_on_is_not_stored_again_after_its_time_was_extended() {
+    let [n0, ..] = replicas();
+    let arrive_late = || {
+        let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        let first = cell(100, b"10");
+        stage.put(&replicas(), KEY, first);
+        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        stage.deliver(&mut proposer, &mut told, &replicas().repeat(4));
+        println!(
+            "three seconds later a change builds on another plain write, and then the first one arrives"
+        );
+        let later = Stage { wall: WallTime(WALL.0 + 3_000), ..stage };
+        later.put(&replicas(), KEY, plain_cell(later.wall, b"20"));
+        proposer.observe(Timestamp(3_000 * MS), WallTime(later.wall.0 + 1));
+        increment(&mut proposer, &mut told, later.store(n0), KEY);
+        later.deliver(&mut proposer, &mut told, &replicas().repeat(4));
+        let proposed = Proposed::Write { content: first.content, above: first.version };
+        propose(&mut proposer, &mut told, later.store(n0), KEY, proposed);
+        later.deliver(&mut proposer, &mut told, &replicas().repeat(4));
+        [told.told, later.read(view(n0, &replicas()), KEY, 3_001)].concat()
+    };
+    let [once, twice] = ["reads 21", "reads 10"].map(|last| ["told 11", "told 21", "written", last]);
+    differs(arrive_late, &once, SeededBug::ExtendedWriteForgotten, &twice);
 }

@@ -9,7 +9,7 @@ use super::{AcceptAttempt, Phase, Proposer, RoundReplies};
 use crate::cluster::coordinator::effects::{CellAction, Effect, Effects, KeyReply};
 use crate::cluster::coordinator::env::Env;
 use crate::config::coordinator::{BUILT_ON_MAX, GATHERED_MAX};
-use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Content, Promise, Proposed, ReplicaResult};
 use crate::seeded_bug::seeded_bug;
@@ -56,7 +56,8 @@ fn sort_by_kind(requests: &mut [Change]) {
 impl Proposer {
     /// Remembers the plain write on which a successful round was based, as long as that may be handed over.
     pub(super) fn note_built_on<O>(&mut self, version: Version, env: &Env<'_, O>) {
-        let kept_for = env.config.timeout + env.config.drift_max;
+        let kept_for = env.config.timeout + EXTENSION_MAX + env.config.drift_max;
+        seeded_bug!(ExtendedWriteForgotten => let kept_for = kept_for - EXTENSION_MAX);
         let is_over = |version: &Version| version.stamp.wall().after(kept_for) < env.clock.wall();
         while self.built_on.len() >= BUILT_ON_MAX || self.built_on.front().is_some_and(is_over) {
             self.built_on.pop_front();
