@@ -587,8 +587,12 @@ pub enum SeededBug {
     FormerMinorityCounts,
     /// A node writes its metadata once for each message of a turn.
     EachEntryHasItsWrite,
-    /// A proposed write whose round was lost has an unknown outcome, although a plain write has replaced it.
-    OvertakenWritesUnknown,
+    /// Proposed writes are made again although a plain write has come after them.
+    OvertakenWritesRepeated,
+    /// They end as unknown if that write may have come before them.
+    ReplacedWritesUnknown,
+    /// They are made again although another node proposes for their key by now.
+    FormerProposerRepeatsWrites,
     /// It counts as made also if another proposer's change has come after it, which may not have seen it.
     ChangeOvertakesWrites,
     /// It counts as made only if its round began with new promises, whatever replicas have answered since.

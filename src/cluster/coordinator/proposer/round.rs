@@ -5,8 +5,8 @@
 //! itself. So no value that a majority holds is overlooked. If acceptances were requested but no majority accepted,
 //! the proposer prepares again and looks at the highest cell. If that is its own, it completes that round. If all cells
 //! are below its first attempt, a majority now refuses that attempt, and it evaluates the change again. Otherwise the
-//! outcome is unknown. An attempt that every replica has refused for good does not count: versions and promises only
-//! rise, so it will never be accepted.
+//! outcome is unknown, except for plain writes (`writes`). An attempt that every replica has refused for good does not
+//! count: versions and promises only rise, so it will never be accepted.
 //!
 //! ```text
 //!           the next ballot was promised with the last acceptance, or the local replica's promise is the

@@ -209,6 +209,8 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
 const SERIES_OF_LOCKS: u64 = 23_002_237;
 /// A seed in which a leave adds a replica while only one has accepted a plain write.
 const WRITE_BESIDE_LEAVE: u64 = 24_002_042;
+/// The same with a join, whose new replica cannot be asked yet.
+const WRITE_BESIDE_JOIN: u64 = 27_003_281;
 
 #[test]
 fn hot_keys_of_a_healthy_ring_give_no_error() {
@@ -217,7 +219,13 @@ fn hot_keys_of_a_healthy_ring_give_no_error() {
             _ = simulate(seed, true, random_layout, use_hot_keys).unwrap_or_else(|why| panic!("{why}"));
         }
         None => many("HEALTHY").map_or_else(
-            || run_and_tell(fixed_and_fresh(10).chain([SERIES_OF_LOCKS, WRITE_BESIDE_LEAVE])),
+            || {
+                run_and_tell(fixed_and_fresh(10).chain([
+                    SERIES_OF_LOCKS,
+                    WRITE_BESIDE_LEAVE,
+                    WRITE_BESIDE_JOIN,
+                ]))
+            },
             run_and_tell,
         ),
     }

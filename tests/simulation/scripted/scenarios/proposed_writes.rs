@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content, Proposed};
 use annulus::seeded_bug::SeededBug;
@@ -12,13 +13,20 @@ use crate::scripted::stage::{
     KEY, Stage, WALL, cell, coordinator, differs, increment, propose, replicas, ring, store, view,
 };
 
-const DONE: [&str; 2] = ["told 1", "written"];
-const UNKNOWN: [&str; 2] = ["told 1", "unknown"];
+const REPLACED: [&str; 3] = ["told 1", "written", "holds 7"];
+const REPEATED: [&str; 3] = ["told 1", "written", "holds 5"];
 
 /// A cell that another node has written plainly at this time.
 fn plain_cell(wall: WallTime, value: &[u8]) -> Cell<'_> {
     let version = Version { stamp: Stamp::at(wall), writer: WriterId::new(9, 0).expect("few") };
     Cell { version, ..cell(0, value) }
+}
+
+/// The newest value that any node holds.
+fn newest(stage: &Stage) -> Vec<String> {
+    let describe = |cell: Cell<'_>| (cell.version, format!("holds {}", cell.content.value().escape_ascii()));
+    let held = stage.stores.iter().filter_map(|store| Cells::inspect(store, KEY, |cell| cell.map(describe)));
+    held.max().map(|(_, value)| value).into_iter().collect()
 }
 
 /// Only the first of five nodes accepts a write before the epoch ends. Then the nodes at the places `holders` get a
@@ -43,21 +51,42 @@ fn replace_across(epochs: [(usize, Option<usize>); 2], holders: &[usize]) -> Vec
     proposer.observe(Timestamp(2), WallTime(later.wall.0 + 1));
     proposer.adopt(Arc::new(view(Epoch(2), epochs[1])), &mut told);
     later.deliver(&mut proposer, &mut told, &[1, 3, 4, 0, 2].map(|place| nodes[place]).repeat(6));
-    told.told
+    [told.told, newest(&later)].concat()
 }
 
 #[test]
 fn a_write_counts_as_replaced_although_its_key_has_begun_to_move() {
     let replace = || replace_across([(3, None), (3, Some(5))], &[0, 2]);
-    differs(replace, &DONE, SeededBug::ShownEndsWithTheEpoch, &UNKNOWN);
+    differs(replace, &REPLACED, SeededBug::ShownEndsWithTheEpoch, &REPEATED);
 }
 
 #[test]
 fn a_write_counts_as_replaced_only_if_the_majorities_of_both_epochs_lacked_the_plain_write() {
     let as_a_move_begins = || replace_across([(3, None), (3, Some(5))], &[0, 2, 3, 4]);
-    differs(as_a_move_begins, &UNKNOWN, SeededBug::FormerReplicasShowAlone, &DONE);
+    differs(as_a_move_begins, &REPEATED, SeededBug::FormerReplicasShowAlone, &REPLACED);
     let as_a_move_ends = || replace_across([(5, Some(3)), (3, None)], &[0, 2]);
-    differs(as_a_move_ends, &UNKNOWN, SeededBug::PresentReplicasShowAlone, &DONE);
+    differs(as_a_move_ends, &REPEATED, SeededBug::PresentReplicasShowAlone, &REPLACED);
+}
+
+#[test]
+fn a_former_proposer_does_not_repeat_a_write_on_which_the_next_one_may_have_built() {
+    let [n0, n1, n2] = replicas();
+    let replace = || {
+        let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n1, &[n1, n2]), 2, 0));
+        increment(&mut proposer, &mut told, stage.store(n1), KEY);
+        stage.deliver(&mut proposer, &mut told, &replicas().repeat(3));
+        let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
+        propose(&mut proposer, &mut told, stage.store(n1), KEY, proposed);
+        stage.deliver(&mut proposer, &mut told, &[n1]);
+        println!("n0 returns and proposes; whatever it has done is replaced by a plain write");
+        let later = Stage { wall: WallTime(WALL.0 + 2_000), epoch: Epoch(2), ..stage };
+        later.put(&[n0, n2], KEY, plain_cell(later.wall, b"7"));
+        proposer.observe(Timestamp(2), WallTime(later.wall.0 + 1));
+        proposer.adopt(Arc::new(RoutingView::new(Epoch(2), ring(3, 3), n1, replicas())), &mut told);
+        later.deliver(&mut proposer, &mut told, &replicas().repeat(6));
+        [told.told, newest(&later)].concat()
+    };
+    differs(replace, &["told 1", "unknown", "holds 7"], SeededBug::FormerProposerRepeatsWrites, &REPEATED);
 }
 
 #[test]

@@ -212,7 +212,7 @@ fn a_proposed_write_counts_as_made_before_a_plain_write_that_has_replaced_it() {
     };
     let plain = WriterId::new(9, 0).expect("few");
     let (done, unknown) = (["written", "reads 7"], ["unknown", "reads 7"]);
-    differs(|| replace_by(plain), &done, SeededBug::OvertakenWritesUnknown, &unknown);
+    differs(|| replace_by(plain), &done, SeededBug::OvertakenWritesRepeated, &["written", "reads 1"]);
     differs(|| replace_by(plain.of_ballots()), &unknown, SeededBug::ChangeOvertakesWrites, &done);
 }
 
@@ -238,11 +238,17 @@ fn a_write_under_an_earlier_promise_counts_as_replaced_only_if_a_majority_lacked
         );
         proposer.observe(Timestamp(2), WallTime(wall.0 + 1));
         later.deliver(&mut proposer, &mut told, &[n1, n0, n2].repeat(6));
-        told.told
+        [told.told, later.read(view(n0, &replicas()), KEY, 2_001)].concat()
     };
-    let (done, unknown) = (["told 1", "written"], ["told 1", "unknown"]);
-    differs(|| replace_at(&[n0, n2]), &done, SeededBug::LaterAnswersPrepareNothing, &unknown);
-    differs(|| replace_at(&[n1, n2]), &unknown, SeededBug::OneAnswerPrepares, &done);
+    let [replaced, repeated] = ["reads 7", "reads 5"].map(|last| ["told 1", "written", last]);
+    differs(|| replace_at(&[n0, n2]), &replaced, SeededBug::LaterAnswersPrepareNothing, &repeated);
+    differs(|| replace_at(&[n1, n2]), &repeated, SeededBug::OneAnswerPrepares, &replaced);
+    differs(
+        || replace_at(&[n1, n2]),
+        &repeated,
+        SeededBug::ReplacedWritesUnknown,
+        &["told 1", "unknown", "reads 7"],
+    );
 }
 
 #[test]
@@ -262,13 +268,13 @@ fn answers_of_two_epochs_show_together_that_a_majority_lacked_the_plain_write() 
         later.put(&[n0, n2], KEY, Cell { version, ..cell(0, b"7") });
         next.epoch = epoch;
         proposer.observe(Timestamp(2), WallTime(wall.0 + 1));
-        proposer.adopt(Arc::new(next), &mut told);
+        proposer.adopt(Arc::new(next.clone()), &mut told);
         later.deliver(&mut proposer, &mut told, &[n1, n0, n2].repeat(6));
-        told.told
+        [told.told, later.read(next, KEY, 2_001)].concat()
     };
-    let (done, unknown) = (["told 1", "written"], ["told 1", "unknown"]);
-    differs(|| replace_in(Epoch(2)), &done, SeededBug::ShownEndsWithTheEpoch, &unknown);
-    assert_eq!(replace_in(Epoch(3)), unknown, "other nodes may have had the key in between");
+    let [replaced, repeated] = ["reads 7", "reads 5"].map(|last| ["told 1", "written", last]);
+    differs(|| replace_in(Epoch(2)), &replaced, SeededBug::ShownEndsWithTheEpoch, &repeated);
+    assert_eq!(replace_in(Epoch(3)), repeated, "other nodes may have had the key in between");
 }
 
 #[test]

@@ -35,7 +35,7 @@ impl Proposer {
             self.accept(None, own.replies.clone(), env);
         } else if let Some(replies) = self.overtaken_writes(top) {
             self.accept(None, replies, env);
-        } else if is_undecidable(first.version, top, env) {
+        } else if is_undecidable(first.version, top, env) && !self.repeats_writes(top, env) {
             self.give_up(env);
         } else {
             return false;

@@ -168,12 +168,23 @@ impl Proposer {
     /// attempt was prepared, that write had not ended when they began. So they count as made just before it, whether or
     /// not a majority has held them.
     pub(super) fn overtaken_writes(&self, top: Option<Version>) -> Option<RoundReplies> {
-        seeded_bug!(OvertakenWritesUnknown => return None);
+        seeded_bug!(OvertakenWritesRepeated => return None);
         let (last, top) = (self.attempts.last().filter(|last| last.is_prepared)?, top?);
         let is_plain = !top.is_ballot();
         seeded_bug!(ChangeOvertakesWrites => let is_plain = true);
         (is_plain && top > last.version && self.queue.front()?.is_write())
             .then(|| RoundReplies { built_on: Some(top), ..last.own_replies() })
+    }
+
+    /// Whether the writes of the attempts are made again, because the plain write with the version `top` may have ended
+    /// before they began. Their coordinators would do the same. A later proposer may have built on them, though.
+    pub(super) fn repeats_writes<O>(&self, top: Option<Version>, env: &Env<'_, O>) -> bool {
+        seeded_bug!(ReplacedWritesUnknown => return false);
+        let still_proposes = self.replicas.proposer(env.view) == Some(env.view.own);
+        seeded_bug!(FormerProposerRepeatsWrites => let still_proposes = true);
+        still_proposes
+            && top.is_some_and(|top| !top.is_ballot())
+            && self.queue.front().is_some_and(Change::is_write)
     }
 
     /// Replies to the writes of a round that a majority has accepted.
