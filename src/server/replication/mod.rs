@@ -390,15 +390,7 @@ impl Replication {
         self.operations.make_room(store, self.replica.role, self.grace.at(self.operations.turn_at));
         self.operations.begin_combined(store);
         self.operations.send_forwarded(shared);
-        // The worker runs at least once per interval; a longer pause means that the process was suspended. Requests
-        // that arrived meanwhile are read in the first turn after that, or in the second.
-        let [last, before] = self.turns_at;
-        self.replica.suspended_ms = now.nanos_since(before.after(TICK_INTERVAL * 2)) / 1_000_000;
-        self.turns_at = [now, last];
-        let pause_ns = now.nanos_since(last.after(TICK_INTERVAL));
-        if pause_ns > 0 {
-            self.links.iter_mut().for_each(|link| link.note_pause(Duration::from_nanos(pause_ns)));
-        }
+        self.note_suspension(now);
         // Work on long values for other nodes has its own budget, so that busy clients do not delay them.
         let peer_budget = &mut Budget::new(work::STEPS);
         let served = self.inbound_links.replica_requests.served;
@@ -462,6 +454,19 @@ impl Replication {
         self.other_work.background_ns += self.rounds.attend(&context, &mut self.operations);
         // Replies to clients follow from answers that have waited already.
         store.journal().take_awaited();
+    }
+
+    /// Notes when a turn begins. The worker runs at least once per interval, so a longer pause is a suspension.
+    #[inline]
+    fn note_suspension(&mut self, now: Timestamp) {
+        // Requests that arrived meanwhile are read in the first turn after that, or in the second.
+        let [last, before] = self.turns_at;
+        self.replica.suspended_ms = now.nanos_since(before.after(TICK_INTERVAL * 2)) / 1_000_000;
+        self.turns_at = [now, last];
+        let pause_ns = now.nanos_since(last.after(TICK_INTERVAL));
+        if pause_ns > 0 {
+            self.links.iter_mut().for_each(|link| link.note_pause(Duration::from_nanos(pause_ns)));
+        }
     }
 
     /// Passes on the answers whose changes are saved.
