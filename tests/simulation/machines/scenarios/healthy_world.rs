@@ -214,19 +214,11 @@ const WRITE_BESIDE_JOIN: u64 = 27_003_281;
 
 #[test]
 fn hot_keys_of_a_healthy_ring_give_no_error() {
+    let known = [SERIES_OF_LOCKS, WRITE_BESIDE_LEAVE, WRITE_BESIDE_JOIN];
     match number_in_environment("HEALTHY_SEED") {
         Some(seed) => {
             _ = simulate(seed, true, random_layout, use_hot_keys).unwrap_or_else(|why| panic!("{why}"));
         }
-        None => many("HEALTHY").map_or_else(
-            || {
-                run_and_tell(fixed_and_fresh(10).chain([
-                    SERIES_OF_LOCKS,
-                    WRITE_BESIDE_LEAVE,
-                    WRITE_BESIDE_JOIN,
-                ]))
-            },
-            run_and_tell,
-        ),
+        None => many("HEALTHY").map_or_else(|| run_and_tell(fixed_and_fresh(10).chain(known)), run_and_tell),
     }
 }
