@@ -579,6 +579,8 @@ pub enum SeededBug {
     KeptRequestUnparked,
     /// A node's leave ends as soon as its keys have moved.
     LeaveEndsAtOnce,
+    /// The time for which the leader holds back the end of a leave counts as a stall, for which the leave is cancelled.
+    LeaveTakenForStall,
     /// A proposer gives up on its attempt as soon as one replica reports a higher cell.
     OneReplicaHidesAttempt,
     /// A proposer ignores the acceptances that arrive after it has learned of a new epoch.
@@ -621,6 +623,10 @@ pub enum SeededBug {
     StoppingNodeMissed,
     /// A home that stops has only as much time for its programs as for its own clients.
     StopCutsVisitorsShort,
+    /// The next attempt of a program does not rank above the one to which it has lost.
+    RivalsNotOutranked,
+    /// A note that keys are contended is dropped before the answer of a slow home can renew it.
+    LateRenewalLost,
     /// A proposer that finds a lock decides without the replicas that may hold its earlier attempt.
     LockHidesAttempt,
     /// A round that a majority has accepted starts over in the next epoch if the forwarding node has not yet replied.

@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::config::program::{
     CANDIDATES_MAX, CONTENDED_FOR, NOTED_KEYS_MAX, RENEWABLE_FOR, TRAVEL_BYTES_MIN,
 };
+use crate::seeded_bug::seeded_bug;
 use crate::space::{Space, hash_tag};
 use crate::transaction::interface::Surroundings;
 use crate::types::{KeyHash, NodeNumber, Timestamp};
@@ -92,6 +93,7 @@ impl<T: Copy> Notes<T> {
     /// Drops notes that are over. While there is room they stay for a renewal, which a slow home sends late.
     pub(super) fn forget_old(&mut self, now: Timestamp) {
         let grace = if self.0.len() < NOTED_KEYS_MAX / 2 { RENEWABLE_FOR } else { Duration::ZERO };
+        seeded_bug!(LateRenewalLost => let grace = Duration::ZERO);
         self.0.retain(|_, (_, until)| now < until.after(grace));
     }
 }

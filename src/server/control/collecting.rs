@@ -14,6 +14,7 @@ use crate::config::anti_entropy::{
 use crate::config::topology::LEAVE_LASTS_MIN;
 use crate::message::control::{ControlMessage, Needs};
 use crate::message::topology::NodeState;
+use crate::seeded_bug::seeded_bug;
 use crate::server::control::asking::Wanted;
 use crate::server::control::core::Core;
 use crate::server::control::transfers::Transfers;
@@ -127,6 +128,7 @@ impl Collecting {
         if let Some((rebalance, command)) = topology.rebalance.as_ref().zip(topology.cancellation()) {
             // The leader holds back the end of a leave, and that time is no stall.
             let has_leaving = topology.nodes.keys().any(|node| topology.is_leaving(*node));
+            seeded_bug!(LeaveTakenForStall => let has_leaving = false);
             let held_ns = if has_leaving { LEAVE_LASTS_MIN.as_nanos() as u64 } else { 0 };
             let judged_at = Timestamp(now.0.saturating_sub(held_ns));
             let is_overdue = rebalance.pending.iter().all(|node| transfers.is_overdue(*node, judged_at));

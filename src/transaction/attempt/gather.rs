@@ -249,6 +249,7 @@ impl Attempt {
         let own_time = (share + allowance) * (1 << doublings.min(DOUBLINGS_MAX));
         // A rival has more time if it is larger, or if its worker has seen slower replicas.
         let above_rivals = rival_time + surroundings.timeout * RANK_HUNDREDTHS / 100;
+        seeded_bug!(RivalsNotOutranked => let above_rivals = Duration::ZERO);
         let time_max = surroundings.timeout * TIMEOUTS_MAX;
         let deadline = surroundings.wall.after(own_time.max(above_rivals.min(time_max)));
         let Surroundings { placement, flushed, hash_seed, wall, .. } = *surroundings;

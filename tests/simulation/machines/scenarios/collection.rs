@@ -8,10 +8,11 @@ use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
 use super::{Scenario, ensure, saving};
-use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::cluster::{Cluster, Layout, Verdict, name};
 use crate::machines::faults::{cuts_off, set_cut};
 
 const DEAD_BYTES_MAX: u64 = 64 << 10;
+const CANCELLED: &str = "the node has not left";
 
 fn layout() -> Layout {
     Layout { durability: Durability::Always, dead_bytes_max: Some(DEAD_BYTES_MAX), ..Layout::default() }
@@ -76,6 +77,25 @@ fn a_replica_that_is_alive_but_full_stops_no_new_keys() {
     let scenario = Scenario(layout(), fill_one_replica);
     scenario.holds();
     scenario.finds(SeededBug::FullReplicaNotBlamed, "new keys are refused");
+}
+
+/// The tombstones near their limit while the leader holds back the end of a leave.
+fn leave_while_room_is_needed(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.served(0, &["CLUSTER", "LEAVE", &name(3)])?;
+    for number in 0..DEAD_BYTES_MAX / 2_000 - 4 {
+        let key = format!("{number:<2000}");
+        cluster.served(0, &["AT", "ALL", "SET", &key, "v"])?;
+        cluster.served(0, &["AT", "ALL", "DEL", &key])?;
+    }
+    cluster.sleep_ms(6_000);
+    ensure(cluster.state(0, 3).is_none(), CANCELLED)
+}
+
+#[test]
+fn a_leave_ends_although_tombstones_need_room() {
+    Scenario(Layout { nodes: 4, ..layout() }, leave_while_room_is_needed)
+        .holds()
+        .finds(SeededBug::LeaveTakenForStall, CANCELLED);
 }
 
 /// A value replaces an older one at two replicas and expires, and both start again before the third returns.

@@ -10,6 +10,7 @@ mod delays;
 mod exchanges;
 mod healthy;
 mod healthy_world;
+mod homes;
 mod lane;
 mod large_commands;
 mod large_moves;
