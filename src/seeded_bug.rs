@@ -623,6 +623,10 @@ pub enum SeededBug {
     StoppingNodeMissed,
     /// A home that stops has only as much time for its programs as for its own clients.
     StopCutsVisitorsShort,
+    /// A node says goodbye only at a moment at which no answer of its replica waits for the disk.
+    GoodbyeAwaitsQuiet,
+    /// It says goodbye while a long outcome is being sent.
+    GoodbyeOvertakesOutcome,
     /// The next attempt of a program does not rank above the one to which it has lost.
     RivalsNotOutranked,
     /// A note that keys are contended is dropped before the answer of a slow home can renew it.

@@ -68,7 +68,7 @@ impl Departure {
             Stage::Finishes => programs.transactions.are_done(),
             Stage::Drains => {
                 operations.coordinator.turn_away_parked(&mut operations.outbox);
-                !operations.owes_outcomes() && !has_visitors && inbound_links.are_sent()
+                !operations.owes_outcomes() && !has_visitors && !inbound_links.hold_outcomes()
             }
             Stage::Parts => !inbound_links.has_any(),
             Stage::Gone => return true,

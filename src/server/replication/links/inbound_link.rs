@@ -67,6 +67,8 @@ pub(crate) struct InboundLink {
     /// Answers that wait until changes are saved.
     unsaved: UnsavedAnswers,
     postponed: PostponedReads,
+    /// The last proposal whose outcome was queued as a long message.
+    long_outcome: Option<OperationId>,
 }
 
 /// Counters of requests from other nodes.
@@ -116,6 +118,7 @@ impl InboundLink {
             node: NodeNumber(0),
             unsaved: UnsavedAnswers::default(),
             postponed: PostponedReads::default(),
+            long_outcome: None,
         }
     }
 
@@ -183,6 +186,20 @@ impl InboundLink {
     /// Queues the answers whose changes are saved; returns whether there were any.
     pub(crate) fn release(&mut self, journal: &Journal) -> bool {
         self.unsaved.release(journal, self.wire.outgoing())
+    }
+
+    /// Queues the outcome of a proposal.
+    pub(crate) fn add_outcome(&mut self, outcome: Long) {
+        if outcome.value.is_empty() && outcome.frame.len() < LONG_VALUE_BYTES_MIN {
+            return self.wire.output().extend_from_slice(&outcome.frame);
+        }
+        self.long_outcome = Some(outcome.operation);
+        self.wire.outgoing().push(outcome);
+    }
+
+    /// Whether a long outcome is not sent completely, so that a short message would overtake it.
+    pub(crate) fn holds_outcome(&mut self) -> bool {
+        self.long_outcome.is_some_and(|operation| self.wire.outgoing().holds(operation))
     }
 
     /// Queues a delayed answer, which waits for the group `awaited` of changes.

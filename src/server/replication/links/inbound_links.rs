@@ -17,6 +17,7 @@ use crate::config::link::INBOUND_MAX;
 use crate::message::peer::ReplicaResponse;
 use crate::protocol::handshake::LinkRefusal;
 use crate::protocol::peer::{Heartbeat, encode_heartbeat};
+use crate::seeded_bug::seeded_bug;
 use crate::server::machine::process::spares_files;
 use crate::server::machine::sockets::{Event, Registry, TcpListener};
 use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
@@ -278,13 +279,10 @@ impl InboundLinks {
 
     /// Queues the outcome of a proposal, if the link still exists.
     pub(crate) fn send_outcome(&mut self, slot: usize, serial: u64, outcome: Long) {
-        if outcome.value.is_empty() {
-            return self.send_answer(None, slot, serial, &outcome.frame);
-        }
         let Some(inbound_link) = self.inbound_links.get_mut(slot).filter(|it| it.serial == serial) else {
             return;
         };
-        inbound_link.outgoing().push(outcome);
+        inbound_link.add_outcome(outcome);
         if !self.told.contains(&slot) {
             self.told.push(slot);
         }
@@ -296,11 +294,13 @@ impl InboundLinks {
         Some(inbound_link.outgoing().short_bytes())
     }
 
-    /// Whether every answer has been written to its socket.
-    pub(crate) fn are_sent(&mut self) -> bool {
-        self.inbound_links
-            .iter_mut()
-            .all(|(_, link)| !link.has_unsaved() && link.outgoing().waiting_bytes() == 0)
+    /// Whether a goodbye would overtake the outcome of a proposal. The answers of the replica do not count: the other
+    /// nodes need none of them, and under steady load some are always waiting.
+    pub(crate) fn hold_outcomes(&mut self) -> bool {
+        let mut links = self.inbound_links.iter_mut().map(|(_, link)| link);
+        seeded_bug!(GoodbyeAwaitsQuiet => return links.any(|it| it.has_unsaved() || it.holds_outcome()));
+        seeded_bug!(GoodbyeOvertakesOutcome => return false);
+        links.any(InboundLink::holds_outcome)
     }
 
     /// Has the other nodes close their links, and accepts no further one.

@@ -8,6 +8,7 @@ mod collection;
 mod databases;
 mod delays;
 mod exchanges;
+mod goodbyes;
 mod healthy;
 mod healthy_world;
 mod homes;
