@@ -1,5 +1,5 @@
 //! The world of healthy rings: random distances, disks and sizes, hot keys with all kinds of commands, and sometimes a
-//! node that restarts, joins or leaves.
+//! node that restarts, joins or leaves. Hot keys make clients wait for each other, so a second load has none.
 //!
 //! Invariant: no client gets an error, nothing is taken twice, and nothing is lost.
 
@@ -67,6 +67,22 @@ const ACROSS_KEYS: [&str; 14] = [
     "HSET session:# f v; EXPIRE session:# 100; PUBLISH news #",
 ];
 
+/// Requests that a client repeats. Each has its own keys.
+const STEADY: [&str; 12] = [
+    "SET string:# v",
+    "AT quorum DURABLE SET string:# v",
+    "SET string:# v; GET string:#; DEL string:#",
+    "INCR one:#; INCR two:#; INCR three:#",
+    "AT quorum DURABLE INCR counter:#",
+    "SETRANGE long:# 70000 v; GET long:#; GETDEL long:#",
+    "HSET hash:# f v; HGETALL hash:#; EXPIRE hash:# 100",
+    "LPUSH list:# v; BRPOP list:# 1",
+    "MULTI; INCR from:#; DECR to:#; EXEC",
+    "MSET one:# 1 two:# 2; MGET one:# two:#",
+    "PUBLISH news #; AT linearizable GET string:#",
+    "SCAN 0 COUNT 5; EXISTS string:#",
+];
+
 const ACCOUNTS: usize = 4;
 
 fn random_request(number: usize) -> String {
@@ -117,6 +133,17 @@ fn use_hot_keys(cluster: &Rc<Cluster>) -> Verdict<Requests> {
         _ => exchange(cluster, (fastrand::usize(4..=24), 20), request)?,
     };
     judge(cluster, &exchanges).map(|()| Requests(exchanges.len()))
+}
+
+/// Most clients repeat one kind of request, so that it never pauses, while a node restarts, joins or leaves.
+fn keep_a_steady_load(cluster: &Rc<Cluster>) -> Verdict<Requests> {
+    slow_down(cluster, fastrand::u64(1..=40), fastrand::u64(..=30));
+    let saves = cluster.layout.durability != Durability::None;
+    let kinds: Vec<&str> = STEADY.into_iter().filter(|kind| saves || !kind.contains("DURABLE")).collect();
+    let [common, rare] = [(); 2].map(|()| kinds[fastrand::usize(..kinds.len())]);
+    let request =
+        move |client, number: usize| if client < 8 { common } else { rare }.replace('#', &number.to_string());
+    exchange_beside(cluster, change_a_node, request).map(|exchanges| Requests(exchanges.len()))
 }
 
 fn judge(cluster: &Cluster, exchanges: &[Exchange]) -> Verdict {
@@ -196,9 +223,15 @@ impl Total for Requests {
     }
 }
 
-fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
+/// Runs a load with the seeds that the variables with the prefix `name` choose, or else with the `usual` ones.
+fn run_and_tell(name: &str, load: fn(&Rc<Cluster>) -> Verdict<Requests>, usual: impl Iterator<Item = u64>) {
+    if let Some(seed) = number_in_environment(&format!("{name}_SEED")) {
+        simulate(seed, true, random_layout, load).unwrap_or_else(|why| panic!("{why}"));
+        return;
+    }
+    let seeds: Vec<u64> = many(name).map_or_else(|| usual.collect(), Iterator::collect);
     let (seeds, Requests(requests)) =
-        hold("HEALTHY", seeds, |seed| match simulate(seed, false, random_layout, use_hot_keys) {
+        hold(name, seeds.into_iter(), |seed| match simulate(seed, false, random_layout, load) {
             Ok(requests) => (requests, None),
             Err(why) => (Requests::default(), Some(why)),
         });
@@ -215,10 +248,10 @@ const WRITE_BESIDE_JOIN: u64 = 27_003_281;
 #[test]
 fn hot_keys_of_a_healthy_ring_give_no_error() {
     let known = [SERIES_OF_LOCKS, WRITE_BESIDE_LEAVE, WRITE_BESIDE_JOIN];
-    match number_in_environment("HEALTHY_SEED") {
-        Some(seed) => {
-            _ = simulate(seed, true, random_layout, use_hot_keys).unwrap_or_else(|why| panic!("{why}"));
-        }
-        None => many("HEALTHY").map_or_else(|| run_and_tell(fixed_and_fresh(10).chain(known)), run_and_tell),
-    }
+    run_and_tell("HEALTHY", use_hot_keys, fixed_and_fresh(10).chain(known));
+}
+
+#[test]
+fn changes_of_a_healthy_ring_under_steady_load_give_no_error() {
+    run_and_tell("STEADY", keep_a_steady_load, fixed_and_fresh(4));
 }
