@@ -210,7 +210,7 @@ fn a_proposer_that_returns_does_not_compete_with_its_deputy() {
     };
     Scenario(Layout { has_few_promises: false, ..saving(Durability::Always) }, lock)
         .holds()
-        .finds(SeededBug::FormerProposerCompetes, ERROR)
+        .finds(SeededBug::FormerProposerCompetes, LOST)
         .finds(SeededBug::NewProposerHurries, LOST);
 }
 
