@@ -141,7 +141,7 @@ impl Nodes {
             match act(self, repetition) {
                 reply if is_refused(&reply) => return repetition,
                 // A write that was sent twice to a late replica ends as unknown, even if both copies are refused.
-                Reply::Error(text) if text.starts_with("TIMEOUT too few replicas confirmed the write") => {}
+                Reply::Error(text) if text.contains("TIMEOUT too few replicas confirmed the write") => {}
                 Reply::Error(text) => panic!("{what}: {text}"),
                 _ => {}
             }
