@@ -294,8 +294,8 @@ impl InboundLinks {
         Some(inbound_link.outgoing().short_bytes())
     }
 
-    /// Whether a goodbye would overtake the outcome of a proposal. The answers of the replica do not count: the other
-    /// nodes need none of them, and under steady load some are always waiting.
+    /// Whether a goodbye would overtake the outcome of a proposal. The answers of the replica do not count: under
+    /// steady load some are always waiting, and a write that cannot do without them fails once the node is gone anyway.
     pub(crate) fn hold_outcomes(&mut self) -> bool {
         let mut links = self.inbound_links.iter_mut().map(|(_, link)| link);
         seeded_bug!(GoodbyeAwaitsQuiet => return links.any(|it| it.has_unsaved() || it.holds_outcome()));
