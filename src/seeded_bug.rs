@@ -249,6 +249,8 @@ pub enum SeededBug {
     MarkSkipped,
     /// A change treats a value as absent that has expired by the proposer's clock alone.
     ExpiryByTwoClocks,
+    /// A change treats a value as absent that an earlier change of its round stores, and that has expired already.
+    ExpiredWithinRound,
     /// A replica writes an expiry mark by its own clock.
     ExpiredMarkedByOneClock,
     /// A replica drops expired cells by its own clock.

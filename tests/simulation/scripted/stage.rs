@@ -134,7 +134,8 @@ impl Effects for Sink {
 
     /// Evaluates a change: `+` adds 1 to a number, `*` adds 10, `?` keeps it, and `!` sets it to 100 if it is absent;
     /// an absent key counts as 0. Returns the new number. `e` stores a value that has already expired, and returns its
-    /// version. `l` stores a long value. `x` replaces the last byte of a value.
+    /// version. `l` stores a long value. `x` replaces the last byte of a value. `brief` stores 7, which expires 20 ms
+    /// after [`WALL`].
     fn decide(&mut self, input: &ChangeInput<'_>, decision: &mut Evaluated) -> CellAction {
         if input.change == b"x" && input.current.is_some() {
             decision.edit(input.view()).write(input.view().len() - 1, b"x");
@@ -149,6 +150,11 @@ impl Effects for Sink {
             decision.reply.extend_from_slice(input.version.to_string().as_bytes());
             (decision.must_store_version, decision.ends_round) = (true, true);
             return CellAction::Keep;
+        }
+        if input.change == b"brief" {
+            decision.reply.push(b'7');
+            decision.value.push(b'7');
+            return CellAction::Store(Kind::string(Some(WallTime(WALL.0 + 20))));
         }
         let number = match input.current {
             Some(Cell { content: Content::Value { value, .. }, .. }) => {

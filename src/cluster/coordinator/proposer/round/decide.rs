@@ -259,6 +259,7 @@ impl Proposer {
             if self.evaluated.ends_round
                 || self.evaluated.has_read_all
                 || is_long
+                || made.has_expired(wall)
                 || reply_bytes >= LONG_VALUE_BYTES_MIN
             {
                 break;

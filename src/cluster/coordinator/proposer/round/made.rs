@@ -50,6 +50,13 @@ impl Made {
         }
     }
 
+    /// Whether it is a value that has expired already, as that of a program which has waited can be. No further change
+    /// may find it absent: the round stores the value, and a node whose clock is behind would return it later.
+    pub(super) fn has_expired(&self, wall: WallTime) -> bool {
+        seeded_bug!(ExpiredWithinRound => return false);
+        self.kind.is_some_and(|kind| kind.is_unmarked(wall))
+    }
+
     /// Whether it has long edits, or a whole value of more than `whole_bytes_max` bytes.
     pub(super) fn is_long(&self, whole_bytes_max: usize) -> bool {
         self.whole.len() > whole_bytes_max
