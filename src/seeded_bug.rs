@@ -629,6 +629,8 @@ pub enum SeededBug {
     GoodbyeAwaitsQuiet,
     /// It says goodbye while a long outcome is being sent.
     GoodbyeOvertakesOutcome,
+    /// A link is closed at the goodbye of its node, although a round waits for that node's answer.
+    GoodbyeCutsOffAnswers,
     /// The next attempt of a program does not rank above the one to which it has lost.
     RivalsNotOutranked,
     /// A note that keys are contended is dropped before the answer of a slow home can renew it.

@@ -422,11 +422,17 @@ impl Coordinator {
         }
     }
 
-    /// Takes back the proposals that a stopping node has not answered, and will not act on. Call
-    /// [`link_lost`](Self::link_lost) next: the following proposer then gets them.
+    /// Takes back the proposals that a stopping node has not answered, and will not act on. The following proposer
+    /// gets them when that node is no longer reachable.
     pub fn node_stops(&mut self, node: NodeNumber) {
         seeded_bug!(GoodbyeIgnored => return);
         self.operations.iter_mut().for_each(|(_, operation)| operation.take_back(node));
+    }
+
+    /// Whether a round in progress waits for a node, or relies on its promise.
+    #[must_use]
+    pub fn has_round_with(&self, node: NodeNumber) -> bool {
+        self.proposers.has_round_with(node)
     }
 
     /// Has the requests that wait here for locks ask another proposer, because this node stops.

@@ -214,7 +214,10 @@ impl Replication {
         self.operations.outbox.messages.make_room(numbers);
         seeded_bug!(LinkClosedBeforeEpoch => self.note_link_events(std::mem::take(&mut changes)));
         let operations = &mut self.operations;
-        let up = self.links.up().filter(|node| !cluster_view.dead.contains(node));
+        let up = self
+            .links
+            .up()
+            .filter(|node| !cluster_view.dead.contains(node) && !operations.parting.contains(node));
         operations.view.renew(cluster_view.routing(own, up));
         operations.local_is_behind |= role == ReplicaRole::Flushing;
         operations.outbox.is_local_active = role == ReplicaRole::Active;

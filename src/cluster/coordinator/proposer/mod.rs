@@ -146,6 +146,10 @@ impl Proposers {
         self.proposers.get(slot as usize).and_then(Proposer::client)
     }
 
+    pub(super) fn has_round_with(&self, node: NodeNumber) -> bool {
+        self.proposers.iter().any(|(_, proposer)| proposer.has_round_with(node))
+    }
+
     pub(super) fn next_timeout(&self) -> Option<Timestamp> {
         self.timers.next()
     }

@@ -281,6 +281,20 @@ impl Proposer {
         self.phase == Phase::Accepting && self.acceptances.lost_at.is_some()
     }
 
+    /// Whether the present round waits for a node, or relies on its promise.
+    pub(super) fn has_round_with(&self, node: NodeNumber) -> bool {
+        let involved = match self.phase {
+            Phase::Idle | Phase::Resting => return false,
+            Phase::Preparing | Phase::Evaluating => {
+                self.promises.given.union(self.round.pending).union(self.round.opening.promised_before())
+            }
+            Phase::Accepting => {
+                self.promises.given.union(self.acceptances.asked).without(self.acceptances.given)
+            }
+        };
+        self.replicas.place_of(node).is_some_and(|place| involved.contains(place))
+    }
+
     /// Whether it is idle, and no request waits for a lock either.
     pub(super) fn is_unused(&self) -> bool {
         self.is_idle() && self.parked.is_empty()

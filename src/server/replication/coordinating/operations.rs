@@ -67,6 +67,8 @@ pub(crate) struct Operations {
     pub(crate) local_is_behind: bool,
     /// The node stops, so other nodes must ask the next proposer.
     pub(crate) takes_no_proposals: bool,
+    /// The nodes that have said goodbye on links that are still open.
+    pub(crate) parting: Vec<NodeNumber>,
     /// Answers of the local replica that wait until changes are saved.
     pub(crate) unsaved: UntilSaved<OwnAnswer>,
     /// A buffer for the value in an answer of the local replica.
@@ -97,6 +99,7 @@ impl Operations {
             limits,
             local_is_behind: false,
             takes_no_proposals: false,
+            parting: Vec::new(),
             unsaved: UntilSaved::default(),
             value: Vec::new(),
             turn_at: Timestamp::default(),
@@ -124,6 +127,24 @@ impl Operations {
         if silent {
             self.coordinator.node_silent(node, &mut self.outbox);
         }
+    }
+
+    /// Handles a node that stops. It takes part in no new operation or round, but still answers those in progress.
+    pub(crate) fn note_goodbye(&mut self, node: NodeNumber) {
+        if !self.parting.contains(&node) {
+            self.parting.push(node);
+        }
+        self.coordinator.node_stops(node);
+        self.view.set_reachable(node, false);
+        self.adopt_view();
+    }
+
+    /// Whether a node has said goodbye, and its link can be closed. A round that the other replicas have refused can
+    /// be repeated only if this node's answer is known too.
+    #[inline]
+    pub(crate) fn has_parted_from(&self, node: NodeNumber) -> bool {
+        seeded_bug!(GoodbyeCutsOffAnswers => return self.parting.contains(&node));
+        self.parting.contains(&node) && !self.coordinator.has_round_with(node)
     }
 
     /// Whether another node or worker waits for the outcome of a proposal.
@@ -551,6 +572,7 @@ impl Operations {
 
     /// Stops waiting for a node whose link broke.
     pub(crate) fn link_lost(&mut self, node: NodeNumber) {
+        self.parting.retain(|other| *other != node);
         self.outbox.messages.forget_node(node);
         self.coordinator.link_lost(node, &mut self.outbox);
     }

@@ -295,7 +295,7 @@ impl InboundLinks {
     }
 
     /// Whether a goodbye would overtake the outcome of a proposal. The answers of the replica do not count: under
-    /// steady load some are always waiting, and a write that cannot do without them fails once the node is gone anyway.
+    /// steady load some are always waiting, and the other nodes keep their links for those that their rounds need.
     pub(crate) fn hold_outcomes(&mut self) -> bool {
         let mut links = self.inbound_links.iter_mut().map(|(_, link)| link);
         seeded_bug!(GoodbyeAwaitsQuiet => return links.any(|it| it.has_unsaved() || it.holds_outcome()));

@@ -128,9 +128,8 @@ impl Listeners<'_> {
             // This only shows that the node is alive.
             PeerMessage::Heartbeat(Heartbeat::Response) => {}
             PeerMessage::Heartbeat(Heartbeat::Goodbye) => {
-                coordinator.node_stops(node);
+                self.operations.note_goodbye(node);
                 self.cluster.note_goodbye(node);
-                return Err(LinkError::Kernel(std::io::ErrorKind::ConnectionAborted.into()));
             }
             PeerMessage::Page(page) => {
                 self.pages += 1;
@@ -245,7 +244,10 @@ impl Links {
                         Ok(messages.len())
                     });
                     listeners.operations.outbox.messages.coming[number] = wire.coming();
-                    understood
+                    match listeners.operations.has_parted_from(node) {
+                        true => Err(LinkError::Kernel(std::io::ErrorKind::ConnectionAborted.into())),
+                        false => understood,
+                    }
                 }
             };
             changes.extend((change != LinkEvent::None).then_some((node, change)));

@@ -1,4 +1,5 @@
 //! When a ring's node that stops says goodbye: after all outcomes that it owes, but without waiting for a quiet moment.
+//! The other nodes still take its answers to the rounds in progress.
 
 use std::rc::Rc;
 
@@ -6,9 +7,10 @@ use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::exchanges::{ERROR, exchange_beside, line_of, slow_down};
+use super::exchanges::{ERROR, connect, exchange_beside, line_of, send_all, slow_down};
 use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::traps::{Asks, Trap, held_if};
 
 fn layout(durability: Durability) -> Layout {
     Layout { nodes: 4, workers: 1, has_few_promises: false, ..saving(durability) }
@@ -50,4 +52,37 @@ fn a_change_with_a_long_reply_takes_effect_once_although_its_proposer_stops() {
     Scenario(layout(Durability::None), reply_at_length)
         .holds()
         .finds(SeededBug::GoodbyeOvertakesOutcome, AGAIN);
+}
+
+/// Plain writes through the second node overtake the acceptances of the first, which reach the third after its goodbye.
+fn race_beside_a_goodbye(cluster: &Rc<Cluster>) -> Verdict {
+    const KEYS: usize = 12;
+    slow_down(cluster, 10, 0);
+    let verdicts = cluster.at_once(2 * KEYS + 2, |cluster, client| {
+        let (key, node) = (client / 2, client % 2);
+        match (key, node) {
+            (KEYS, 0) => {
+                let _trap = Trap::set(cluster, |sent| held_if(sent.from == 0 && sent.asks == Asks::Accept));
+                cluster.sleep_ms(140);
+                Ok(())
+            }
+            (KEYS, _) => {
+                cluster.sleep_ms(80);
+                cluster.stop(2)
+            }
+            _ => {
+                let (after_ms, request) = [(10, "INCR key:#"), (20, "SET key:# 5")][node];
+                cluster.sleep_ms(after_ms);
+                send_all(&mut connect(cluster, node)?, &request.replace('#', &key.to_string())).map(drop)
+            }
+        }
+    });
+    verdicts.into_iter().collect()
+}
+
+#[test]
+fn a_change_that_a_plain_write_has_beaten_is_repeated_although_a_replica_stops() {
+    Scenario(Layout { nodes: 3, ..layout(Durability::None) }, race_beside_a_goodbye)
+        .holds()
+        .finds(SeededBug::GoodbyeCutsOffAnswers, ERROR);
 }

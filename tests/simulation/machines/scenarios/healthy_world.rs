@@ -244,10 +244,12 @@ const SERIES_OF_LOCKS: u64 = 23_002_237;
 const WRITE_BESIDE_LEAVE: u64 = 24_002_042;
 /// The same with a join, whose new replica cannot be asked yet.
 const WRITE_BESIDE_JOIN: u64 = 27_003_281;
+/// A seed in which one replica refuses a change for a plain write, while the other one says goodbye.
+const CHANGE_BESIDE_GOODBYE: u64 = 32_005_110;
 
 #[test]
 fn hot_keys_of_a_healthy_ring_give_no_error() {
-    let known = [SERIES_OF_LOCKS, WRITE_BESIDE_LEAVE, WRITE_BESIDE_JOIN];
+    let known = [SERIES_OF_LOCKS, WRITE_BESIDE_LEAVE, WRITE_BESIDE_JOIN, CHANGE_BESIDE_GOODBYE];
     run_and_tell("HEALTHY", use_hot_keys, fixed_and_fresh(10).chain(known));
 }
 

@@ -102,7 +102,10 @@ impl Proposer {
             }
             _ => false,
         };
-        if promised && !self.promises.given.contains(place) {
+        if promised
+            && !self.promises.given.contains(place)
+            && env.view.is_reachable(self.replicas.node(place))
+        {
             self.promises.given.insert(place);
             if !self.acceptances.asked.contains(place) {
                 self.send_accept(place, env);

@@ -41,6 +41,15 @@ pub(super) enum Opening {
 }
 
 impl Opening {
+    /// The replicas whose promises count when the local one has answered.
+    pub(super) fn promised_before(self) -> Set {
+        match self {
+            Self::Recalled { given, .. } => given,
+            Self::Reported { place, .. } => Set::default().with(place),
+            Self::Prepared | Self::Promised | Self::Alone { .. } => Set::default(),
+        }
+    }
+
     /// The place of the local replica, if the round relies on its answer alone.
     pub(super) const fn only_asked(self) -> Option<usize> {
         match self {
