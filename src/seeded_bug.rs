@@ -499,6 +499,8 @@ pub enum SeededBug {
     SilenceNotProbed,
     /// A worker that has stood still takes that time for the silence of other nodes.
     OwnPauseCountsAsSilence,
+    /// A client's change ends as unknown before its deadline, because its proposer is silent.
+    LateProposerAbandoned,
     /// A node whose disk hangs answers heartbeats, and so stays the proposer of its keys.
     HeartbeatPassesDisk,
     /// A reader writes a fresh cell back to a replica whose promise awaits an acceptance.

@@ -20,6 +20,8 @@ pub(crate) struct Ticket {
     pub(super) task: u32,
     /// The index of the key within its task.
     pub(super) key: u32,
+    /// Whether the program cannot be tried again if the outcome of this step is unknown.
+    pub(crate) is_final: bool,
 }
 
 /// What the caller must do.

@@ -95,7 +95,8 @@ impl Shipped {
             State::Sent => return Progress::Waits,
             State::Unsent { with_sources } => {
                 if let Some(change) = self.encode(job, with_sources, surroundings) {
-                    let (ticket, durable) = (Some(Ticket { task, key: 0 }), job.program.setting.durable);
+                    let ticket = Some(Ticket { task, key: 0, is_final: !job.only_reads() });
+                    let durable = job.program.setting.durable;
                     let (key, adds) = (self.key.clone(), !self.visits);
                     sink.outputs.push(Output::Change { ticket, key, change, durable, adds });
                     return Progress::Waits;

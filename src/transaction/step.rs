@@ -107,7 +107,8 @@ pub(crate) enum Step<'a> {
     Evict { version: Version },
 }
 
-/// The number of [`Step::Visit`].
+/// The numbers of [`Step::Commit`] and [`Step::Visit`].
+const COMMIT: u8 = 4;
 const VISIT: u8 = 9;
 
 /// What follows a step.
@@ -226,6 +227,11 @@ impl<'a> Step<'a> {
     pub(crate) fn stores(change: &[u8]) -> bool {
         // These are the numbers from `Lock` to `Forget`.
         matches!(change, [MARK, 2..=6, ..])
+    }
+
+    /// Whether a change is the commit of an attempt.
+    pub(super) fn commits(change: &[u8]) -> bool {
+        matches!(change, [MARK, COMMIT, ..])
     }
 
     /// Whether a change is a step, and not a sequence of updates.

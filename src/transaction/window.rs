@@ -65,7 +65,8 @@ impl Window {
             && let Some((place, key, request)) = self.unsent.pop_front()
         {
             self.under_way += 1;
-            let ticket = Ticket { task, key: place };
+            let is_final = matches!(&request, Request::Change(change) if Step::commits(change));
+            let ticket = Ticket { task, key: place, is_final };
             sink.outputs.push(match request {
                 Request::Change(change) => {
                     Output::Change { ticket: Some(ticket), key, change, durable, adds: false }

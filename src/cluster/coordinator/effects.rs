@@ -158,6 +158,12 @@ pub trait Effects {
         let _ = (client, remaining_ms);
     }
 
+    /// Whether the one who waits for a change fails if its outcome is unknown, instead of trying again.
+    fn needs_outcome(&self, client: ClientTag) -> bool {
+        let _ = client;
+        false
+    }
+
     /// Tells that the operation goes on without a node that it has waited for. This is only for measurements.
     fn note_late(&mut self, client: ClientTag, node: NodeNumber) {
         let _ = (client, node);

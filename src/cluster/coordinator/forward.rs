@@ -1,7 +1,7 @@
 //! Forwards an operation to the node that proposes for its key, and waits for the outcome.
 //!
 //! Invariant: a change is sent again only if its proposer has said that it has done nothing. If the link to that node
-//! breaks, or if it stands still, the outcome is unknown. A request that changes nothing may be sent to another node.
+//! breaks, or the deadline passes, the outcome is unknown. A request that changes nothing may be sent to another node.
 //! The answer of the local replica that travels with a change is of the present epoch, and its ballot is sent only
 //! once.
 
@@ -323,6 +323,24 @@ impl Forward {
     /// Forgets that this node was asked, because it has done nothing.
     pub(super) fn take_back(&mut self, node: NodeNumber) {
         self.asked.take_if(|asked| *asked == node && self.left.is_none() && !self.done);
+    }
+
+    /// Stops waiting for a silent node, unless the request would fail then: the answer may only be late.
+    pub(super) fn silent<O: Effects>(
+        &mut self,
+        node: NodeNumber,
+        context: &mut OperationContext,
+        env: &mut Env<'_, O>,
+    ) -> Step {
+        let waits = self.proposed_kind != ProposedKind::Confirm && env.out.needs_outcome(context.client());
+        seeded_bug!(LateProposerAbandoned => let waits = false);
+        if !waits {
+            return self.lost(node, context, env);
+        }
+        if self.asked == Some(node) {
+            env.out.note_late(context.client(), node);
+        }
+        Step::Wait
     }
 
     pub(super) fn lost<O: Effects>(

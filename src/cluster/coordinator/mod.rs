@@ -413,8 +413,8 @@ impl Coordinator {
         self.unpair_all(Some(node), out);
     }
 
-    /// Stops waiting for a silent node to propose changes. They have no known outcome, because it may still propose
-    /// them.
+    /// Stops waiting for a silent node to propose what can be tried again. Such changes have no known outcome, because
+    /// it may still propose them.
     pub fn node_silent(&mut self, node: NodeNumber, out: &mut impl Effects) {
         seeded_bug!(PartitionIgnored => return);
         for slot in self.slots() {

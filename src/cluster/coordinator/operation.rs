@@ -305,12 +305,12 @@ impl Operation {
         }
     }
 
-    /// Stops waiting for a node that does not answer to propose the operation. A long value may take its time.
+    /// Handles a node that does not answer, and may have been asked to propose. A long value may take its time.
     pub(super) fn node_silent<O: Effects>(&mut self, node: NodeNumber, env: &mut Env<'_, O>) -> Progress {
         let is_long = self.context.value().len() >= LONG_VALUE_BYTES_MIN;
         match &mut self.state {
             State::Forward(forward) if !is_long => {
-                let step = forward.lost(node, &mut self.context, env);
+                let step = forward.silent(node, &mut self.context, env);
                 self.take(step, env)
             }
             _ => Ok(()),

@@ -311,6 +311,14 @@ impl Effects for Outbox {
         }
     }
 
+    fn needs_outcome(&self, client: ClientTag) -> bool {
+        match self.waiting.get(client.0 as usize) {
+            Some(Waiting::Client(_) | Waiting::Clients { .. } | Waiting::Requester(_)) => true,
+            Some(Waiting::Step(ticket)) => ticket.is_final,
+            Some(Waiting::Nobody | Waiting::LocalRead { .. } | Waiting::Own { .. }) | None => false,
+        }
+    }
+
     fn note_late(&mut self, client: ClientTag, node: NodeNumber) {
         self.for_each_part(client, |reply_to| _ = reply_to.awaited.get_or_insert(node));
     }

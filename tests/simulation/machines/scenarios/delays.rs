@@ -9,7 +9,7 @@ use annulus::seeded_bug::SeededBug;
 use annulus::types::Level;
 use support::harness::Reply;
 
-use super::exchanges::{ERROR, exchange_beside, slow_down};
+use super::exchanges::{ERROR, connect, exchange_beside, post_all, slow_down};
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
@@ -35,23 +35,59 @@ fn a_paused_node_does_nothing_for_requests_that_have_ended_meanwhile() {
     Scenario(Layout::default(), pause_two_replicas).holds().finds(SeededBug::DeadlineIgnored, LATE);
 }
 
+fn pause_nodes(cluster: &Cluster, times_ms: [u64; 3]) {
+    let now = cluster.system.elapsed();
+    for (node, ms) in times_ms.into_iter().enumerate() {
+        cluster.machine(node, |machine| machine.paused_until = now + Duration::from_millis(ms));
+    }
+}
+
 /// All nodes stand still while changes are forwarded, as on one machine, and the node of the clients goes on first.
 fn pause_all_nodes(cluster: &Rc<Cluster>) -> Verdict {
     slow_down(cluster, 10, 0);
     let pause = |cluster: &Cluster| {
-        let now = cluster.system.elapsed();
-        for (node, ms) in [400, 420, 420].into_iter().enumerate() {
-            cluster.machine(node, |machine| machine.paused_until = now + Duration::from_millis(ms));
-        }
+        pause_nodes(cluster, [400, 420, 420]);
         cluster.sleep_ms(1_000);
         Ok(())
     };
     exchange_beside(cluster, pause, |client, _| format!("INCR key:{client}")).map(drop)
 }
 
+/// The same for longer than a link may be silent.
+fn pause_all_nodes_for_long(cluster: &Rc<Cluster>) -> Verdict {
+    slow_down(cluster, 10, 0);
+    let (before, open) = (cluster.info(0, "links_lost"), connect(cluster, 0)?);
+    post_all(&open, "AT all SET key v")?;
+    cluster.sleep_ms(3);
+    pause_nodes(cluster, [2_100, 2_120, 2_120]);
+    cluster.sleep_ms(2_500);
+    ensure(cluster.info(0, "links_lost") == before, "a link is closed")
+}
+
 #[test]
 fn a_node_does_not_take_its_own_pause_for_the_silence_of_others() {
-    Scenario(Layout::default(), pause_all_nodes).holds().finds(SeededBug::OwnPauseCountsAsSilence, ERROR);
+    Scenario(Layout::default(), pause_all_nodes).holds();
+    Scenario(Layout::default(), pause_all_nodes_for_long)
+        .holds()
+        .finds(SeededBug::OwnPauseCountsAsSilence, "closed");
+}
+
+/// A proposer stands still for most of the time that its changes have.
+fn pause_a_proposer(cluster: &Rc<Cluster>) -> Verdict {
+    slow_down(cluster, 10, 0);
+    let pause = |cluster: &Cluster| {
+        pause_nodes(cluster, [0, 700, 0]);
+        cluster.sleep_ms(1_000);
+        Ok(())
+    };
+    let changes = ["INCR key:#", "RPUSH key:# job", "EVAL return(redis.call('INCR',KEYS[1])) 1 key:#"];
+    exchange_beside(cluster, pause, move |client, _| changes[client % 3].replace('#', &client.to_string()))
+        .map(drop)
+}
+
+#[test]
+fn a_change_waits_for_a_late_proposer_until_its_deadline() {
+    Scenario(Layout::default(), pause_a_proposer).holds().finds(SeededBug::LateProposerAbandoned, ERROR);
 }
 
 /// Increments wait in the mailbox of a worker until long after their deadline.

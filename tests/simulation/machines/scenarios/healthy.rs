@@ -95,7 +95,24 @@ fn a_proposer_whose_answer_takes_long_is_not_taken_for_silent() {
         )
     };
     let layout = Layout { durability: Durability::Always, ..Layout::default() };
-    Scenario(layout, count).holds().finds(SeededBug::SilenceNotProbed, ERROR);
+    Scenario(layout, count).holds();
+}
+
+/// The answer to a last acceptance is the last message on its link, and gets no answer itself.
+#[test]
+fn a_proposer_that_owes_no_answer_is_not_taken_for_silent() {
+    let count_slowly = |cluster: &Rc<Cluster>| {
+        for turn in 0..12 {
+            send_all(&mut connect(cluster, turn / 4)?, "INCR counter")?;
+            cluster.sleep_ms(450);
+        }
+        let proposes = |node: &usize| {
+            ["rounds_prepared", "rounds_fast_path"].iter().any(|it| cluster.info(*node, it) > Some(0))
+        };
+        ensure((0..3).filter(proposes).count() == 1, "several nodes propose")
+    };
+    let layout = Layout { has_few_promises: false, ..Layout::default() };
+    Scenario(layout, count_slowly).holds().finds(SeededBug::SilenceNotProbed, "several nodes");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
+use super::exchanges::{connect, post_all};
 use super::transactions::key_at;
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
@@ -24,8 +25,10 @@ fn overtake_an_evaluation(cluster: &Rc<Cluster>) -> Verdict {
     cluster.sleep_ms(20);
     let trap = Trap::set(cluster, |sent| held_if(sent.from == 2 || sent.to == 2));
     popping.post(&[&["SPOP", &key, "6000"]]).map_err(|error| error.to_string())?;
-    // This goes to the proposer until another has taken its place. Its first try may still run after the pop.
-    cluster.served(0, &["SREM", &key, "absent"])?;
+    // This shows the first node that the proposer is silent, and may still run after the pop.
+    let waiting = connect(cluster, 0)?;
+    post_all(&waiting, &format!("SREM {key} absent"))?;
+    cluster.sleep_ms(350);
     cluster.served(0, &["SADD", &key, "late"])?;
     drop(trap);
     let expected: &[i64] = match popping.reply().map_err(|error| error.to_string())? {
