@@ -563,10 +563,24 @@ pub enum SeededBug {
     BusyValueLeftOut,
     /// A proposer sends the whole cell to a future owner, which gets it in a page too.
     FutureOwnersGetWholeCells,
+    /// The first replica sends a busy value to a new one, although another replica gives up the key.
+    ProposerSendsBusyValue,
+    /// A long page that has waited for the disk is sent as a short message.
+    UnsavedPageSentInOnePiece,
     /// A proposer sends a cell again while the last transfer is still on its way.
     SlowTransferRepeated,
+    /// A long value is sent to one replica, or fetched from it, as soon as another one is late.
+    LateReplicaCostsTransfer,
+    /// Requests that wait behind the transfer of a long value get no more time.
+    TransferTakesTimeOfRequests,
+    /// The answer to a repeated request for a promise is taken for the answer to a later request for the value.
+    RepeatedPromiseEndsFetch,
+    /// A long value that a proposer has fetched is fetched again if the round is lost.
+    FetchedValueLostWithItsRound,
     /// A replica that has refused a patch for its epoch or its ballot does not get it later.
     PatchesEndWithTheEpoch,
+    /// An idle proposer does not send it if the epoch has given the replica another place.
+    OwedPatchAwaitsNextChange,
     /// A home that stops goes on taking programs, and says goodbye before it has answered them.
     GoodbyeBeforeVisitors,
     /// A former proposer goes on with the requests that wait there.

@@ -32,6 +32,7 @@ mod parked;
 mod promises;
 mod succession;
 mod timeout;
+mod transfers;
 mod values;
 mod writes;
 
@@ -439,15 +440,19 @@ impl Proposer {
         let Some(place) = place else { return };
         self.note_lag(place, round, result, env.now);
         if round == self.round.number {
+            if self.precedes_value(place, result) {
+                return;
+            }
             if self.phase == Phase::Accepting {
                 self.acceptances.copies.note_answer(place, result);
             }
             if !self.round.pending.remove(place) {
                 if self.is_lost() {
                     self.judge_acceptances(env);
-                    self.resume(env);
                 }
-                return;
+                // An epoch may have changed the places since, and the replica may be owed this patch.
+                seeded_bug!(OwedPatchAwaitsNextChange => if self.is_idle() && self.queue.is_empty() { return });
+                return self.resume(env);
             }
             self.promises.whole.remove(place);
             if !self.is_idle() && from != env.view.own && self.value_bytes() < LONG_VALUE_BYTES_MIN {

@@ -203,15 +203,13 @@ impl InboundLink {
     }
 
     /// Queues a delayed answer, which waits for the group `awaited` of changes.
-    pub(crate) fn add(&mut self, awaited: Option<u64>, answer: &[u8]) {
-        if let Some(group) = awaited {
-            return self.unsaved.add_frame(group, answer);
-        }
-        match operation_of(answer) {
-            Some(operation) if answer.len() >= LONG_VALUE_BYTES_MIN => {
-                self.wire.outgoing().push(Long { operation, frame: answer.to_vec(), value: Bytes::new() });
-            }
-            _ => self.wire.output().extend_from_slice(answer),
+    pub(crate) fn add(&mut self, awaited: Option<u64>, answer: Vec<u8>) {
+        let long = |operation, frame| Long { operation, frame, value: Bytes::new() };
+        match (operation_of(&answer).filter(|_| answer.len() >= LONG_VALUE_BYTES_MIN), awaited) {
+            (Some(operation), Some(group)) => self.unsaved.add_long(group, long(operation, answer)),
+            (Some(operation), None) => self.wire.outgoing().push(long(operation, answer)),
+            (None, Some(group)) => self.unsaved.add_frame(group, &answer),
+            (None, None) => self.wire.output().extend_from_slice(&answer),
         }
     }
 
@@ -414,7 +412,8 @@ fn serve(
         }
         PeerMessage::Proposal(proposal) => said.proposals.push(OwnedProposal::of(proposal)),
         // The page for the first copy of this request is still being sent.
-        PeerMessage::Fetch(fetch, _) if output.holds(fetch.operation) => {}
+        PeerMessage::Fetch(fetch, _)
+            if output.holds(fetch.operation) || answers.unsaved.holds(fetch.operation) => {}
         PeerMessage::Fetch(fetch, held) => said.fetch = Some((*fetch, held.iter().collect(), held.busy())),
         PeerMessage::List(list) => {
             answers

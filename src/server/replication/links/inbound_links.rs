@@ -263,7 +263,7 @@ impl InboundLinks {
 
     /// Queues a delayed answer, if the link still exists; [`Self::send_answers`] sends it when the group `awaited` of
     /// changes is saved.
-    pub(crate) fn send_answer(&mut self, awaited: Option<u64>, slot: usize, serial: u64, answer: &[u8]) {
+    pub(crate) fn send_answer(&mut self, awaited: Option<u64>, slot: usize, serial: u64, answer: Vec<u8>) {
         let inbound_link =
             self.inbound_links.get_mut(slot).filter(|inbound_link| inbound_link.serial == serial);
         let Some(inbound_link) = inbound_link else { return };

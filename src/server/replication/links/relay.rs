@@ -112,7 +112,7 @@ impl Replication {
             if let Some(receipt) = receiver.receipt(pauses) {
                 let mut frame = Vec::new();
                 encode_relayed(&Relayed::Receipt(receipt), &mut frame);
-                self.inbound_links.send_answer(None, carrier.slot, carrier.serial, &frame);
+                self.inbound_links.send_answer(None, carrier.slot, carrier.serial, frame);
             }
         }
         self.inbound_links.send_answers(engine.now);

@@ -5,9 +5,10 @@
 
 use crate::cluster::link::{Long, Outgoing};
 use crate::config::link::{ANSWERS_BYTES_HIGH, LONG_VALUE_BYTES_MIN};
-use crate::message::peer::ReplicaResponse;
+use crate::message::peer::{OperationId, ReplicaResponse};
 use crate::protocol::acknowledgement::AnswerWriter;
 use crate::protocol::peer::encode_answer;
+use crate::seeded_bug::seeded_bug;
 use crate::server::shared::until_saved::UntilSaved;
 use crate::store::{Journal, Shareable};
 
@@ -50,7 +51,8 @@ impl UnsavedAnswers {
 
     /// Whether so many bytes wait that no further bulky value should be added.
     pub(crate) fn is_busy(&self) -> bool {
-        let long = self.0.iter().flat_map(|unsaved| &unsaved.long).map(|long| long.value.len());
+        let long =
+            self.0.iter().flat_map(|unsaved| &unsaved.long).map(|long| long.frame.len() + long.value.len());
         self.0.iter().map(|unsaved| unsaved.short.len()).chain(long).sum::<usize>() >= ANSWERS_BYTES_HIGH
     }
 
@@ -64,6 +66,17 @@ impl UnsavedAnswers {
     /// Adds a complete frame that waits for `group`.
     pub(crate) fn add_frame(&mut self, group: u64, frame: &[u8]) {
         self.0.entry(group).short.extend_from_slice(frame);
+    }
+
+    /// The same for a frame that is sent in parts.
+    pub(crate) fn add_long(&mut self, group: u64, long: Long) {
+        seeded_bug!(UnsavedPageSentInOnePiece => return self.add_frame(group, &long.frame));
+        self.0.entry(group).long.push(long);
+    }
+
+    /// Whether a long answer to `operation` waits.
+    pub(crate) fn holds(&self, operation: OperationId) -> bool {
+        self.0.iter().flat_map(|unsaved| &unsaved.long).any(|long| long.operation == operation)
     }
 
     /// Moves the answers that need not wait any more to `output`; returns whether there were any.

@@ -21,7 +21,7 @@ pub(super) struct Noted {
     pub(super) token: Token,
     epoch: Epoch,
     version: Version,
-    /// Until then, a source that is earlier among the key's replicas is expected to send it.
+    /// Until then, another source is expected to send it.
     waits_until: Timestamp,
     /// Whether the requester takes the patches that would bring an older version up to date.
     takes_patches: bool,
@@ -44,7 +44,12 @@ impl Noted {
         {
             return None;
         }
-        let earlier = view.ring.preference_list(token).iter().take_while(|node| **node != view.own);
+        // The copy holds up its source, and every round needs the owners that stay until the new one has the value.
+        let staying = view.next_list(token);
+        seeded_bug!(ProposerSendsBusyValue => let staying = &[]);
+        let mut sources = view.ring.preference_list(token).to_vec();
+        sources.sort_by_key(|node| staying.contains(node));
+        let earlier = sources.iter().take_while(|node| **node != view.own);
         let earlier =
             earlier.filter(|node| **node != requester && view.is_reachable(**node) && view.in_quorum(**node));
         let time: Duration = 4 * CoordinatorConfig::default().timeout_for(bytes) * earlier.count() as u32;

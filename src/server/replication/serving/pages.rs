@@ -70,7 +70,7 @@ impl WantedPages {
             let local = LocalReplica { cluster, replica, store, wall };
             let page = page_for(requester, wanted, &mut noted, &local, view, now);
             self.1.extend(noted.map(|noted| (requester, noted)));
-            inbound_links.send_answer(store.journal().take_awaited(), wanted.slot, wanted.serial, &page);
+            inbound_links.send_answer(store.journal().take_awaited(), wanted.slot, wanted.serial, page);
             let ended = clock.now();
             cluster.background.spent(job, ended, ended.nanos_since(now));
             now = ended;

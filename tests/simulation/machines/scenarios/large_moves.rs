@@ -4,12 +4,13 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
 use super::exchanges::{ERROR, connect, send_all};
 use super::transactions::key_at;
-use super::{Scenario, ensure};
+use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::faults::set_cut;
 use crate::machines::operator::retire;
@@ -27,14 +28,20 @@ fn fill(cluster: &Cluster, key: &str) -> Verdict {
     Ok(())
 }
 
-/// Pushes to the list during a `change`. Fails if a push waits half as long as a copy takes. Returns the copies.
-fn push_during(cluster: &Rc<Cluster>, key: &str, change: fn(&Cluster) -> Verdict) -> Verdict<f64> {
-    let (sent, stops) = (Rc::new(Cell::new(0)), Cell::new(false));
-    let (counts, push) = (Rc::clone(&sent), format!("RPUSH {key} job"));
+/// Counts the bytes of the list that nodes send from now on.
+fn count_list(cluster: &Cluster) -> Rc<Cell<usize>> {
+    let sent = Rc::new(Cell::new(0));
+    let counts = Rc::clone(&sent);
     cluster.system.state.borrow_mut().network.filter = Some(Box::new(move |_, _, bytes: &[u8]| {
         counts.set(counts.get() + bytes.windows(4).filter(|it| it == b"####").count());
         Fate::Passes
     }));
+    sent
+}
+
+/// Pushes to the list during a `change`. Fails if a push waits half as long as a copy takes. Returns the copies.
+fn push_during(cluster: &Rc<Cluster>, key: &str, change: fn(&Cluster) -> Verdict) -> Verdict<f64> {
+    let (sent, stops, push) = (count_list(cluster), Cell::new(false), format!("RPUSH {key} job"));
     let verdicts = cluster.at_once(2, move |cluster, client| {
         if client == 0 {
             let verdict = change(cluster).and_then(|()| cluster.wait_until_healthy());
@@ -75,7 +82,50 @@ fn a_node_that_joins_gets_a_busy_list_once() {
     Scenario(Layout::default(), |cluster| at_most(1.0, join(cluster)?))
         .holds()
         .finds(SeededBug::BusyValuesFromAllSources, "")
-        .finds(SeededBug::FutureOwnersGetWholeCells, ERROR);
+        .finds(SeededBug::OwedPatchAwaitsNextChange, "")
+        .finds(SeededBug::FutureOwnersGetWholeCells, "");
+}
+
+#[test]
+fn a_busy_list_whose_page_waits_for_the_disk_is_sent_once() {
+    let join_on_slow_disks = |cluster: &Rc<Cluster>| {
+        (0..3).for_each(|node| cluster.machine(node, |it| it.disk.sync_time = Duration::from_millis(30)));
+        at_most(1.0, join(cluster)?)
+    };
+    Scenario(saving(Durability::Always), join_on_slow_disks)
+        .holds()
+        .finds(SeededBug::UnsavedPageSentInOnePiece, "");
+}
+
+/// Has a node join, and lets the node that `stalled` gives for the list's source stand still when that begins to send.
+fn join_with_a_stall(cluster: &Cluster, stalled: fn(usize) -> usize, time_ms: u64) -> Verdict {
+    let source = Rc::new(Cell::new(None));
+    let (finds, counts) = (Rc::clone(&source), cluster.system.state.borrow_mut().network.filter.take());
+    let mut counts = counts.expect("the copies are counted");
+    cluster.system.state.borrow_mut().network.filter = Some(Box::new(move |from, to, bytes: &[u8]| {
+        finds.set(finds.get().or(bytes.ends_with(&[b'#'; 100]).then_some(from)));
+        counts(from, to, bytes)
+    }));
+    cluster.system.with_network(|network, _| network.window_bytes *= 2);
+    cluster.start(3);
+    if let Some(source) = (0..500).inspect(|_| cluster.sleep_ms(10)).find_map(|_| source.get()) {
+        let until = cluster.system.elapsed() + Duration::from_millis(time_ms);
+        cluster.machine(stalled(source), |machine| machine.paused_until = until);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_busy_list_stays_available_while_its_source_stands_still_for_the_copy() {
+    let stall_the_source = |cluster: &Rc<Cluster>| {
+        let key = key_at(cluster, 1)?;
+        fill(cluster, &key)?;
+        at_most(
+            1.0,
+            push_during(cluster, &key, |cluster| join_with_a_stall(cluster, |source| source, 1_100))?,
+        )
+    };
+    Scenario(Layout::default(), stall_the_source).holds().finds(SeededBug::ProposerSendsBusyValue, "");
 }
 
 fn join_and_leave(cluster: &Rc<Cluster>) -> Verdict {
@@ -120,4 +170,46 @@ fn a_new_replica_gets_a_long_value_that_has_only_just_come_to_rest() {
     Scenario(Layout { nodes: 4, has_anti_entropy: false, ..Layout::default() }, leave)
         .holds()
         .finds(SeededBug::BusyValueLeftOut, "lacks");
+}
+
+#[test]
+fn a_late_replica_does_not_make_the_proposer_send_a_list_that_is_on_its_way() {
+    let stall_another = |cluster: &Rc<Cluster>| {
+        let key = key_at(cluster, 1)?;
+        fill(cluster, &key)?;
+        at_most(
+            1.0,
+            push_during(cluster, &key, |cluster| join_with_a_stall(cluster, |source| 2 - source, 800))?,
+        )
+    };
+    Scenario(Layout::default(), stall_another).holds().finds(SeededBug::LateReplicaCostsTransfer, "");
+}
+
+/// The proposer has missed a change of the list, and fetches the list while pushes wait.
+fn fetch_slowly(cluster: &Rc<Cluster>) -> Verdict {
+    let key = key_at(cluster, 1)?;
+    fill(cluster, &key)?;
+    let is_cut = |from, to| from != to && (from == 1 || to == 1);
+    set_cut(cluster, true, is_cut);
+    cluster.sleep_ms(4_000);
+    cluster.served(0, &["RPUSH", &key, "job"])?;
+    cluster.system.state.borrow_mut().network.reset_some(1, 1.0);
+    set_cut(cluster, false, is_cut);
+    cluster.wait_until_healthy()?;
+    cluster.sleep_ms(1_000);
+    let sent = count_list(cluster);
+    let pushes = cluster
+        .at_once(3, move |cluster, node| send_all(&mut connect(cluster, node)?, &format!("RPUSH {key} job")));
+    pushes.into_iter().try_for_each(|push| push.map(drop))?;
+    cluster.sleep_ms(3_000);
+    // Anti-entropy may find the difference meanwhile, and send a copy too.
+    at_most(2.0, sent.get() as f64 / LIST_BYTES as f64)
+}
+
+#[test]
+fn a_proposer_fetches_a_long_list_once_and_its_requests_wait_for_that() {
+    Scenario(Layout::default(), fetch_slowly)
+        .holds()
+        .finds(SeededBug::TransferTakesTimeOfRequests, ERROR)
+        .finds(SeededBug::FetchedValueLostWithItsRound, "is sent");
 }

@@ -198,6 +198,31 @@ fn a_request_does_without_a_value_whose_only_holder_has_gone() {
     differs(change, &["told 1"], SeededBug::GoneHolderAwaited, &["refused"]);
 }
 
+/// The holders of the newest value are late, and so are asked twice for their promises.
+fn fetch_from_late_holders() -> Vec<String> {
+    let (stage, [n0, n1, n2]) = (Stage::new(3), replicas());
+    stage.put(&replicas(), KEY, cell(400, b"0"));
+    stage.put(&[n1, n2], KEY, cell(300, b"5"));
+    let (mut node, mut sink) = coordinator(view(n0, &replicas()), 2, 0);
+    increment(&mut node, &mut sink, stage.store(n0), KEY);
+    stage.deliver(&mut node, &mut sink, &[n0]);
+    node.handle_timeout(Timestamp(50_000_000), &mut sink);
+    stage.deliver(&mut node, &mut sink, &[n1, n2]);
+    let fetches = format!("fetches {}", sink.sent.len());
+    finish(&stage, &mut node, &mut sink);
+    [vec![fetches], sink.told].concat()
+}
+
+#[test]
+fn a_value_is_fetched_once_although_its_holder_promises_twice() {
+    differs(
+        fetch_from_late_holders,
+        &["fetches 1", "told 6"],
+        SeededBug::RepeatedPromiseEndsFetch,
+        &["fetches 2"],
+    );
+}
+
 #[test]
 fn a_proposer_checks_its_promised_ballot_after_a_deputy_may_have_proposed() {
     let [n0, n1, n2] = replicas();

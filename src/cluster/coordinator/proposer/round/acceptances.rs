@@ -266,10 +266,15 @@ impl Proposer {
         }
     }
 
+    /// The replicas that have accepted, or still may.
+    pub(super) fn expected_to_accept(&self) -> Set {
+        let last = self.acceptances.held_back.map_or(Set::default(), |last| Set::default().with(last));
+        self.acceptances.given.union(self.round.pending).union(self.round.parked).union(last)
+    }
+
     /// Whether a majority can still accept. Replicas that lack the base of a patch are sent it only if that needs them.
     fn may_win<O: Effects>(&mut self, env: &mut Env<'_, O>) -> bool {
-        let last = self.acceptances.held_back.map_or(Set::default(), |last| Set::default().with(last));
-        let expected = self.acceptances.given.union(self.round.pending).union(self.round.parked).union(last);
+        let expected = self.expected_to_accept();
         if self.quorum.is_met(expected) {
             return true;
         }

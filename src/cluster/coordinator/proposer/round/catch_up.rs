@@ -169,9 +169,9 @@ impl Proposer {
             .iter()
             .filter(|place| self.missed(*place, cell).is_some())
             .fold(Set::default(), Set::with);
-        let expected = self.acceptances.given.union(self.round.pending).union(near);
+        let expected = self.expected_to_accept().union(near);
         // Those that need the whole value are left out if the others suffice.
-        let suffice = self.round.hedges == 0 && self.quorum.is_met(expected);
+        let suffice = (self.round.hedges == 0 || self.spares_transfer(env)) && self.quorum.is_met(expected);
         for place in if suffice { near } else { lacking }.iter() {
             let missed = self.missed(place, cell);
             if missed.is_none() && !self.hold_patched(env) {

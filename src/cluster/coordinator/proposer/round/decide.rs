@@ -325,7 +325,7 @@ impl Proposer {
     }
 
     /// Whether a majority is known to hold the present cell, and that has not expired without a mark.
-    fn is_settled<O>(&self, env: &Env<'_, O>) -> bool {
+    pub(super) fn is_settled<O>(&self, env: &Env<'_, O>) -> bool {
         let Some(base) = self.base else { return true };
         let expired = base.kind.is_unmarked(env.clock.wall());
         seeded_bug!(ExpiryByTwoClocks => let expired = false);

@@ -185,6 +185,7 @@ impl Proposer {
             return;
         }
         self.base = newest;
+        self.keep_fetched(env);
         self.decide(CHANGES_PER_ROUND_MAX, env);
     }
 }

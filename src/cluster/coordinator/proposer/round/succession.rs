@@ -10,7 +10,6 @@ use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::config::coordinator::RESTS_FOR_PATCHES_MAX;
-use crate::config::streaming::BUSY_VALUE_BYTES_MIN;
 use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{NodeNumber, Stamp};
@@ -81,14 +80,14 @@ impl Proposer {
     pub(super) fn prefers_another_round<O: Effects>(&self, env: &Env<'_, O>) -> bool {
         self.failures < RESTS_FOR_PATCHES_MAX
             && !self.acceptances.never.without(self.acceptances.lacking).is_empty()
-            && env.out.local_bytes(self.hash, &self.key) >= BUSY_VALUE_BYTES_MIN
+            && self.long_bytes(env).is_some()
     }
 
     /// Rests before it fetches a value of which the local replica has a long and older one; returns whether it does.
     pub(super) fn rests_for_patches<O: Effects>(&mut self, env: &Env<'_, O>) -> bool {
         let rests = self.failures < RESTS_FOR_PATCHES_MAX
             && self.promises.asked_whole.is_empty()
-            && env.out.local_bytes(self.hash, &self.key) >= BUSY_VALUE_BYTES_MIN;
+            && self.long_bytes(env).is_some();
         if rests {
             (self.failures, self.phase) = (self.failures + 1, Phase::Resting);
         }

@@ -23,6 +23,9 @@ impl Proposer {
     pub(in crate::cluster::coordinator::proposer) fn hedge<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let now = env.now;
         let in_transfer = self.is_in_transfer(env);
+        if in_transfer || self.spares_transfer(env) {
+            self.extend_for_transfer(in_transfer, env);
+        }
         let late = |front: &Change| now >= if in_transfer { front.latest } else { front.deadline };
         let gives_up = !self.is_idle() && self.queue.front().is_some_and(late);
         if gives_up {
@@ -54,6 +57,7 @@ impl Proposer {
             Phase::Resting => self.prepare(env),
             Phase::Accepting if self.is_lost() || self.abandons_round(env) => self.lose(env),
             Phase::Preparing if self.round.opening.only_asked().is_some() => self.prepare(env),
+            Phase::Preparing if self.spares_transfer(env) => {}
             Phase::Preparing => {
                 // Silent holders of the value are asked again only when every other one has been asked.
                 if self.promises.newest.holders.without(self.promises.asked_whole).is_empty() {
@@ -73,8 +77,9 @@ impl Proposer {
                 for place in self.askable(env.view).without(answered).iter() {
                     self.send_accept(place, env);
                 }
-                // The silent replicas have not even promised, and may be gone.
-                if is_patched && !self.quorum.is_met(self.promises.given.without(lacking).union(given)) {
+                // Silent replicas that have not even promised may be gone. The round of a long value is not abandoned.
+                let lacks_promises = !self.quorum.is_met(self.promises.given.without(lacking).union(given));
+                if is_patched && (lacks_promises || self.long_bytes(env).is_some()) {
                     self.supply(env);
                 }
                 self.judge_acceptances(env);
@@ -105,11 +110,14 @@ impl Proposer {
     }
 
     /// Whether the replicas that have not answered an acceptance are so late that they count as silent, and another
-    /// round could be won without them.
-    fn abandons_round<O>(&self, env: &Env<'_, O>) -> bool {
+    /// round could be won without them. If that takes a copy of a long value, the present round can send it too.
+    fn abandons_round<O: Effects>(&self, env: &Env<'_, O>) -> bool {
         seeded_bug!(AnswerTimesIgnored => return self.round.hedges > 2);
         env.now >= self.round.asked_at.after(env.config.timeout * UNANSWERED_TENTHS / 10)
             && self.quorum.is_met(self.replicas.reachable(env.view).without(self.round.pending))
+            && !(self.acceptances.is_patched
+                && !self.acceptances.lacking.is_empty()
+                && self.long_bytes(env).is_some())
     }
 
     /// Bytes of the present value or patch.
