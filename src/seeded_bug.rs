@@ -124,6 +124,8 @@ pub enum SeededBug {
     CopiesForgotten,
     /// A starting node uses its machine's clock instead of the cluster's time.
     StartsByItsMachine,
+    /// A starting node never follows one that is ahead, if it has heard that node beside others that are not.
+    OutvotedTimeIgnored,
     /// A node that has started without hearing a serving node stays behind the time that this node uses.
     MissedTimeIgnored,
     /// Nodes stay behind one that has started with the time to which all machines were set forward.

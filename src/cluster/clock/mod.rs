@@ -37,7 +37,7 @@ pub struct ClusterClock {
     bound: WallTime,
     bound_ms: i64,
     others: BTreeMap<NodeNumber, Other>,
-    /// The nodes whose time in use was known when this one began to serve, or was considered since.
+    /// The nodes whose time in use was considered since this one began to serve.
     considered: BTreeSet<NodeNumber>,
     /// The time ordered by the last clock step in the topology log, and when this node learned of it.
     ordered: WallTime,
@@ -175,8 +175,8 @@ impl ClusterClock {
         seeded_bug!(StartsByItsMachine => return);
         // No thread uses the time yet, so this is its start and does not count as a step.
         self.slewed.step(self.first_ms() - self.used_ms());
-        self.considered =
-            self.others.iter().filter(|(_, other)| other.in_use.is_some()).map(|(node, _)| *node).collect();
+        seeded_bug!(OutvotedTimeIgnored => self.considered =
+            self.others.iter().filter(|(_, other)| other.in_use.is_some()).map(|(node, _)| *node).collect());
     }
 
     /// Whether a node that does not serve yet must wait for more clocks: the time that it would get is far before its
@@ -233,11 +233,12 @@ impl ClusterClock {
         Some(self.others_in_use().max()?.min(machines_ms).min(self.machine_ms))
     }
 
-    /// The latest time of the nodes that were not heard when this one began, and that are on their way back.
+    /// The latest time of the nodes that are on their way back. Each node is considered once.
     ///
     /// Most nodes may restart after all clocks were set back, and begin with the machines' time because they hear no
-    /// node that serves. They would refuse the versions of the nodes that have run on, for ten times as long as the
-    /// clocks were wrong by. A node that is ahead because its machine is does not count.
+    /// node that serves, or mostly nodes that have begun so. They would refuse the versions of the nodes that have run
+    /// on, for ten times as long as the clocks were wrong by. A node that is ahead because its machine is does not
+    /// count.
     fn missed_ms(&mut self, drift_max: Duration) -> Option<i64> {
         seeded_bug!(MissedTimeIgnored => return None);
         let latest_ms = self.used_ms() + milliseconds(PERSISTED_AHEAD_MAX);

@@ -1,5 +1,6 @@
 //! Interleavings that show why a rule is needed.
 
+mod clocks;
 mod combined;
 mod comparisons;
 mod consensus;
