@@ -631,6 +631,8 @@ pub enum SeededBug {
     BallotOutlastsDeputy,
     /// That a replica had nothing above a proposed write is forgotten in the next epoch.
     ShownEndsWithTheEpoch,
+    /// During a rebalance, a change of a key that stays holds off no plain write after its acceptance.
+    EndOfRebalanceUnexpected,
     /// It suffices that a majority of the present replicas had nothing above a write of the epoch before.
     PresentReplicasShowAlone,
     /// It suffices that a majority of the replicas of that epoch had nothing above it.

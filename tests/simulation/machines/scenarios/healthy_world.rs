@@ -246,10 +246,13 @@ const WRITE_BESIDE_LEAVE: u64 = 24_002_042;
 const WRITE_BESIDE_JOIN: u64 = 27_003_281;
 /// A seed in which one replica refuses a change for a plain write, while the other one says goodbye.
 const CHANGE_BESIDE_GOODBYE: u64 = 32_005_110;
+/// A seed in which a join ends when one replica has accepted a change, and a plain write follows.
+const CHANGE_BESIDE_JOIN: u64 = 34_002_405;
 
 #[test]
 fn hot_keys_of_a_healthy_ring_give_no_error() {
-    let known = [SERIES_OF_LOCKS, WRITE_BESIDE_LEAVE, WRITE_BESIDE_JOIN, CHANGE_BESIDE_GOODBYE];
+    let known =
+        [SERIES_OF_LOCKS, WRITE_BESIDE_LEAVE, WRITE_BESIDE_JOIN, CHANGE_BESIDE_GOODBYE, CHANGE_BESIDE_JOIN];
     run_and_tell("HEALTHY", use_hot_keys, fixed_and_fresh(10).chain(known));
 }
 

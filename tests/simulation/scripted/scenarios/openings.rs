@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use annulus::cluster::coordinator::{Action, Coordinator};
-use annulus::cluster::replica::Cells;
+use annulus::cluster::replica::{Cells, Source};
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, ReplicaTask};
 use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::SeededBug;
-use annulus::types::{Level, NodeNumber, Stamp, Timestamp, Version};
+use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version};
 
 use crate::scripted::stage::{
     KEY, Sink, Stage, WALL, begin, cell, coordinator, differs, increment, next_message, quick_coordinator,
@@ -171,6 +171,33 @@ fn races_of_two_keys() -> Vec<String> {
 #[test]
 fn promises_come_first_while_plain_writes_race_with_changes() {
     differs(races_of_two_keys, &["told 6", "told 71"], SeededBug::RacesUnnoticed, &["told 6", "unknown"]);
+}
+
+/// A rebalance ends when only the proposer's replica has accepted an increment. A plain write reaches that replica and
+/// one that has promised nothing, before the proposer asks again.
+fn race_at_the_end_of_a_rebalance() -> Vec<String> {
+    let (mut stage, [n0, n1, n2]) = (Stage::new(3), replicas());
+    stage.put(&replicas(), KEY, cell(400, b"0"));
+    let [mut during, mut after] = [(); 2].map(|()| view(n0, &replicas()));
+    during.next_ring = Some(Arc::clone(&during.ring));
+    let (mut proposer, mut sink) = coordinator(during, 2, 0);
+    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    stage.deliver(&mut proposer, &mut sink, &[n0, n1, n0]);
+    sink.sent.clear();
+    let version = Version { stamp: Stamp::last_of(WALL), ..version(0) };
+    for node in [n0, n2] {
+        let write = Cell { version, ..cell(0, b"70") };
+        Cells::merge(stage.store(node), KEY, write, Source::Client, WALL).expect("there is room");
+    }
+    (stage.epoch, after.epoch) = (Epoch(2), Epoch(2));
+    proposer.adopt(Arc::new(after), &mut sink);
+    finish(&stage, &mut proposer, &mut sink);
+    sink.told
+}
+
+#[test]
+fn a_plain_write_does_not_hide_a_change_that_the_end_of_a_rebalance_has_interrupted() {
+    differs(race_at_the_end_of_a_rebalance, &["told 1"], SeededBug::EndOfRebalanceUnexpected, &["unknown"]);
 }
 
 /// One replica reports a write that the others lack, and stops before it has sent the value.

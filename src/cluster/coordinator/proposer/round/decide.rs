@@ -412,8 +412,12 @@ impl Proposer {
         let was_written = std::mem::replace(&mut self.follows_write, is_write)
             || over.is_some_and(|over| !over.version.is_ballot());
         let opens_slowly = !is_write && !self.has_pairs();
-        // The return of a replica may interrupt the round, and a plain write must not hide what has become of it.
-        let may_be_interrupted = !is_write && self.replicas.reachable(env.view) != self.replicas.all();
+        // The return of a replica or the end of a rebalance may interrupt the round, and a plain write must not hide
+        // what has become of it.
+        let rebalances = env.view.next_ring.is_some();
+        seeded_bug!(EndOfRebalanceUnexpected => let rebalances = false);
+        let may_be_interrupted =
+            !is_write && (rebalances || self.replicas.reachable(env.view) != self.replicas.all());
         opens_slowly || may_be_interrupted || self.waiting() > self.under_way() || !is_write && !was_written
     }
 
