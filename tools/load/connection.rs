@@ -147,6 +147,8 @@ pub(crate) struct Connection<D> {
     pub(crate) tap: Option<Box<Tap>>,
     /// The incomplete reply at the end of the last read.
     partial: Vec<u8>,
+    /// Length of the part of that reply that has been parsed, and is no longer in `partial`.
+    forgotten: usize,
     /// Outstanding requests; the first has the number `first`. Answered ones after an older outstanding one are `None`.
     under_way: VecDeque<Option<UnderWay>>,
     first: u32,
@@ -172,6 +174,7 @@ impl<D: Dialect> Connection<D> {
             drained: 0,
             tap: None,
             partial: Vec::new(),
+            forgotten: 0,
             under_way: VecDeque::new(),
             first: 0,
             outstanding: 0,
@@ -278,8 +281,8 @@ impl<D: Dialect> Connection<D> {
         let kept = if is_long { 0 } else { self.partial.len() };
         buffer.long.clear();
         buffer.bytes[..kept].copy_from_slice(&self.partial[..kept]);
-        // Reads grow with a long reply, because its beginning is copied for each.
-        let read_bytes = buffer.read_bytes.max(self.partial.len()).min(READ_BYTES_MAX);
+        // Reads grow with a long reply, because each costs a system call and a copy of what is kept.
+        let read_bytes = buffer.read_bytes.max(self.forgotten + self.partial.len()).min(READ_BYTES_MAX);
         let room = &mut buffer.bytes[kept..kept + read_bytes];
         loop {
             match self.socket.read(room) {
@@ -303,6 +306,7 @@ impl<D: Dialect> Connection<D> {
     #[inline]
     pub(crate) fn answer(&mut self, bytes: &[u8]) -> Result<Option<(Reply, UnderWay)>, Broken> {
         let Some(reply) = self.dialect.reply(bytes)? else { return Ok(None) };
+        self.forgotten = 0;
         let at = reply.answers.map_or(0, |number| number.wrapping_sub(self.first) as usize);
         let answered = self.under_way.get_mut(at).and_then(Option::take);
         let Some(answered) = answered else {
@@ -331,6 +335,7 @@ impl<D: Dialect> Connection<D> {
     pub(crate) fn keep(&mut self, rest: usize, buffer: &mut ReadBuffer) -> Result<(), Broken> {
         let forgotten = self.dialect.forget_beginning();
         self.tap.iter_mut().for_each(|tap| tap.add_part(forgotten));
+        self.forgotten += forgotten;
         let rest = rest - forgotten;
         if rest > REPLY_BYTES_MAX {
             return Err(Broken::TooLong(REPLY_BYTES_MAX));
@@ -385,6 +390,27 @@ mod tests {
         let (reply, answered) = connection.answer(buffer.filled()).unwrap().unwrap();
         assert_eq!((reply.outcome, answered.index, connection.outstanding), (Outcome::Hit, 7, 0));
         assert!(matches!(connection.answer(&buffer.filled()[reply.bytes..]), Err(Broken::Unasked)));
+    }
+
+    #[test]
+    fn the_short_reads_of_a_window_grow_with_a_long_reply_and_only_for_it() {
+        let (mut connection, mut peer) = connection(Resp::default());
+        let mut buffer = ReadBuffer::new::<Resp>(100.0, Some(1));
+        let string = format!("$30000\r\n{}\r\n", "x".repeat(30_000));
+        let array = format!("*4000\r\n{}", "$1\r\nx\r\n".repeat(4_000));
+        for reply in [&string, &array, &array] {
+            connection.push(request(0));
+            peer.write_all(reply.as_bytes()).unwrap();
+            let mut reads = 0;
+            while connection.outstanding > 0 {
+                if connection.read(&mut buffer).unwrap() != Read::Nothing {
+                    reads += 1;
+                    let taken = connection.answer(buffer.filled()).unwrap().map_or(0, |it| it.0.bytes);
+                    connection.keep(buffer.filled().len() - taken, &mut buffer).unwrap();
+                }
+            }
+            assert!((5..20).contains(&reads), "{reads} reads for {reply:.5}");
+        }
     }
 
     #[test]
