@@ -9,6 +9,7 @@ use support::harness::Reply;
 
 use super::{INCREMENT_BOTH, NOT_ONCE, Pair, one_replica};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::operator::order;
 use crate::machines::scenarios::{Scenario, ensure, saving};
 use crate::machines::system::Fate;
 use crate::machines::traps::{Asks, Sent, held_if};
@@ -90,6 +91,34 @@ fn a_transaction_whose_commit_is_in_doubt_is_not_repeated() {
     Scenario(Layout::default(), lose_the_answer_to_the_commit)
         .holds()
         .finds(SeededBug::UnknownCommitUnlocked, NOT_ONCE);
+}
+
+/// Node 0 has so small a share of the ring that it forwards its commit. The answer takes most of the timeout.
+fn answer_a_forwarded_commit_late(cluster: &Rc<Cluster>) -> Verdict {
+    for (node, weight) in [("n0", "1"), ("n1", "128")] {
+        ensure(order(cluster, &["CLUSTER", "WEIGHT", node, weight]), "the weight is refused")?;
+        cluster.wait_until_healthy()?;
+    }
+    let pair = Pair::on(cluster)?;
+    let stopped = pair.stop(INCREMENT_BOTH, || {
+        let mut proposer = None;
+        move |sent: &Sent<'_>| {
+            proposer =
+                proposer.or((sent.asks == Asks::Proposal && sent.concerns_record()).then_some(sent.to));
+            held_if(proposer == Some(sent.from) && sent.to == 0)
+        }
+    })?;
+    cluster.sleep_ms(700);
+    let reply = stopped.finish();
+    ensure(matches!(reply, Some(Reply::List(_))), &format!("the script ends with {reply:?}"))?;
+    pair.is_all_or_nothing(reply.as_ref(), 0)
+}
+
+#[test]
+fn a_forwarded_commit_waits_for_its_late_proposer() {
+    Scenario(Layout::default(), answer_a_forwarded_commit_late)
+        .holds()
+        .finds(SeededBug::LateProposerAbandoned, "TIMEOUT");
 }
 
 /// Another node finishes the transaction, and a client changes a key, before node 0 applies its value to that key.
