@@ -290,7 +290,7 @@ fn a_home_that_stops_runs_no_program_twice() {
         let sent: i64 = verdicts.into_iter().sum::<Verdict<i64>>()?;
         ensure(cluster.served(0, &["INCRBY", "count", "0"])? == Reply::Integer(sent), TWICE)
     };
-    Scenario(Layout::default(), restart).holds().finds(SeededBug::GoodbyeBeforeVisitors, "");
+    Scenario(Layout::default(), restart).holds().finds(SeededBug::GoodbyeBeforeVisitors, TWICE);
 }
 
 #[test]

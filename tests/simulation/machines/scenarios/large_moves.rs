@@ -18,6 +18,9 @@ use crate::machines::system::Fate;
 
 const LIST_BYTES: usize = 300_000;
 
+const UNAVAILABLE: &str = "the list is unavailable";
+const SENT_AGAIN: &str = "the list is sent too often";
+
 /// Makes the list, of bytes that nothing else has many of, and then lets a link carry 100 KB a second.
 fn fill(cluster: &Cluster, key: &str) -> Verdict {
     let push = format!("RPUSH {key} {}", vec!["#".repeat(1_000); LIST_BYTES / 1_000].join(" "));
@@ -53,10 +56,7 @@ fn push_during(cluster: &Rc<Cluster>, key: &str, change: fn(&Cluster) -> Verdict
         while !stops.get() {
             let began = cluster.system.elapsed();
             send_all(&mut open, &push)?;
-            ensure(
-                cluster.system.elapsed() < began + Duration::from_millis(1_500),
-                "the list is unavailable",
-            )?;
+            ensure(cluster.system.elapsed() < began + Duration::from_millis(1_500), UNAVAILABLE)?;
             cluster.sleep_ms(20);
         }
         Ok(())
@@ -66,7 +66,7 @@ fn push_during(cluster: &Rc<Cluster>, key: &str, change: fn(&Cluster) -> Verdict
 }
 
 fn at_most(most: f64, copies: f64) -> Verdict {
-    ensure(copies.round() <= most, &format!("the list is sent {copies:.1} times"))
+    ensure(copies.round() <= most, &format!("{SENT_AGAIN}: {copies:.1} times"))
 }
 
 fn join(cluster: &Rc<Cluster>) -> Verdict<f64> {
@@ -81,9 +81,9 @@ fn join(cluster: &Rc<Cluster>) -> Verdict<f64> {
 fn a_node_that_joins_gets_a_busy_list_once() {
     Scenario(Layout::default(), |cluster| at_most(1.0, join(cluster)?))
         .holds()
-        .finds(SeededBug::BusyValuesFromAllSources, "")
-        .finds(SeededBug::OwedPatchAwaitsNextChange, "")
-        .finds(SeededBug::FutureOwnersGetWholeCells, "");
+        .finds(SeededBug::BusyValuesFromAllSources, UNAVAILABLE)
+        .finds(SeededBug::OwedPatchAwaitsNextChange, UNAVAILABLE)
+        .finds(SeededBug::FutureOwnersGetWholeCells, SENT_AGAIN);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_busy_list_whose_page_waits_for_the_disk_is_sent_once() {
     };
     Scenario(saving(Durability::Always), join_on_slow_disks)
         .holds()
-        .finds(SeededBug::UnsavedPageSentInOnePiece, "");
+        .finds(SeededBug::UnsavedPageSentInOnePiece, SENT_AGAIN);
 }
 
 /// Has a node join, and lets the node that `stalled` gives for the list's source stand still when that begins to send.
@@ -125,7 +125,7 @@ fn a_busy_list_stays_available_while_its_source_stands_still_for_the_copy() {
             push_during(cluster, &key, |cluster| join_with_a_stall(cluster, |source| source, 1_100))?,
         )
     };
-    Scenario(Layout::default(), stall_the_source).holds().finds(SeededBug::ProposerSendsBusyValue, "");
+    Scenario(Layout::default(), stall_the_source).holds().finds(SeededBug::ProposerSendsBusyValue, ERROR);
 }
 
 fn join_and_leave(cluster: &Rc<Cluster>) -> Verdict {
@@ -135,7 +135,7 @@ fn join_and_leave(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_busy_list_is_sent_at_most_twice_to_a_new_replica_and_stays_available() {
-    Scenario(Layout::default(), join_and_leave).holds().finds(SeededBug::PatchesEndWithTheEpoch, "");
+    Scenario(Layout::default(), join_and_leave).holds().finds(SeededBug::PatchesEndWithTheEpoch, UNAVAILABLE);
 }
 
 /// A replica has missed the whole list, because it was cut off when that was made.
@@ -155,7 +155,7 @@ fn catch_up_slowly(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_slow_transfer_to_a_replica_is_not_repeated() {
-    Scenario(Layout::default(), catch_up_slowly).holds().finds(SeededBug::SlowTransferRepeated, "");
+    Scenario(Layout::default(), catch_up_slowly).holds().finds(SeededBug::SlowTransferRepeated, SENT_AGAIN);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_late_replica_does_not_make_the_proposer_send_a_list_that_is_on_its_way() {
             push_during(cluster, &key, |cluster| join_with_a_stall(cluster, |source| 2 - source, 800))?,
         )
     };
-    Scenario(Layout::default(), stall_another).holds().finds(SeededBug::LateReplicaCostsTransfer, "");
+    Scenario(Layout::default(), stall_another).holds().finds(SeededBug::LateReplicaCostsTransfer, SENT_AGAIN);
 }
 
 /// The proposer has missed a change of the list, and fetches the list while pushes wait.
@@ -211,5 +211,5 @@ fn a_proposer_fetches_a_long_list_once_and_its_requests_wait_for_that() {
     Scenario(Layout::default(), fetch_slowly)
         .holds()
         .finds(SeededBug::TransferTakesTimeOfRequests, ERROR)
-        .finds(SeededBug::FetchedValueLostWithItsRound, "is sent");
+        .finds(SeededBug::FetchedValueLostWithItsRound, SENT_AGAIN);
 }

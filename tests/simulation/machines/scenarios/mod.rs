@@ -71,6 +71,7 @@ impl Scenario {
 
     /// Asserts that with a seeded bug it fails, for a reason with these words, and with a seed that holds otherwise.
     fn finds(&self, bug: SeededBug, words: &str) -> &Self {
+        assert!(!words.is_empty(), "name the failure that {bug:?} causes");
         let fails = |seed| Some((seed, self.verdict(seed).err()?));
         match with_bug(bug, || Self::seeds(Self::SEEDS_MAX).find_map(fails)) {
             Some((seed, why)) if why.contains(words) => (seed >= Self::SEEDS).then(|| self.holds_with(seed)),

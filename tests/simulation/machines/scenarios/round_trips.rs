@@ -108,7 +108,7 @@ fn rate(cluster: &Rc<Cluster>, request: fn() -> String, [of_three, of_more]: [f6
 fn contended_transactions_share_their_round_trips_at_a_home() {
     let contend =
         |cluster: &Rc<Cluster>| rate(cluster, || transfer(10), [6.0, 4.0]).and(are_balanced(cluster, 10));
-    Scenario(nodes(3, 2), contend).finds(SeededBug::HomesIgnored, "").holds_with(0);
+    Scenario(nodes(3, 2), contend).finds(SeededBug::HomesIgnored, SLOW).holds_with(0);
     // The rate of six nodes differs between seeds by a factor of two, so the median is judged.
     let slow: Vec<_> = (0..3).filter_map(|seed| Scenario(nodes(6, 2), contend).verdict(seed).err()).collect();
     assert!(slow.len() <= 1 && slow.iter().all(|why| why.contains(SLOW)), "{slow:?}");

@@ -93,7 +93,7 @@ fn transactions_of_different_homes_do_not_wait_in_a_circle() {
     };
     Scenario(Layout { workers: 2, ..Layout::default() }, cross)
         .holds()
-        .finds(SeededBug::AttemptsWaitForAll, "");
+        .finds(SeededBug::AttemptsWaitForAll, "until their deadlines");
 }
 
 /// Returns whether the time in a key is later than its own, and stores its own. A second key makes it a transaction.
