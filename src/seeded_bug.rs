@@ -651,6 +651,14 @@ pub enum SeededBug {
     GoodbyeOvertakesOutcome,
     /// A link is closed at the goodbye of its node, although a round waits for that node's answer.
     GoodbyeCutsOffAnswers,
+    /// A series ends after the time at which a single script counts as slow.
+    SeriesTimedAsOneScript,
+    /// The commands of a series that has taken too long run one by one.
+    SlowSeriesRunsOneByOne,
+    /// So do the programs of such an attempt.
+    SlowAttemptRunsOneByOne,
+    /// A series of scripts that needs a helper shares no attempt.
+    LargeSeriesLeavesAttempt,
     /// The next attempt of a program does not rank above the one to which it has lost.
     RivalsNotOutranked,
     /// A note that keys are contended is dropped before the answer of a slow home can renew it.

@@ -121,8 +121,12 @@ pub const BATCH_KEYS_MAX: usize = 1024;
 
 /// After this time a helper evaluates the programs of an attempt, …
 pub const BATCH_TIME_ON_WORKER_MAX: Duration = Duration::from_millis(2);
-/// … and after this one each of them gets an attempt of its own.
+/// … and after this one they are divided among several attempts.
 pub const BATCH_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// An attempt or a series that takes too long is divided into so many parts. One by one, each of its programs would
+/// pay the round trips of a transaction.
+pub const SLOW_GROUP_PARTS: usize = 4;
 
 /// No further attempt of a worker begins while those in progress have declared so many keys.
 pub const CLAIMED_KEYS_MAX: usize = 4096;
@@ -203,7 +207,7 @@ pub const STALL_EVERY_MAX: u32 = 3;
 
 /// Maximum number of a connection's scripts that share a program, …
 pub const SERIES_SCRIPTS_MAX: usize = 64;
-/// … and the time after which they run one by one instead, so that other clients need not wait for all of them.
+/// … and the time after which they are divided, so that other clients need not wait for all of them.
 pub const SERIES_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// Bytes of replies after which the further reads of a series wait for the next round trip.

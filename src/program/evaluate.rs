@@ -39,8 +39,12 @@ use crate::program::{Effect, Outcome, Program, Setting};
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
 use crate::script::{Interpreter, Script, Sha};
+use crate::seeded_bug::seeded_bug;
 use crate::space::Space;
 use crate::types::{Level, WallTime};
+
+/// The end of a series whose scripts take too long together. No client gets it.
+pub(crate) const SLOW_SERIES: ProgramError = ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64);
 
 /// The limits of a program.
 #[derive(Clone, Copy)]
@@ -313,21 +317,16 @@ impl Run<'_> {
     /// Whether a script may be followed by a further command that was sent apart from it. If not, the program ends.
     fn has_time_for_series(&mut self) -> bool {
         self.check_limits();
-        if self.environment.elapsed() > SERIES_TIME_MAX {
-            self.end(ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64));
-        }
+        self.end_series_if_slow();
         !self.has_ended()
     }
 
-    /// Whether the commands of the program were sent apart from each other.
-    pub(super) fn is_series(&self) -> bool {
-        !self.program.setting.is_block && self.program.commands.len() > 1
-    }
-
-    /// Ends a series with a slow script, which then runs by itself.
-    pub(super) fn leave_series_if_slow(&mut self) {
-        if self.environment.is_slow() {
-            self.end(ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64));
+    /// Ends a series that has used up its time. Its commands then run in smaller groups.
+    pub(super) fn end_series_if_slow(&mut self) {
+        let is_slow = self.environment.elapsed() > SERIES_TIME_MAX;
+        seeded_bug!(SeriesTimedAsOneScript => let is_slow = self.environment.is_slow());
+        if is_slow {
+            self.end(SLOW_SERIES);
         }
     }
 

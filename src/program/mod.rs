@@ -99,6 +99,11 @@ impl Microseconds {
 }
 
 impl Program {
+    /// Whether its commands were sent apart from each other.
+    pub(crate) fn is_series(&self) -> bool {
+        !self.setting.is_block && self.commands.len() > 1
+    }
+
     /// A program that only removes expired fields from the hash of a stored key. Every change of a hash does that
     /// first, and HGETEX without an option changes nothing else.
     pub(crate) fn removing_expired_fields(key: &[u8], now: WallTime) -> Self {

@@ -232,9 +232,9 @@ impl Host for ScriptHost<'_, '_> {
         if self.run.cells.meter.charge(STEPS_PER_LOOK).is_ok() {
             self.run.check_limits();
         }
-        // After a kill the commands of a series would run again one by one, the script among them.
-        if self.run.is_series() {
-            self.run.leave_series_if_slow();
+        // After a kill the commands of a series would run again, the script among them.
+        if self.run.program.is_series() {
+            self.run.end_series_if_slow();
         } else if self.run.environment.is_killed() {
             self.run.end(ProgramError::Killed("SCRIPT"));
         }

@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use crate::config::program::{ATTEMPTS_MAX, BATCH_KEYS_MAX, BATCH_PROGRAMS_MAX, CLAIMED_KEYS_MAX};
+use crate::config::program::{ATTEMPTS_MAX, BATCH_KEYS_MAX, CLAIMED_KEYS_MAX};
 use crate::transaction::job::Job;
 use crate::types::{KeyHash, Timestamp};
 
@@ -30,9 +30,8 @@ struct Forming {
 
 impl Forming {
     fn takes(&self, job: &Job, new_keys: usize) -> bool {
-        !job.is_alone
-            && self.jobs.first().is_none_or(|first| !first.is_alone)
-            && self.jobs.len() < BATCH_PROGRAMS_MAX
+        self.jobs.len() < job.group_max
+            && self.jobs.first().is_none_or(|first| self.jobs.len() < first.group_max)
             && self.keys.len() + new_keys <= BATCH_KEYS_MAX
     }
 }

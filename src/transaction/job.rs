@@ -9,8 +9,8 @@ use crate::command::demand::Purpose;
 use crate::command::program_error::ProgramError;
 use crate::command::spec::{Flags, Subject, entry, find};
 use crate::config::program::{
-    ALLOWANCE_MAX, CONTENDED_TIMEOUTS_MAX, DEADLINE_TENTHS, FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY,
-    TIMEOUTS_MAX, VISITS_MAX,
+    ALLOWANCE_MAX, BATCH_PROGRAMS_MAX, CONTENDED_TIMEOUTS_MAX, DEADLINE_TENTHS, FAILURE_PAUSE, FAILURES_MAX,
+    TIME_PER_KEY, TIMEOUTS_MAX, VISITS_MAX,
 };
 use crate::message::failure::{Cause, Failure};
 use crate::program::Program;
@@ -38,9 +38,9 @@ pub(super) enum Setback {
     Conflict,
     /// The commit came after the deadline.
     Late,
-    /// Its programs are too large or too slow together.
+    /// Its programs are too large together, or one of them fails.
     Crowded,
-    /// One of its programs leaves it.
+    /// One of its programs leaves it, or they are too slow together.
     Regrouped,
     /// Its large values are at this home.
     Elsewhere(Route),
@@ -73,8 +73,8 @@ pub(super) struct Job {
     pub(super) first: Option<(Box<[u8]>, bool)>,
     /// Whether it locks the keys that it only reads, because they keep changing.
     pub(super) locks_reads: bool,
-    /// Whether it shares no attempt, as when one has failed and this program may be the reason.
-    pub(super) is_alone: bool,
+    /// Maximum number of programs in its attempt. It is 1 when one has failed and this program may be the reason.
+    pub(super) group_max: usize,
     pub(super) travel: Travel,
     /// The home that its last attempt has found for it.
     pub(super) route: Option<Route>,
@@ -127,7 +127,7 @@ impl Job {
             rival_time: Duration::ZERO,
             first: None,
             locks_reads: false,
-            is_alone: false,
+            group_max: BATCH_PROGRAMS_MAX,
             travel: Travel::Left(if may_travel { VISITS_MAX } else { 0 }),
             route: None,
             home: None,
@@ -141,7 +141,9 @@ impl Job {
             met_until: Timestamp::default(),
         };
         // It asks for no values, so another program would find its keys absent.
-        job.is_alone = job.is_watch();
+        if job.is_watch() {
+            job.group_max = 1;
+        }
         (job, first.filter(|_| is_only))
     }
 
@@ -199,12 +201,11 @@ impl Job {
 
     /// Whether it is a series of commands that could each run at the proposer of its key.
     pub(super) fn is_divisible(&self) -> bool {
-        let Program { commands, setting, .. } = &self.program;
         let is_simple = |arguments: Arguments<'_>| {
             let spec = arguments.get(0).and_then(find).map(entry);
             spec.is_none_or(|spec| !spec.runs_script() && spec.key_places(&arguments).len() <= 1)
         };
-        !setting.is_block && commands.len() > 1 && commands.iter().all(is_simple)
+        self.program.is_series() && self.program.commands.iter().all(is_simple)
     }
 
     /// Whether none of its commands can change a key.
@@ -257,10 +258,10 @@ impl Job {
                 // A node that is slow for its size, such as a busy one, needs more than a doubling.
                 self.allowance = (4 * self.allowance).min(ALLOWANCE_MAX).max(self.allowance);
             }
-            Setback::Crowded => self.is_alone = true,
+            Setback::Crowded => self.group_max = 1,
             Setback::Regrouped => {}
             Setback::NoRoom => {
-                (self.is_alone, error) = (true, Failure::Refused(Cause::OutOfMemory).into());
+                (self.group_max, error) = (1, Failure::Refused(Cause::OutOfMemory).into());
                 self.failures += if was_alone { FAILURES_MAX + 1 } else { 0 };
             }
             Setback::Failed(cause) => {
@@ -271,7 +272,7 @@ impl Job {
                     (true, true) => FAILURES_MAX + 1,
                     (true, false) => 1,
                 };
-                (self.is_alone, self.not_before) = (true, surroundings.now.after(FAILURE_PAUSE));
+                (self.group_max, self.not_before) = (1, surroundings.now.after(FAILURE_PAUSE));
                 (self.has_failed, error) = (true, Failure::Refused(cause).into());
             }
         }

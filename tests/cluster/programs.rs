@@ -238,6 +238,20 @@ fn a_script_that_is_killed_in_a_pipeline_does_not_begin_again() {
 }
 
 #[test]
+fn a_function_that_is_killed_in_a_pipeline_does_not_begin_again() {
+    let cluster = Cluster::start_with_options(3, &["--operation-timeout-ms", "20000"]);
+    let (mut client, mut other) = (cluster.resp(0), cluster.resp(0));
+    let library =
+        "#!lua name=it\nredis.register_function('f', function(_, n) for i = 1, 0 + n[1] do end return 1 end)";
+    assert_eq!(client.call(&["FUNCTION", "LOAD", library]), Reply::bulk("it"));
+    let call = |turns| request(&["FCALL", "f", "2", "first", "second", turns]);
+    client.send(&[call("1").repeat(30), call("1e15")].concat());
+    wait_until("the function is killed", || other.call(&["FUNCTION", "KILL"]) == Reply::ok());
+    (0..30).for_each(|_| assert_eq!(client.reply(), Reply::Integer(1)));
+    assert!(client.reply().error().starts_with("ERR Script killed"));
+}
+
+#[test]
 fn a_command_after_at_may_have_as_many_arguments_as_without() {
     let cluster = Cluster::start_with_options(3, &PATIENT);
     let members: Vec<String> = (0..5_000).map(|number| number.to_string()).collect();

@@ -9,10 +9,13 @@ use super::keys::{Key, View};
 use super::{Attempt, Member};
 use crate::command::demand::Portion;
 use crate::command::program_error::ProgramError;
-use crate::config::program::{ALLOWANCE_MAX, BATCH_TIME_MAX, BATCH_TIME_ON_WORKER_MAX};
+use crate::config::program::{
+    ALLOWANCE_MAX, BATCH_TIME_MAX, BATCH_TIME_ON_WORKER_MAX, SERIES_TIME_MAX, SLOW_GROUP_PARTS,
+};
 use crate::program::Outcome;
 use crate::program::evaluate::{Environment, Evaluator, Unfinished};
 use crate::program::overlay::WriteLimit;
+use crate::seeded_bug::seeded_bug;
 use crate::transaction::interface::LocalCells;
 use crate::transaction::job::Setback;
 
@@ -81,10 +84,12 @@ impl Attempt {
             }
             *share = evaluator.writes.share().min(*share);
             evaluator.writes.clear();
+            let is_bounded = program.is_series();
+            seeded_bug!(LargeSeriesLeavesAttempt => let is_bounded = false);
             match result {
-                // A long script would hold up the others.
-                Err(Unfinished::Large) if !is_alone && member.job.script().is_some() => {
-                    (member.job.is_alone, *setback) = (true, Some(Setback::Regrouped));
+                // A long script would hold up the others. The time of a series is bounded.
+                Err(Unfinished::Large) if !is_alone && !is_bounded && member.job.script().is_some() => {
+                    (member.job.group_max, *setback) = (1, Some(Setback::Regrouped));
                     return true;
                 }
                 Err(Unfinished::Large) => return false,
@@ -96,7 +101,13 @@ impl Attempt {
                 _ => {}
             }
             elapsed += environment.elapsed();
-            let is_much = elapsed > BATCH_TIME_MAX || limits.writes.exceeded_by(written_bytes, 0).is_some();
+            let is_slow = elapsed > BATCH_TIME_MAX
+                || matches!(result, Err(Unfinished::Failed(ProgramError::TooSlow(_))));
+            if !is_alone && is_slow {
+                self.divide((environment.elapsed() > SERIES_TIME_MAX).then_some(number));
+                return true;
+            }
+            let is_much = limits.writes.exceeded_by(written_bytes, 0).is_some();
             if !is_alone && (result.is_err() || is_much) {
                 *setback = Some(Setback::Crowded);
                 return true;
@@ -105,6 +116,16 @@ impl Attempt {
         }
         self.check_outcome(keys_max);
         true
+    }
+
+    /// Ends an attempt whose programs are too slow together. They form smaller groups, without the `slow` one.
+    fn divide(&mut self, slow: Option<usize>) {
+        let group_max = self.members.len().div_ceil(SLOW_GROUP_PARTS);
+        seeded_bug!(SlowAttemptRunsOneByOne => let group_max = 1);
+        for (number, Member { job, .. }) in self.members.iter_mut().enumerate() {
+            job.group_max = if slow == Some(number) { 1 } else { group_max };
+        }
+        self.setback = Some(Setback::Regrouped);
     }
 
     /// Ends the attempt if further keys would not help its evaluation.

@@ -18,6 +18,7 @@ use crate::command::words::{Commands, Words};
 use crate::command::{CommandError, Dialect, Update};
 use crate::config::program::{
     EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, LOADED_SCRIPTS_MAX,
+    SERIES_COMMANDS_MAX,
 };
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Proposal, ProposalOutcome, ReplicaResult};
@@ -211,7 +212,9 @@ impl Dispatcher<'_, '_> {
             let key = only_key(&program).map(|key| (shared.store.hash(&key), key));
             key.iter().for_each(|(hash, _)| shared.store.prefetch_slot(*hash));
             let reads = spec.flags.has(Flags::READONLY) && !is_script;
-            self.programs.series.add(SeriesCommand { program, reply_to, key, reads, is_script, rank: None });
+            let (rank, group_max) = (None, SERIES_COMMANDS_MAX);
+            let command = SeriesCommand { program, reply_to, key, reads, is_script, rank, group_max };
+            self.programs.series.add(command);
         } else {
             self.programs.begin(program, reply_to, self.operations, shared);
         }

@@ -3,7 +3,8 @@
 //!
 //! Invariant: a connection has one such program in progress. It is made of the next commands, and each of them gets its
 //! own reply. If a program of several commands has surely changed nothing, they run one by one, so that none fails
-//! because of another. Reads need no program at a proposer if the local replica is up to date (`local_reads`).
+//! because of another, or in smaller groups if it was only too slow. Reads need no program at a proposer if the local
+//! replica is up to date (`local_reads`).
 //!
 //! In a shared program, a command without words separates two commands. The evaluation reports the offset of each
 //! separator in the reply as an [`Effect::Command`], on whichever node it runs, and the reply is divided there. The
@@ -13,12 +14,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::CommandError;
 use crate::config::program::{
-    SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN, SERIES_COMMANDS_MAX, SERIES_SCRIPTS_MAX,
+    SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN, SERIES_SCRIPTS_MAX, SLOW_GROUP_PARTS,
 };
 use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
+use crate::program::evaluate::SLOW_SERIES;
 use crate::program::{Effect, Microseconds, Outcome, Program, Setting};
 use crate::protocol::resp::reply::array_head;
 use crate::seeded_bug::seeded_bug;
@@ -46,6 +48,8 @@ pub(super) struct SeriesCommand {
     pub(super) is_script: bool,
     /// The rank of the local cell that is being compared for it.
     pub(super) rank: Option<Rank>,
+    /// Maximum number of commands in its program.
+    pub(super) group_max: usize,
 }
 
 impl SeriesCommand {
@@ -61,8 +65,6 @@ pub(super) struct CommandSeries {
     pub(super) commands: VecDeque<SeriesCommand>,
     /// Number of those in progress.
     pub(super) running: usize,
-    /// Number of those that must run alone.
-    alone: usize,
     /// Number of those that are left to their proposers, because a local cell was not confirmed.
     pub(super) unconfirmed: usize,
     pub(super) local_reads: LocalReads,
@@ -81,19 +83,14 @@ impl CommandSeries {
             self.running == 0,
             "a connection has one program in progress"
         )]));
-        let SeriesCommand { program: first, reply_to, key, .. } = self.commands.front()?;
+        let SeriesCommand { program: first, reply_to, key, group_max, .. } = self.commands.front()?;
         seeded_bug!(ScriptKeepsEarlyTime => let now = first.setting.now);
         // Those without exactly one key are transactions anyway.
         let alike = self.commands.iter().take_while(|other| other.key == *key);
-        let next = || self.commands.iter().take(SERIES_COMMANDS_MAX);
+        let next = || self.commands.iter().take(*group_max);
         let mut changes_of_key = next().zip(next().skip(1)).filter(|(one, other)| one.key != other.key);
-        let wanted = match self.alone {
-            0 if self.commands.len() >= runs_min && changes_of_key.nth(runs_min - 2).is_some() => {
-                SERIES_COMMANDS_MAX
-            }
-            0 => alike.take(SERIES_COMMANDS_MAX).count(),
-            _ => 1,
-        };
+        let spans_keys = self.commands.len() >= runs_min && changes_of_key.nth(runs_min - 2).is_some();
+        let wanted = if spans_keys { *group_max } else { alike.take(*group_max).count() };
         // A program is judged by one revision of the user's rules, at one level, and is in the samples of monitors
         // as a whole.
         let (judged, mut scripts) = ((&first.user, first.setting.level, first.setting.lot), 0);
@@ -105,7 +102,6 @@ impl CommandSeries {
             fits
         };
         self.running = self.commands.iter().take(wanted).take_while(fits).count();
-        self.alone = self.alone.saturating_sub(1);
         // The reads that follow a key which is busy may find theirs at rest.
         self.unconfirmed = self.unconfirmed.saturating_sub(self.running) / 2;
         let reply_to = *reply_to;
@@ -125,6 +121,15 @@ impl CommandSeries {
         }
         microseconds.stamp(&mut all.setting, now, scripts as u16);
         Some((all, reply_to))
+    }
+
+    /// Has the first commands run again, after their program has ended without effect. From another worker the `error`
+    /// arrives only as text.
+    fn divide(&mut self, commands: usize, error: &[u8]) {
+        let was_slow = error.trim_ascii_end().ends_with(SLOW_SERIES.to_string().as_bytes());
+        seeded_bug!(SlowSeriesRunsOneByOne => let was_slow = false);
+        let group_max = if was_slow { commands.div_ceil(SLOW_GROUP_PARTS) } else { 1 };
+        self.commands.iter_mut().take(commands).for_each(|command| command.group_max = group_max);
     }
 
     /// Passes the results of the commands in progress to `reply`, unless they must run again.
@@ -149,11 +154,11 @@ impl CommandSeries {
             Err(error) if error.kind() == ErrorKind::Unknown => {
                 (0..running).for_each(|_| _ = reply_to_next(Err(error.clone())));
             }
-            Err(_) => self.alone = running,
+            Err(error) => self.divide(running, error.to_string().as_bytes()),
             // A program that has exceeded a limit at its proposer has one reply, and reports no separators.
-            Ok(Outcome { effects, .. }) if effects.is_empty() => self.alone = running,
+            Ok(Outcome { effects, reply, .. }) if effects.is_empty() => self.divide(running, &reply),
             Ok(Outcome { reply, mut effects, mut refusals, .. }) => {
-                seeded_bug!(SharedProgramRepeated => return self.alone = running);
+                seeded_bug!(SharedProgramRepeated => return self.divide(running, &[]));
                 let mut messages = effects.extract_if(.., |(_, it)| !matches!(it, Effect::Command)).collect();
                 let (mut start, mut ends) = (0, effects.iter().map(|(at, _)| *at).chain([reply.len()]));
                 for _ in 0..running {

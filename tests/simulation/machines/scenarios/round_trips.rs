@@ -9,7 +9,10 @@ use std::time::Duration;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::exchanges::{ADD_JOB, are_balanced, connect, exchange, line_of, send_all, slow_down, transfer};
+use super::exchanges::{
+    ADD_JOB, TRANSFER, are_balanced, connect, exchange, exchange_through, line_of, send_all, slow_down,
+    transfer,
+};
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::system::Fate;
@@ -119,6 +122,38 @@ fn scripts_that_take_ids_from_one_counter_share_their_round_trips() {
     let add = |cluster: &Rc<Cluster>| rate(cluster, || ADD_JOB.into(), [4.0, 3.0]);
     Scenario(nodes(3, 2), add).holds_with(0);
     Scenario(nodes(6, 1), add).holds_with(0);
+}
+
+/// Has so many clients of one node each pipeline so many scripts of about so many microseconds, all on the same keys.
+fn run_scripts(cluster: &Rc<Cluster>, [clients, scripts, micros]: [usize; 3], most: f64) -> Verdict {
+    prepare(cluster)?;
+    (0..3).for_each(|node| cluster.machine(node, |it| it.work_time = Duration::from_micros(10)));
+    let script = format!("{TRANSFER} from to").replace("EVAL ", &format!("EVAL for~i=1,{micros}00~do~end~"));
+    let request = move |_: &_, _, _| line_of(scripts, |_| script.clone());
+    let took = time_of(cluster, || exchange_through(cluster, 1, (clients, 1), request).map(drop))?;
+    let moved = cluster.served(0, &["INCRBY", "to", "0"])?;
+    ensure(moved == Reply::Integer((clients * scripts) as i64), "a script is lost or repeated")?;
+    ensure(took <= most, &format!("{SLOW}: {took:.1}"))
+}
+
+#[test]
+fn pipelined_scripts_that_take_time_share_their_round_trips() {
+    Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [1, 64, 150], 15.0))
+        .holds()
+        .finds(SeededBug::SeriesTimedAsOneScript, SLOW);
+    Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [8, 32, 150], 20.0))
+        .holds()
+        .finds(SeededBug::LargeSeriesLeavesAttempt, SLOW);
+}
+
+#[test]
+fn scripts_that_are_too_slow_together_run_in_smaller_groups() {
+    Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [1, 64, 600], 40.0))
+        .holds()
+        .finds(SeededBug::SlowSeriesRunsOneByOne, SLOW);
+    Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [64, 1, 2_000], 50.0))
+        .holds()
+        .finds(SeededBug::SlowAttemptRunsOneByOne, SLOW);
 }
 
 #[test]

@@ -43,6 +43,8 @@ pub(crate) struct Machine {
     pub(crate) lag_max: Duration,
     /// Its threads lose their cores at one in so many locks of shards and calls on sockets; never if this is 0.
     pub(crate) preemption_odds: u32,
+    /// The work between two readings of its clock takes so much longer. A script reads it every 1,000 instructions.
+    pub(crate) work_time: Duration,
     pub(crate) clock_error_ms: i64,
     /// From this time on, its clocks run faster by so many thousandths. It is set only once.
     pub(crate) drift: (Duration, i64),
@@ -172,7 +174,7 @@ impl System {
 impl Kernel for System {
     fn now(&self) -> Instant {
         let State { machines, agenda, .. } = &mut *self.state.borrow_mut();
-        agenda.now += READING;
+        agenda.now += READING + machines[self.machine()].work_time;
         self.origin + machines[self.machine()].counted(agenda.now)
     }
 
