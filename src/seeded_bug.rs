@@ -657,8 +657,8 @@ pub enum SeededBug {
     SlowSeriesRunsOneByOne,
     /// So do the programs of such an attempt.
     SlowAttemptRunsOneByOne,
-    /// A series of scripts that needs a helper shares no attempt.
-    LargeSeriesLeavesAttempt,
+    /// A script that needs a helper shares no attempt.
+    LargeScriptSharesNoAttempt,
     /// The next attempt of a program does not rank above the one to which it has lost.
     RivalsNotOutranked,
     /// A note that keys are contended is dropped before the answer of a slow home can renew it.

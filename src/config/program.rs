@@ -207,7 +207,8 @@ pub const STALL_EVERY_MAX: u32 = 3;
 
 /// Maximum number of a connection's scripts that share a program, …
 pub const SERIES_SCRIPTS_MAX: usize = 64;
-/// … and the time after which they are divided, so that other clients need not wait for all of them.
+/// … and the time after which they are divided, so that other clients need not wait for all of them. A single
+/// script leaves a shared attempt after the same time.
 pub const SERIES_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// Bytes of replies after which the further reads of a series wait for the next round trip.

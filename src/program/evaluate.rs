@@ -43,8 +43,8 @@ use crate::seeded_bug::seeded_bug;
 use crate::space::Space;
 use crate::types::{Level, WallTime};
 
-/// The end of a series whose scripts take too long together. No client gets it.
-pub(crate) const SLOW_SERIES: ProgramError = ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64);
+/// The end of a program whose scripts take too long for a series or a shared attempt. No client gets it.
+pub(crate) const SLOW_GROUP: ProgramError = ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64);
 
 /// The limits of a program.
 #[derive(Clone, Copy)]
@@ -317,16 +317,21 @@ impl Run<'_> {
     /// Whether a script may be followed by a further command that was sent apart from it. If not, the program ends.
     fn has_time_for_series(&mut self) -> bool {
         self.check_limits();
-        self.end_series_if_slow();
+        self.leave_group_if_slow();
         !self.has_ended()
     }
 
-    /// Ends a series that has used up its time. Its commands then run in smaller groups.
-    pub(super) fn end_series_if_slow(&mut self) {
+    /// Whether a running script is in a group with other requests: in a series, or in an attempt of several programs.
+    pub(super) fn is_in_group(&self) -> bool {
+        self.program.is_series() || self.cells.source.is_shared()
+    }
+
+    /// Ends a program in a group if it has used up its time. The group is then divided.
+    pub(super) fn leave_group_if_slow(&mut self) {
         let is_slow = self.environment.elapsed() > SERIES_TIME_MAX;
         seeded_bug!(SeriesTimedAsOneScript => let is_slow = self.environment.is_slow());
         if is_slow {
-            self.end(SLOW_SERIES);
+            self.end(SLOW_GROUP);
         }
     }
 

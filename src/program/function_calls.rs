@@ -124,10 +124,10 @@ impl Host for FunctionHost<'_, '_, '_> {
 
     fn is_overdue(&mut self) -> bool {
         let is_overdue = self.script.is_overdue();
-        let Run { environment, program, .. } = &mut *self.script.run;
-        // A series heeds no kill, so FUNCTION KILL must not find its function.
-        if let Some(command) = self.unannounced.take_if(|_| environment.is_slow() && !program.is_series()) {
-            environment.announce_function(Some(&command));
+        let run = &mut *self.script.run;
+        // A group heeds no kill, so FUNCTION KILL must not find its function.
+        if let Some(command) = self.unannounced.take_if(|_| run.environment.is_slow() && !run.is_in_group()) {
+            run.environment.announce_function(Some(&command));
         }
         is_overdue
     }

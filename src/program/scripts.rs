@@ -232,9 +232,9 @@ impl Host for ScriptHost<'_, '_> {
         if self.run.cells.meter.charge(STEPS_PER_LOOK).is_ok() {
             self.run.check_limits();
         }
-        // After a kill the commands of a series would run again, the script among them.
-        if self.run.program.is_series() {
-            self.run.end_series_if_slow();
+        // After a kill the requests of a group would run again, the script among them.
+        if self.run.is_in_group() {
+            self.run.leave_group_if_slow();
         } else if self.run.environment.is_killed() {
             self.run.end(ProgramError::Killed("SCRIPT"));
         }

@@ -57,6 +57,11 @@ pub(crate) trait Source {
     /// Notes that the program has removed a key, and so will not ask for it again.
     fn forget(&mut self, _hash: KeyHash, _key: &[u8]) {}
 
+    /// Whether other programs are committed together with this one, and so wait for its evaluation.
+    fn is_shared(&self) -> bool {
+        false
+    }
+
     /// The bytes of memory that it holds for the keys that were asked for.
     fn held_bytes(&self) -> usize {
         0

@@ -71,7 +71,8 @@ impl Attempt {
                 member.result = Ok(Outcome::aborted(program.setting.resp));
                 continue;
             }
-            let view = &mut View { keys, local, now: program.setting.now, used: &mut member.used, keys_max };
+            let now = program.setting.now;
+            let view = &mut View { keys, local, now, used: &mut member.used, keys_max, is_alone };
             let result = evaluator.evaluate(program, view, environment, &mut outcome);
             member.is_returned = member.job.is_visitor() && outcome.is_local();
             for written in
@@ -84,14 +85,11 @@ impl Attempt {
             }
             *share = evaluator.writes.share().min(*share);
             evaluator.writes.clear();
-            let is_bounded = program.is_series();
-            seeded_bug!(LargeSeriesLeavesAttempt => let is_bounded = false);
+            seeded_bug!(LargeScriptSharesNoAttempt => if !is_alone && matches!(result, Err(Unfinished::Large)) {
+                *setback = Some(Setback::Crowded);
+                return true;
+            });
             match result {
-                // A long script would hold up the others. The time of a series is bounded.
-                Err(Unfinished::Large) if !is_alone && !is_bounded && member.job.script().is_some() => {
-                    (member.job.group_max, *setback) = (1, Some(Setback::Regrouped));
-                    return true;
-                }
                 Err(Unfinished::Large) => return false,
                 // It must not run again, not even when the keys that it has lacked are at hand.
                 Err(killed @ Unfinished::Failed(ProgramError::Killed(_))) => {

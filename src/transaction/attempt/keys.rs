@@ -240,9 +240,15 @@ pub(super) struct View<'a> {
     /// The indexes of the keys that the program has used; one may be there several times.
     pub(super) used: &'a mut Vec<usize>,
     pub(super) keys_max: usize,
+    /// Whether the attempt has no other program.
+    pub(super) is_alone: bool,
 }
 
 impl Source for View<'_> {
+    fn is_shared(&self) -> bool {
+        !self.is_alone
+    }
+
     fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         let known = self.keys.all.len();
         // The attempt ends anyway.

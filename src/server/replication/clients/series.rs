@@ -20,7 +20,7 @@ use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
-use crate::program::evaluate::SLOW_SERIES;
+use crate::program::evaluate::SLOW_GROUP;
 use crate::program::{Effect, Microseconds, Outcome, Program, Setting};
 use crate::protocol::resp::reply::array_head;
 use crate::seeded_bug::seeded_bug;
@@ -126,7 +126,7 @@ impl CommandSeries {
     /// Has the first commands run again, after their program has ended without effect. From another worker the `error`
     /// arrives only as text.
     fn divide(&mut self, commands: usize, error: &[u8]) {
-        let was_slow = error.trim_ascii_end().ends_with(SLOW_SERIES.to_string().as_bytes());
+        let was_slow = error.trim_ascii_end().ends_with(SLOW_GROUP.to_string().as_bytes());
         seeded_bug!(SlowSeriesRunsOneByOne => let was_slow = false);
         let group_max = if was_slow { commands.div_ceil(SLOW_GROUP_PARTS) } else { 1 };
         self.commands.iter_mut().take(commands).for_each(|command| command.group_max = group_max);

@@ -137,13 +137,16 @@ fn run_scripts(cluster: &Rc<Cluster>, [clients, scripts, micros]: [usize; 3], mo
 }
 
 #[test]
-fn pipelined_scripts_that_take_time_share_their_round_trips() {
+fn scripts_that_take_time_share_their_round_trips() {
     Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [1, 64, 150], 15.0))
         .holds()
         .finds(SeededBug::SeriesTimedAsOneScript, SLOW);
     Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [8, 32, 150], 20.0))
         .holds()
-        .finds(SeededBug::LargeSeriesLeavesAttempt, SLOW);
+        .finds(SeededBug::LargeScriptSharesNoAttempt, SLOW);
+    Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [16, 1, 4_000], 25.0))
+        .holds()
+        .finds(SeededBug::LargeScriptSharesNoAttempt, SLOW);
 }
 
 #[test]
