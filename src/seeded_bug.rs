@@ -611,6 +611,8 @@ pub enum SeededBug {
     EachEntryHasItsWrite,
     /// Proposed writes are made again although a plain write has come after them.
     OvertakenWritesRepeated,
+    /// They are told the version of their lost round, which can be below a change that was made without them.
+    OvertakenWriteKeepsItsBallot,
     /// They end as unknown if that write may have come before them.
     ReplacedWritesUnknown,
     /// They are made again although another node proposes for their key by now.

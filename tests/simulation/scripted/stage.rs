@@ -58,6 +58,8 @@ pub(crate) struct Sink {
     pub(crate) wanted_bytes: usize,
     pub(crate) sent: Vec<(NodeNumber, Vec<u8>)>,
     pub(crate) told: Vec<String>,
+    /// The versions that writes were told.
+    pub(crate) versions: Vec<Version>,
     /// Changes that are forwarded to the key's proposer.
     pub(crate) proposed: Vec<Vec<u8>>,
     /// Operations that were forwarded to this coordinator, and their results.
@@ -117,7 +119,8 @@ impl Effects for Sink {
             Effect::Reply { outcome: Ok(KeyReply::Value { value, .. }), .. } => {
                 self.told.push(format!("reads {}", String::from_utf8_lossy(value)));
             }
-            Effect::Reply { outcome: Ok(KeyReply::Written { .. }), .. } => {
+            Effect::Reply { outcome: Ok(KeyReply::Written { version }), .. } => {
+                self.versions.push(version);
                 self.told.push("written".into());
             }
             Effect::Reply { outcome: Ok(KeyReply::Absent), .. } => self.told.push("absent".into()),

@@ -1,5 +1,7 @@
-//! Plain writes that reach the proposer of their key while it moves to other replicas, or after a long wait.
+//! Plain writes that reach the proposer of their key while it moves to other replicas, beside another proposer, or after
+//! a long wait.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use annulus::cluster::replica::Cells;
@@ -113,4 +115,37 @@ fn a_write_that_was_built_on_is_not_stored_again_after_its_time_was_extended() {
     };
     let [once, twice] = ["reads 21", "reads 10"].map(|last| ["told 11", "told 21", "written", last]);
     differs(arrive_late, &once, SeededBug::ExtendedWriteForgotten, &twice);
+}
+
+#[test]
+fn replaced_writes_get_versions_above_a_change_that_another_proposer_has_made_without_them() {
+    let [n0, n1, n2] = replicas();
+    let order = || {
+        let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &[n0, n1]), 2, 0));
+        for value in [b"4", b"5"] {
+            let proposed =
+                Proposed::Write { content: Content::string(value, None), above: Version::default() };
+            propose(&mut proposer, &mut told, stage.store(n0), KEY, proposed);
+        }
+        println!("a new epoch makes n0 prepare for both writes, and only n0 accepts them");
+        let stage = Stage { epoch: Epoch(2), ..stage };
+        let view = |own, other| RoutingView::new(Epoch(2), ring(3, 3), own, [own, other]);
+        proposer.adopt(Arc::new(view(n0, n1)), &mut told);
+        stage.deliver(&mut proposer, &mut told, &[n0, n1, n0]);
+        println!("the others agree on a change, and then get a plain write");
+        let (mut other, mut changed) = coordinator(view(n1, n2), 3, 5);
+        increment(&mut other, &mut changed, stage.store(n1), KEY);
+        stage.deliver(&mut other, &mut changed, &[n1, n2].repeat(3));
+        assert_eq!(changed.told, ["told 1"]);
+        let change = Cells::inspect(stage.store(n1), KEY, |cell| cell.expect("it is stored").version);
+        let plain = plain_cell(WallTime(WALL.0 + 100), b"7");
+        stage.put(&[n1, n2], KEY, plain);
+        stage.deliver(&mut proposer, &mut told, &[n1, n0].repeat(6));
+        let mut order = BTreeMap::from([(change, "change"), (plain.version, "plain")]);
+        order.extend(told.versions.into_iter().zip(["first", "second"]));
+        order.into_values().map(String::from).chain(newest(&stage)).collect()
+    };
+    let right = ["change", "first", "second", "plain", "holds 7"];
+    let wrong = ["first", "second", "change", "plain", "holds 7"];
+    differs(order, &right, SeededBug::OvertakenWriteKeepsItsBallot, &wrong);
 }

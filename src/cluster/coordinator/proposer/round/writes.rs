@@ -34,6 +34,12 @@ impl Change {
     }
 }
 
+/// The version of the write at this `place` in its round, which `version` has replaced at once. It is just below that
+/// one, because no node has so low a writer.
+const fn replaced_by(version: Version, place: usize) -> Version {
+    Version { writer: WriterId(place as u32 + 1), ..version }
+}
+
 /// Moves the requests forward that can share a round with the first one, unless that would overtake a request for the
 /// second time. A steady stream of one kind, such as the locks of transactions, would otherwise starve the others.
 fn sort_by_kind(requests: &mut [Change]) {
@@ -166,14 +172,20 @@ impl Proposer {
 
     /// The replies to the writes of the last attempt, if a plain write with the version `top` has come after it. If the
     /// attempt was prepared, that write had not ended when they began. So they count as made just before it, whether or
-    /// not a majority has held them.
+    /// not a majority has held them. Their versions say so too: above the attempt's ballot, another proposer may have
+    /// made a change without them.
     pub(super) fn overtaken_writes(&self, top: Option<Version>) -> Option<RoundReplies> {
         seeded_bug!(OvertakenWritesRepeated => return None);
         let (last, top) = (self.attempts.last().filter(|last| last.is_prepared)?, top?);
         let is_plain = !top.is_ballot();
         seeded_bug!(ChangeOvertakesWrites => let is_plain = true);
-        (is_plain && top > last.version && self.queue.front()?.is_write())
-            .then(|| RoundReplies { built_on: Some(top), ..last.own_replies() })
+        let version = Some(replaced_by(top, last.replies.others.len()));
+        seeded_bug!(OvertakenWriteKeepsItsBallot => let version = last.own_replies().version);
+        (is_plain && top > last.version && self.queue.front()?.is_write()).then(|| RoundReplies {
+            built_on: Some(top),
+            version,
+            ..last.replies.clone()
+        })
     }
 
     /// Whether the writes of the attempts are made again, because the plain write with the version `top` may have ended
@@ -192,9 +204,7 @@ impl Proposer {
         let version = replies.version.unwrap_or(self.round.ballot);
         for (place, existed) in [&replies.first].into_iter().chain(&replies.others).enumerate() {
             let Some(write) = self.take(0) else { return };
-            // A write that was replaced within the round gets a version just below, of a writer that no node has.
-            let replaced = Version { writer: WriterId(place as u32 + 1), ..version };
-            let stored = if place == replies.others.len() { version } else { replaced };
+            let stored = if place == replies.others.len() { version } else { replaced_by(version, place) };
             env.out.emit(write.written(self.made_version(&write).unwrap_or(stored), *existed == [1]));
         }
     }
