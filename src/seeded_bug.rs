@@ -653,6 +653,8 @@ pub enum SeededBug {
     GoodbyeOvertakesOutcome,
     /// A link is closed at the goodbye of its node, although a round waits for that node's answer.
     GoodbyeCutsOffAnswers,
+    /// The same happens to a round that relies on an earlier promise of that node.
+    GoodbyeCutsOffPromises,
     /// A series ends after the time at which a single script counts as slow.
     SeriesTimedAsOneScript,
     /// The commands of a series that has taken too long run one by one.

@@ -1,5 +1,5 @@
-//! Why a write needs a quorum of both the present and the future owners while a node leaves: the shortest scenarios,
-//! with production rules, stores and coordinators, with the correct rule and without it.
+//! Operations while a node leaves or stops. A write needs a quorum of both the present and the future owners, and a
+//! round needs the links to all replicas on which it relies.
 //!
 //! Invariant: a write that was acknowledged is read afterwards, whether the node has left or stays.
 
@@ -8,10 +8,13 @@ use std::sync::Arc;
 use annulus::cluster::view::RoutingView;
 use annulus::message::topology::TopologyChange;
 use annulus::seeded_bug::{SeededBug, with_bug};
-use annulus::types::{Level, WallTime};
+use annulus::types::{Epoch, Level, Timestamp, WallTime};
 
+use crate::MS;
 use crate::scripted::founding::founded;
-use crate::scripted::stage::{FAR, KEY, Stage, WALL, begin, cell, coordinator, put, store};
+use crate::scripted::stage::{
+    FAR, KEY, Stage, WALL, begin, cell, coordinator, differs, increment, put, ring, store,
+};
 
 /// A replica leaves, and another node has received the key when a write reaches two nodes: the present owners, if the
 /// leaving one `leaves` in the end, or the future owners, if that is cancelled. Returns the results of the write and of
@@ -69,4 +72,27 @@ fn a_write_needs_the_present_and_the_future_owners_while_a_node_leaves() {
         let lost = with_bug(bug, || a_write_while_a_node_leaves(leaves));
         assert_eq!(lost, ["written", "reads 0"], "the seeded bug is found");
     }
+}
+
+#[test]
+fn a_round_keeps_the_link_to_a_stopping_node_whose_earlier_promise_it_uses() {
+    let recall = || {
+        let (mut stage, ring) = (Stage::new(5), ring(5, 5));
+        let all = ring.preference_list(store().hash(KEY).token()).to_vec();
+        let view = RoutingView::new(Epoch(1), ring, all[0], all.iter().copied());
+        let (mut proposer, mut told) = coordinator(view, 2, 0);
+        increment(&mut proposer, &mut told, stage.store(all[0]), KEY);
+        stage.deliver(&mut proposer, &mut told, &all.repeat(3));
+        stage.wall = WallTime(WALL.0 + 600);
+        proposer.observe(Timestamp(600 * MS), stage.wall);
+        increment(&mut proposer, &mut told, stage.store(all[0]), KEY);
+        assert!(told.sent.iter().all(|(to, _)| *to == all[0]), "only the local replica is asked");
+        for _ in 0..2 {
+            told.told.push(if proposer.has_round_with(all[1]) { "needed" } else { "free" }.into());
+            stage.deliver(&mut proposer, &mut told, &all.repeat(3));
+        }
+        told.told
+    };
+    let [right, wrong] = ["needed", "free"].map(|link| ["told 1", link, "told 2", "free"]);
+    differs(recall, &right, SeededBug::GoodbyeCutsOffPromises, &wrong);
 }

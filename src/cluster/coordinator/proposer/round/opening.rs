@@ -43,6 +43,7 @@ pub(super) enum Opening {
 impl Opening {
     /// The replicas whose promises count when the local one has answered.
     pub(super) fn promised_before(self) -> Set {
+        seeded_bug!(GoodbyeCutsOffPromises => return Set::default());
         match self {
             Self::Recalled { given, .. } => given,
             Self::Reported { place, .. } => Set::default().with(place),
