@@ -655,6 +655,8 @@ pub enum SeededBug {
     GoodbyeCutsOffAnswers,
     /// The same happens to a round that relies on an earlier promise of that node.
     GoodbyeCutsOffPromises,
+    /// A link that was accepted before the goodbye completes its handshake after it, and gets none.
+    HandshakeAfterGoodbye,
     /// A series ends after the time at which a single script counts as slow.
     SeriesTimedAsOneScript,
     /// The commands of a series that has taken too long run one by one.

@@ -303,7 +303,8 @@ impl InboundLinks {
         links.any(InboundLink::holds_outcome)
     }
 
-    /// Has the other nodes close their links, and accepts no further one.
+    /// Has the other nodes close their links, and accepts no further one. It closes those that await their handshake,
+    /// because they would get no goodbye.
     pub(crate) fn say_goodbye(&mut self) {
         let mut goodbye = Vec::new();
         encode_heartbeat(Heartbeat::Goodbye, &mut goodbye);
@@ -311,6 +312,11 @@ impl InboundLinks {
         let of_nodes = self.inbound_links.iter().filter(|(_, link)| link.node().is_some());
         for slot in of_nodes.map(|(slot, _)| slot).collect::<Vec<_>>() {
             self.send_frames(slot, &goodbye);
+        }
+        seeded_bug!(HandshakeAfterGoodbye => return);
+        let unfinished = self.inbound_links.iter().filter(|(_, link)| link.node().is_none());
+        for slot in unfinished.map(|(slot, _)| slot).collect::<Vec<_>>() {
+            self.remove(slot);
         }
     }
 

@@ -2,14 +2,18 @@
 //! The other nodes still take its answers to the rounds in progress.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::exchanges::{ERROR, connect, exchange_beside, line_of, send_all, slow_down};
+use super::exchanges::{
+    ERROR, connect, exchange_beside, exchange_through, line_of, post_all, send_all, slow_down,
+};
 use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::system::OUTSIDE;
 use crate::machines::traps::{Asks, Trap, held_if};
 
 fn layout(durability: Durability) -> Layout {
@@ -85,4 +89,25 @@ fn a_change_that_a_plain_write_has_beaten_is_repeated_although_a_replica_stops()
     Scenario(Layout { nodes: 3, ..layout(Durability::None) }, race_beside_a_goodbye)
         .holds()
         .finds(SeededBug::GoodbyeCutsOffAnswers, ERROR);
+}
+
+/// A round keeps one worker of the third node from its goodbye. Other threads then stand still, until that worker has
+/// ended and the other nodes have connected again.
+fn stand_still_before_the_goodbye(cluster: &Rc<Cluster>) -> Verdict {
+    slow_down(cluster, 10, 0);
+    let trap = Trap::set(cluster, |sent| held_if(sent.from == 2 && sent.asks == Asks::Accept));
+    let (first, own) = (connect(cluster, 0)?, Rc::clone(cluster));
+    post_all(&first, &line_of(6, |it| format!("INCR first:{it}")))?;
+    cluster.sleep_ms(20);
+    cluster.system.start(OUTSIDE, move || _ = own.stop(2));
+    cluster.sleep_ms(60);
+    (0..2).for_each(|_| cluster.system.hold_any_thread(2, Duration::from_millis(200)));
+    drop(trap);
+    exchange_through(cluster, 2, (12, 20), |_, _, number| format!("INCR counter:{number}")).map(drop)
+}
+
+#[test]
+fn a_worker_that_stands_still_until_the_others_have_ended_leaves_no_link_without_a_goodbye() {
+    let layout = Layout { nodes: 5, replicas: 5, workers: 3, ..layout(Durability::None) };
+    Scenario(layout, stand_still_before_the_goodbye).holds().finds(SeededBug::HandshakeAfterGoodbye, ERROR);
 }
