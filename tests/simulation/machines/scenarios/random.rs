@@ -265,8 +265,8 @@ fn whole_nodes_keep_their_promises_under_random_faults() {
         None => {
             // Every fault must occur. The first three seeds remove a node, which is rare; the fourth has a node leave
             // while dead cells need room; in the fifth, a former proposer keeps a request that waits for a lock; in the
-            // sixth, a WATCH shares a round with a script whose value has expired already; in the seventh, all clocks are
-            // set back while four nodes start; in the last, a write loses its round to a second proposer.
+            // sixth, a WATCH shares a round with a script whose value has expired already; in the seventh, all clocks
+            // are set back while four nodes start; in the last, a write loses its round to a second proposer.
             let chosen = [77, 83, 86, 14_000_832, 15_014_536, 30_009_566, 35_001_296, 40_025_170];
             many("MACHINES").map_or_else(|| run_and_tell(fixed_and_fresh(60).chain(chosen)), run_and_tell);
         }

@@ -1,5 +1,5 @@
-//! Plain writes that reach the proposer of their key while it moves to other replicas, beside another proposer, or after
-//! a long wait.
+//! Plain writes that reach the proposer of their key while it moves to other replicas, beside another proposer, or
+//! after a long wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
