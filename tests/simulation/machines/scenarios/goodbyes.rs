@@ -96,18 +96,24 @@ fn a_change_that_a_plain_write_has_beaten_is_repeated_although_a_replica_stops()
 fn stand_still_before_the_goodbye(cluster: &Rc<Cluster>) -> Verdict {
     slow_down(cluster, 10, 0);
     let trap = Trap::set(cluster, |sent| held_if(sent.from == 2 && sent.asks == Asks::Accept));
-    let (first, own) = (connect(cluster, 0)?, Rc::clone(cluster));
+    let (mut first, own) = (connect(cluster, 0)?, Rc::clone(cluster));
     post_all(&first, &line_of(6, |it| format!("INCR first:{it}")))?;
     cluster.sleep_ms(20);
     cluster.system.start(OUTSIDE, move || _ = own.stop(2));
     cluster.sleep_ms(60);
     (0..2).for_each(|_| cluster.system.hold_any_thread(2, Duration::from_millis(200)));
     drop(trap);
-    exchange_through(cluster, 2, (12, 20), |_, _, number| format!("INCR counter:{number}")).map(drop)
+    exchange_through(cluster, 2, (12, 20), |_, _, number| format!("INCR counter:{number}"))?;
+    ensure((0..6).all(|_| matches!(first.reply(), Ok(Reply::Integer(1)))), ERROR)?;
+    cluster.wait_until("the node has ended", || cluster.ending(2).is_some())?;
+    cluster.ending(2).expect("it has ended")
 }
 
 #[test]
 fn a_worker_that_stands_still_until_the_others_have_ended_leaves_no_link_without_a_goodbye() {
-    let layout = Layout { nodes: 5, replicas: 5, workers: 3, ..layout(Durability::None) };
-    Scenario(layout, stand_still_before_the_goodbye).holds().finds(SeededBug::HandshakeAfterGoodbye, ERROR);
+    let layout = |durability| Layout { nodes: 5, replicas: 5, workers: 3, ..layout(durability) };
+    Scenario(layout(Durability::Always), stand_still_before_the_goodbye).holds();
+    Scenario(layout(Durability::None), stand_still_before_the_goodbye)
+        .holds()
+        .finds(SeededBug::HandshakeAfterGoodbye, ERROR);
 }
