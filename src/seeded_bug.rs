@@ -385,6 +385,14 @@ pub enum SeededBug {
     ProgramsOvertakeWrites,
     /// A proposer judges a script by older rules of its user than the node of the client knew.
     ScriptJudgedByOldRules,
+    /// A node does not store that a change of users is committed.
+    UsersForgottenByRestart,
+    /// A starting node refuses clients for good by users that may have changed.
+    RefusedByOldUsers,
+    /// A login with a password that was removed while the node was down stays valid.
+    OldLoginOutlivesStart,
+    /// Passwords that a starting node did not know yet go on barring their address.
+    NewPasswordsBarAddress,
     /// A key that was absent twice counts as unchanged.
     AbsencesAreAlike,
     /// The result of a large change is used although the key has changed while a helper evaluated it.

@@ -170,6 +170,11 @@ pub(crate) enum CommandError {
     #[error("WRONGPASS invalid username-password pair or user is disabled.")]
     WrongPassword,
     #[error(
+        "LOADING this node is starting, and the users that it knows so far do not allow this: try again, or check \
+         the login and its rules"
+    )]
+    UsersLoading,
+    #[error(
         "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
          configuration is correct?"
     )]
@@ -456,6 +461,16 @@ impl CommandError {
         }
     }
 
+    /// How a refusal by the users begins, for the statistics of errors; empty for other errors.
+    pub(crate) const fn code_of_refusal(&self) -> &'static [u8] {
+        match self {
+            Self::WrongPassword => b"-WRONGPASS",
+            Self::User(UserError::Forbidden(_)) => b"-NOPERM",
+            Self::UsersLoading => b"-LOADING",
+            _ => b"",
+        }
+    }
+
     /// The reason in the native protocol.
     pub(crate) const fn refusal(&self) -> Refusal {
         match self {
@@ -470,6 +485,7 @@ impl CommandError {
             Self::Replicas(Failure::Refused(cause)) => cause.refusal(),
             Self::NoRequest(error) => error.refusal(),
             Self::NotAuthenticated => Refusal::AuthenticationRequired,
+            Self::UsersLoading => Refusal::Loading,
             Self::WrongPassword => Refusal::AuthenticationFailed,
             Self::User(UserError::Forbidden(_)) => Refusal::NotPermitted,
             Self::NoCluster => Refusal::Standalone,

@@ -401,7 +401,7 @@ impl TopologyLog {
 
     fn carry_out(&mut self, out: &mut Vec<RaftEffect>) {
         while self.raft.has_ready() {
-            let voter_set = self.voter_set().clone();
+            let (voter_set, users) = (self.voter_set().clone(), self.topology().users.revision);
             let mut ready = self.raft.ready();
             let log = self.raft.mut_store();
             if !ready.snapshot().is_empty() {
@@ -432,8 +432,10 @@ impl TopologyLog {
             self.raft.advance_apply();
             let log = self.raft.mut_store();
             log.compact();
-            if log.applied.voter_set != voter_set {
-                // A restarted node that did not know of the new voters could wait for ones that are gone for good.
+            seeded_bug!(UsersForgottenByRestart => let users = log.applied.topology.users.revision);
+            if log.applied.voter_set != voter_set || log.applied.topology.users.revision != users {
+                // A restarted node that did not know of the new voters could wait for ones that are gone for good,
+                // and it judges clients by its users before it hears from a leader.
                 out.push(RaftEffect::Persist(Box::new(log.persistent_state())));
             }
         }

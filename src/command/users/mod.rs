@@ -148,6 +148,13 @@ impl User {
         self.needs_no_password || self.passwords.iter().any(|hash| hash.matches(password))
     }
 
+    /// Whether every login that `earlier` accepted is still right.
+    pub(crate) fn keeps_logins_of(&self, earlier: &Self) -> bool {
+        let keeps_passwords =
+            !earlier.needs_no_password && earlier.passwords.iter().all(|hash| self.passwords.contains(hash));
+        !earlier.enabled || self.enabled && (self.needs_no_password || keeps_passwords)
+    }
+
     /// The user after the rules of ACL SETUSER, in their order. `salt` returns random bytes.
     ///
     /// # Errors

@@ -99,7 +99,7 @@ pub(super) fn select(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
 pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let (user, password) = match arguments.len() {
         2 if !context.engine.shared.needs_password() => {
-            return Err(CommandError::NoPassword);
+            return Err(context.session.refusal(CommandError::NoPassword));
         }
         2 => (DEFAULT_USER.as_bytes(), &arguments[1]),
         3 => (&arguments[1], &arguments[2]),

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
+use crate::command::CommandError;
 use crate::command::users::DEFAULT_USER;
 use crate::config::PASSWORD_BYTES_MAX;
 use crate::config::users::RULE_BYTES_MAX;
@@ -27,6 +28,12 @@ pub(crate) fn log_in(
     let Shared { password, wrong_passwords, users, .. } = &**shared;
     let current = users.current();
     let account = current.get(user).filter(|account| account.user.is_enabled());
+    let error = match account {
+        Some(account) if account.user.name() == DEFAULT_USER && password.is_set() => {
+            CommandError::WrongPassword
+        }
+        _ => session.refusal(CommandError::WrongPassword),
+    };
     let checked = match account {
         // The password of the node takes the place of those that the default user has.
         Some(account)
@@ -47,7 +54,7 @@ pub(crate) fn log_in(
         _ => {
             let (user, password) = (user.into(), guess.into());
             let (asked_at, client) = (now, Weak::new());
-            let login = Login { user, password, peer, asked_at, reply, client };
+            let login = Login { user, password, peer, asked_at, reply, error, client };
             return Err(Box::new(Pause::Login(Box::new(login))));
         }
     };
@@ -57,7 +64,7 @@ pub(crate) fn log_in(
             session.log_in(Arc::clone(account));
             Ok(reply)
         }
-        (Err(at), _) => Err(Box::new(Pause::Denied { at, user: user.into(), reply })),
+        (Err(at), _) => Err(Box::new(Pause::Denied { at, user: user.into(), reply, error })),
         (Ok(()), None) => unreachable!("no password of an unknown user is right"),
     }
 }

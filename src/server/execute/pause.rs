@@ -1,5 +1,6 @@
 //! What a request that cannot be answered at once leaves to its worker. Its connection runs nothing else meanwhile.
 
+use crate::command::CommandError;
 use crate::message::topology::TopologyChange;
 use crate::program::wait::Wait;
 use crate::server::execute::deferred::DeferredRequest;
@@ -34,6 +35,7 @@ pub(crate) enum Pause {
         at: Timestamp,
         user: Vec<u8>,
         reply: LoginReply,
+        error: CommandError,
     },
     /// The rest of a command runs in later turns.
     Rest(Box<Unfinished>),

@@ -17,6 +17,7 @@ pub(crate) mod transaction;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use crate::command::CommandError;
 use crate::command::budget::Budget;
 use crate::command::spec::CommandId;
 use crate::command::users::error::Forbidden;
@@ -26,6 +27,7 @@ use crate::config::work::STEPS_OF_PERMISSION;
 use crate::program::rights::{Caller, Origin};
 use crate::protocol::resp::RespVersion;
 use crate::protocol::resp::request::Arguments;
+use crate::seeded_bug::seeded_bug;
 use crate::server::session::binding::Binding;
 use crate::server::session::capturing::Capturing;
 use crate::server::session::last_write::LastWrite;
@@ -101,8 +103,9 @@ pub(crate) struct Session {
     trusted: bool,
     /// Whether the client is authenticated, or needs no password.
     authenticated: bool,
-    /// Whether it has not logged in, and began before the node knew which clients must.
+    /// Whether it is judged by users that may lack the changes made while the node was down.
     pub(crate) is_provisional: bool,
+    pub(crate) has_logged_in: bool,
     /// The user; `None` is the default user who may do everything.
     user: Option<Arc<Account>>,
     /// The user that the client is without a login.
@@ -164,6 +167,7 @@ impl Session {
             trusted,
             authenticated: trusted,
             is_provisional: false,
+            has_logged_in: false,
             user: None,
             first_user: None,
             restricted: false,
@@ -217,8 +221,14 @@ impl Session {
 
     /// Makes the client this user, whose password was right.
     pub(crate) fn log_in(&mut self, account: Arc<Account>) {
-        (self.authenticated, self.is_provisional) = (true, false);
+        (self.authenticated, self.has_logged_in) = (true, true);
         self.set_user(account);
+    }
+
+    /// The error for a refusal by the users. Clients give up at a final error, so outdated users give none.
+    pub(crate) fn refusal(&self, error: CommandError) -> CommandError {
+        seeded_bug!(RefusedByOldUsers => return error);
+        if self.is_provisional { CommandError::UsersLoading } else { error }
     }
 
     fn set_user(&mut self, account: Arc<Account>) {
@@ -257,7 +267,7 @@ impl Session {
 
     /// Adopts the present rules of its user. RESET will make it `first`, as [`Self::begin_as`] does.
     pub(crate) fn adopt_rules(&mut self, present: &Arc<Account>, first: &Arc<Account>, trusted: bool) {
-        let authenticated = self.authenticated && !self.is_provisional;
+        let authenticated = self.authenticated && (self.has_logged_in || !self.is_provisional);
         self.begin_as(first, trusted);
         if authenticated {
             self.log_in(Arc::clone(present));

@@ -19,6 +19,7 @@ use crate::config::users::PASSWORDS_MAX;
 use crate::config::{
     PASSWORD_BYTES_MAX, Password, WRONG_PASSWORD_ADDRESSES_MAX, WRONG_PASSWORD_DELAY, WRONG_PASSWORDS_BACKLOG,
 };
+use crate::seeded_bug::seeded_bug;
 use crate::types::Timestamp;
 
 /// The password that clients must send, if there is one. It can be replaced while the node runs.
@@ -144,6 +145,12 @@ impl WrongPasswords {
         let latest = now.after(WRONG_PASSWORDS_BACKLOG);
         *at = (*at).max(now).after(WRONG_PASSWORD_DELAY).min(latest);
         *at
+    }
+
+    /// Lets every address begin anew.
+    pub(crate) fn forget(&self) {
+        seeded_bug!(NewPasswordsBarAddress => return);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// Whether so many errors are pending for an address that no further password is checked.

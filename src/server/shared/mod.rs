@@ -210,7 +210,12 @@ impl Shared {
 
     /// Replaces the users, and tells the workers. A starting member's users may lag behind those of its cluster.
     pub(crate) fn set_users(&self, table: UserTable, are_up_to_date: bool) {
-        if self.users.replace(table) | self.users.set_up_to_date(are_up_to_date) {
+        let has_changed = self.users.replace(table);
+        if has_changed && !self.users.are_up_to_date() {
+            // They may have been right.
+            self.wrong_passwords.forget();
+        }
+        if has_changed | self.users.set_up_to_date(are_up_to_date) {
             for mailbox in &self.mailboxes {
                 // If the mailbox is full, the worker is awake, and finds that they have changed.
                 let _ = mailbox.send(ToWorker::UsersChanged);

@@ -5,7 +5,7 @@
 //! Changes wait for no login, and a login only for one of each other address. Its place does not depend on its
 //! user, or the time of a refusal would tell which users exist.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use crossbeam::utils::CachePadded;
 
+use crate::command::CommandError;
 use crate::command::users::error::Forbidden;
 use crate::command::users::{DEFAULT_RULES, DEFAULT_USER, User};
 use crate::config::users::{LOG_ENTRIES_MAX, LOG_GROUPED_FOR, WAITING_MAX};
@@ -36,6 +37,8 @@ pub(crate) struct Users {
     /// The rules that operators have set.
     pub(crate) table: UserTable,
     accounts: BTreeMap<String, Arc<Account>>,
+    /// The users that have lost a password, or were disabled, since the node started.
+    pub(crate) with_lost_logins: BTreeSet<String>,
 }
 
 impl Users {
@@ -65,7 +68,14 @@ impl Users {
             Arc::new(Account::new(user, 0))
         };
         accounts.entry(DEFAULT_USER.into()).or_insert_with(default_user);
-        Self { table, accounts }
+        let has_lost = |name: &&String| {
+            before.is_some_and(|before| {
+                let loses = |earlier: &Arc<Account>| !accounts[*name].user.keeps_logins_of(&earlier.user);
+                before.with_lost_logins.contains(*name) || before.accounts.get(*name).is_some_and(loses)
+            })
+        };
+        let with_lost_logins = accounts.keys().filter(has_lost).cloned().collect();
+        Self { table, accounts, with_lost_logins }
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&Arc<Account>> {
@@ -115,6 +125,8 @@ pub(crate) struct Login {
     pub(crate) peer: Option<SocketAddr>,
     pub(crate) asked_at: Timestamp,
     pub(crate) reply: LoginReply,
+    /// The reply if the password is wrong.
+    pub(crate) error: CommandError,
     /// Dropped when the client's connection is closed: then the password need not be hashed.
     pub(crate) client: Weak<()>,
 }
@@ -533,6 +545,29 @@ mod tests {
     }
 
     #[test]
+    fn only_a_change_that_locks_a_client_out_puts_earlier_logins_in_doubt() {
+        let has_lost = |history: &str| {
+            let history = history.replace('A', &"a".repeat(64)).replace('B', &"b".repeat(64));
+            let users = history.split(", ").fold(None, |before: Option<Users>, rules| {
+                let user = StoredUser {
+                    rules: UserRules(format!("{rules} -@all").into()),
+                    created_at: 1,
+                    changed_at: 1,
+                };
+                let table = UserTable { users: [("a".into(), user)].into(), revision: 1, deleted_at: 0 };
+                Some(Users::new(table, before.as_ref()))
+            });
+            users.expect("there are rules").with_lost_logins.contains("a")
+        };
+        for history in ["on #A, on #B", "on #A, off #A", "on nopass, on #A", "on #A #B, on #A, on #A ~*"] {
+            assert!(has_lost(history), "{history}");
+        }
+        for history in ["on #A, on #A ~*", "on #A, on #A #B", "on #A, on nopass", "off #A, on #B"] {
+            assert!(!has_lost(history), "{history}");
+        }
+    }
+
+    #[test]
     fn a_login_waits_for_one_of_each_other_address_and_a_change_for_none() {
         let registry = UserRegistry::new(UserTable::default(), true);
         let requester =
@@ -540,9 +575,9 @@ mod tests {
         let login = |user: &str, address: &str, session| {
             let (user, peer) = (user.into(), Some(address.parse().expect("an address")));
             let (password, asked_at, reply) = (Vec::new(), Timestamp(0), LoginReply::Ok);
-            let client = Weak::new();
+            let (client, error) = (Weak::new(), CommandError::WrongPassword);
             UserTask::Login(
-                Box::new(Login { user, password, peer, asked_at, reply, client }),
+                Box::new(Login { user, password, peer, asked_at, reply, error, client }),
                 requester(session),
             )
         };

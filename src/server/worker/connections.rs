@@ -21,6 +21,7 @@ use crate::config::turn;
 use crate::message::RequestId;
 use crate::metrics::ErrorKind;
 use crate::protocol::resp::{RespVersion, reply};
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::deferred::WaitingProgram;
 use crate::server::execute::engine::Engine;
 use crate::server::net::input::Input;
@@ -144,6 +145,12 @@ impl Connections {
                         session.restricted_user().is_some_and(|user| std::ptr::eq(user, &present.user));
                     session.closing |=
                         !is_same && !self.channels.subscribers.are_allowed(slot, &present.user);
+                    // Its password is not kept, so it cannot be checked again.
+                    let is_in_doubt = session.is_provisional
+                        && session.has_logged_in
+                        && users.with_lost_logins.contains(session.user_name());
+                    seeded_bug!(OldLoginOutlivesStart => let is_in_doubt = false);
+                    session.closing |= is_in_doubt;
                     session.adopt_rules(present, first, trusted);
                     session.is_provisional &= !are_up_to_date;
                 }

@@ -454,12 +454,11 @@ impl Ran<'_> {
             Kind::Command(id) => unknown::subcommand(id, &self.arguments(request)),
             _ => None,
         };
-        let reply: &[u8] = if unknown.is_some() { b"" } else { b"-NOPERM" };
-        engine.recorder.error_reply(ErrorKind::Command, None, reply);
         let mut error = unknown.unwrap_or_else(|| {
             connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
-            CommandError::User(UserError::Forbidden(forbidden))
+            connection.session.refusal(CommandError::User(UserError::Forbidden(forbidden)))
         });
+        engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
         if let Kind::Command(id) = request.kind {
             unknown::note_transaction(&mut connection.session, &self.arguments(request));
             error = transactions::refusal(&mut connection.session, id, error);

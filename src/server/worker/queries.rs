@@ -174,7 +174,14 @@ impl Queries {
             Actor { user: user.to_owned(), peer }
         };
         match pause {
-            Pause::Denied { at, user, reply } => self.deny(engine, connections, requester, at, &user, &reply),
+            Pause::Denied { at, user, reply, error } => {
+                self.deny(
+                    engine,
+                    connections,
+                    &user,
+                    Denied { at, client, dialect: dialect_of(&reply), error },
+                );
+            }
             Pause::Login(mut login) => {
                 if let Some(connection) = connections.slab.client_mut(client) {
                     login.client = connection.session.readiness.log_in();
@@ -242,16 +249,22 @@ impl Queries {
         requester: Requester,
         outcome: Result<Arc<Account>, Timestamp>,
     ) {
+        let (client, dialect) = (requester.client, dialect_of(&login.reply));
         let account = match outcome {
             Ok(account) => account,
-            Err(at) => return self.deny(engine, connections, requester, at, &login.user, &login.reply),
+            Err(at) => {
+                return self.deny(
+                    engine,
+                    connections,
+                    &login.user,
+                    Denied { at, client, dialect, error: login.error },
+                );
+            }
         };
-        let client = requester.client;
         let current = engine.shared.users.current();
         let account = current.get(&login.user).filter(|current| Arc::ptr_eq(current, &account));
         let Some(account) = account else {
             // The user has changed since, and perhaps its passwords: they are checked again.
-            let dialect = dialect_of(&login.reply);
             self.ask_users(engine, client, dialect, |to| UserTask::Login(login, to));
             return;
         };
@@ -262,25 +275,15 @@ impl Queries {
         });
     }
 
-    /// Records a wrong password, and refuses the login at the time `at`.
-    fn deny(
-        &mut self,
-        engine: &mut Engine,
-        connections: &Connections,
-        requester: Requester,
-        at: Timestamp,
-        user: &[u8],
-        reply: &LoginReply,
-    ) {
+    /// Records a wrong password, and refuses the login when that is due.
+    fn deny(&mut self, engine: &mut Engine, connections: &Connections, user: &[u8], denied: Denied) {
         engine.recorder.totals.wrong_passwords += 1;
-        engine.recorder.error_reply(ErrorKind::Command, None, b"-WRONGPASS");
-        let client = requester.client;
-        if let Some(connection) = connections.slab.client(client) {
+        engine.recorder.error_reply(ErrorKind::Command, None, denied.error.code_of_refusal());
+        if let Some(connection) = connections.slab.client(denied.client) {
             let user = String::from_utf8_lossy(quoted(user, work::QUOTED_BYTES_MAX));
             connection.note_refusal(engine, &user, ("auth", b"AUTH"));
         }
-        let (dialect, error) = (dialect_of(reply), CommandError::WrongPassword);
-        self.denied.push(Denied { at, client, dialect, error });
+        self.denied.push(denied);
     }
 
     /// Answers queries with the collected data, and starts the next census.

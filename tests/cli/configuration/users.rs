@@ -21,7 +21,6 @@ fn locked(bench: &Bench, options: &str) -> Node {
 fn admin(node: &Node, password: &str) -> Client {
     let mut client = Client::connect(node.address());
     assert!(client.call(&["GET", "k"]).error().starts_with("NOAUTH"));
-    // A member knows the last change of its users when it has a leader again.
     wait_until("it takes the password", || client.call(&["AUTH", "admin", password]) == Reply::ok());
     wait_until("it serves the key", || client.call(&["GET", "k"]) == Reply::bulk("private"));
     client
