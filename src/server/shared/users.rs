@@ -363,6 +363,23 @@ impl UserRegistry {
         is_added
     }
 
+    /// Drops the logins of clients that have left, before they can displace others; returns their number.
+    pub(crate) fn drop_abandoned_logins(&self) -> usize {
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = tasks.login_count;
+        // The other half is for what other workers add meanwhile.
+        if before >= WAITING_MAX / 2 {
+            tasks.logins.retain_mut(|(_, logins)| {
+                logins.retain(
+                    |task| matches!(task, UserTask::Login(login, _) if login.client.strong_count() > 0),
+                );
+                !logins.is_empty()
+            });
+            tasks.login_count = tasks.logins.iter().map(|(_, logins)| logins.len()).sum();
+        }
+        before - tasks.login_count
+    }
+
     /// Waits for the next task, but no longer than `timeout`.
     pub(crate) fn next_task(&self, timeout: Duration) -> Option<UserTask> {
         self.thread.get_or_init(threads::current);
@@ -601,6 +618,16 @@ mod tests {
         assert_eq!([next(), next(), next(), next(), next()], [4, 1, 3, 1, 1].map(Some));
         while next().is_some() {}
         assert!(registry.send(guess(0)), "there is room again");
+        // Only one of these clients is still connected.
+        let (client, mut awaited) = (Arc::new(()), login("a", "10.0.0.1:1", 5));
+        if let UserTask::Login(login, _) = &mut awaited {
+            login.client = Arc::downgrade(&client);
+        }
+        assert!(registry.send(awaited) && registry.send(login("a", "10.0.0.2:1", 6)));
+        while registry.send(guess(0)) {}
+        assert_eq!(registry.drop_abandoned_logins(), WAITING_MAX);
+        assert!(registry.send(guess(0)));
+        assert_eq!([next(), next(), next()], [Some(5), Some(1), None]);
     }
 
     #[test]

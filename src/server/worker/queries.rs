@@ -188,6 +188,7 @@ impl Queries {
                 }
                 let dialect = dialect_of(&login.reply);
                 let task = |to| UserTask::Login(login, to);
+                engine.recorder.totals.wrong_passwords += engine.shared.users.drop_abandoned_logins() as u64;
                 if !self.ask_users(engine, client, dialect, task) {
                     engine.recorder.totals.wrong_passwords += 1;
                 }
