@@ -230,6 +230,8 @@ fn a_denied_change_is_logged_in_words() {
     let (mut wanted, (log, writer)) = (Wanted::default(), io::pipe().expect("a descriptor is free"));
     wanted.add_own(Timestamp(0), TopologyChange::Remove { node: crate::types::NodeNumber(3) });
     let logger = tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(writer)).finish();
+    // With a single subscriber, the thread of another test could switch the line off by reaching it first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     tracing::subscriber::with_default(logger, || wanted.denied(1, &Denial::NeedsUpgrade(14)));
     let line = io::read_to_string(log).expect("it is text");
     assert!(line.contains("leader rejected the removal of node 3: "), "{line}");

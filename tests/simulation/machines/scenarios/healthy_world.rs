@@ -4,13 +4,11 @@
 //! Invariant: no client gets an error, nothing is taken twice, and nothing is lost.
 
 use std::rc::Rc;
-use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
-use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 use super::exchanges::{
     ADD_JOB, ERROR, Exchange, are_balanced, are_different, exchange, exchange_beside, line_of, pass_token,
@@ -19,7 +17,7 @@ use super::exchanges::{
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::system::OUTSIDE;
-use crate::machines::{operator, simulate};
+use crate::machines::{logs, operator, simulate};
 use crate::seeds::{Total, fixed_and_fresh, hold, many, number_in_environment};
 
 /// Commands on single keys. Few keys take all of them.
@@ -189,8 +187,7 @@ fn a_node_that_lingers_after_its_goodbye_is_not_reported_as_out_of_reach() {
     const APART: &str = "do not reach each other";
     let linger = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 100, 0);
-        let (log, lines) = std::sync::mpsc::channel();
-        let _logs = tracing::subscriber::set_default(tracing_subscriber::registry().with(Messages(log)));
+        let (_collects, lines) = logs::collect();
         let is_logged = |words| lines.try_iter().any(|line: String| line.contains(words));
         let own = Rc::clone(cluster);
         cluster.system.start(OUTSIDE, move || _ = own.stop(2));
@@ -203,15 +200,6 @@ fn a_node_that_lingers_after_its_goodbye_is_not_reported_as_out_of_reach() {
         ensure(!is_logged(APART), APART)
     };
     Scenario(Layout::default(), linger).holds().finds(SeededBug::StoppingNodeMissed, APART);
-}
-
-/// Passes on what nodes log.
-struct Messages(Sender<String>);
-
-impl<S: tracing::Subscriber> Layer<S> for Messages {
-    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        _ = self.0.send(format!("{event:?}"));
-    }
 }
 
 #[derive(Default)]
