@@ -391,6 +391,14 @@ pub enum SeededBug {
     RefusedByOldUsers,
     /// A login with a password that was removed while the node was down stays valid.
     OldLoginOutlivesStart,
+    /// A login of the default user stays valid although that user got its first password while the node was down.
+    OpenDefaultLosesNoLogin,
+    /// What a client has begun without a login goes on when the node learns that it needs one.
+    BegunWithoutLoginGoesOn,
+    /// A change of the cluster is made although only the old users of a starting node have allowed it.
+    OldUsersChangeCluster,
+    /// A starting node answers that there is no user to delete, although it may have missed that user.
+    MissedUserNotDeleted,
     /// Passwords that a starting node did not know yet go on barring their address.
     NewPasswordsBarAddress,
     /// A key that was absent twice counts as unchanged.

@@ -318,6 +318,8 @@ pub(crate) enum NotAsked {
     TooMuch,
     #[error("no leader can be reached; most of the voters ({voters}) have to run and reach each other")]
     NoLeader { voters: String },
+    #[error("this node has not joined its cluster yet; try again, or ask another node")]
+    Starting,
 }
 
 /// Why a value of a setting is invalid.

@@ -20,6 +20,7 @@ use crate::command::users::password::{PasswordHash, Salt};
 use crate::command::users::{DEFAULT_USER, User};
 use crate::config::topology::USERS_MAX;
 use crate::message::topology::{TopologyChange, UserChange, UserRules};
+use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
 use crate::server::shared::messages::{Requester, ToControl, ToWorker};
@@ -97,7 +98,8 @@ impl UserThread {
             UserCommand::Set { name, .. } => ("setuser", name.clone()),
             UserCommand::Delete { names } => ("deluser", names.join(" ")),
         };
-        let current = self.shared.users.current();
+        let (are_up_to_date, current) = (self.shared.users.are_up_to_date(), self.shared.users.current());
+        seeded_bug!(MissedUserNotDeleted => let are_up_to_date = true);
         let (since, changes) = (current.table.revision, Self::changes(&current, command));
         let outcome = if changes.is_ok() { "requested" } else { "refused" };
         let line = Audit { category, user: &actor.user, peer: actor.peer, what: &what, outcome };
@@ -110,6 +112,10 @@ impl UserThread {
         });
         let (requester, outcome) = match (changed, &self.shared.cluster) {
             (Err(error), _) => (requester, Err(error)),
+            // The cluster may have the users that this node finds no need to delete.
+            (Ok((changes, _)), _) if changes.is_empty() && !are_up_to_date => {
+                (requester, Err(CommandError::UsersLoading))
+            }
             // The revision stays, because other nodes wait until they have the one that a node has told them.
             (Ok((changes, requester)), _) if changes.is_empty() => (requester, Ok(())),
             (Ok((changes, requester)), Some(cluster)) => {

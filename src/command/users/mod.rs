@@ -29,6 +29,7 @@ use crate::protocol::FrameLimits;
 use crate::protocol::client::decode_request;
 use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::resp::request::Arguments;
+use crate::seeded_bug::seeded_bug;
 use crate::space::Space;
 use crate::types::Level;
 
@@ -150,9 +151,15 @@ impl User {
 
     /// Whether every login that `earlier` accepted is still right.
     pub(crate) fn keeps_logins_of(&self, earlier: &Self) -> bool {
+        seeded_bug!(OpenDefaultLosesNoLogin => if earlier.passwords.is_empty() { return true });
         let keeps_passwords =
-            !earlier.needs_no_password && earlier.passwords.iter().all(|hash| self.passwords.contains(hash));
-        !earlier.enabled || self.enabled && (self.needs_no_password || keeps_passwords)
+            !earlier.has_nopass() && earlier.passwords.iter().all(|hash| self.passwords.contains(hash));
+        !earlier.enabled || self.enabled && (self.has_nopass() || keeps_passwords)
+    }
+
+    /// For the default user, to have no password stands for `nopass`, as it does in the files of earlier releases.
+    fn has_nopass(&self) -> bool {
+        self.needs_no_password || &*self.name == DEFAULT_USER && self.passwords.is_empty()
     }
 
     /// The user after the rules of ACL SETUSER, in their order. `salt` returns random bytes.
@@ -179,9 +186,8 @@ impl User {
             let error = RuleError::ClearPasswords(CLEAR_PASSWORDS_MAX);
             return Err(CommandError::word(WrongWord::UserRule(error), b">"));
         }
-        // For the default user, to have no password stands for `nopass`, as it does in the files of earlier releases.
         let is_default = &*self.name == DEFAULT_USER;
-        self.needs_no_password |= is_default && self.passwords.is_empty();
+        self.needs_no_password = self.has_nopass();
         for rule in join_selectors(rules)? {
             let applied = self.apply_one(&rule, salt);
             applied.map_err(|error| CommandError::word(WrongWord::UserRule(error), rule.as_bytes()))?;

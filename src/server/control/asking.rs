@@ -2,7 +2,8 @@
 //!
 //! Invariant: the number of requests is bounded, and those of clients have a timeout. Each client gets one outcome:
 //! done, refused or unknown; after that the request is not sent again, and a leader ignores copies that arrive late. A
-//! newer value of a setting replaces an older one, so that the older one is never applied after it.
+//! newer value of a setting replaces an older one, so that the older one is never applied after it. What a starting
+//! node has allowed is sent only when the node has joined, and only if the users are still those that it started with.
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,6 +33,8 @@ struct Pending {
     sent: bool,
     /// Whether a denial was logged, after which it is still repeated.
     was_denied: bool,
+    /// Whether it is unknown if the users that have allowed it are those of the cluster.
+    is_provisional: bool,
 }
 
 impl Pending {
@@ -70,9 +73,17 @@ pub(super) struct Wanted {
     last_id: u32,
     /// Outcomes that have not been passed to workers yet.
     answers: VecDeque<(Requester, Result<(), CommandError>)>,
+    /// The revision of the users with which the node has started.
+    first_users_revision: u64,
+    /// Whether the cluster had the same when the node joined it; `None` until then.
+    were_users_right: Option<bool>,
 }
 
 impl Wanted {
+    pub(super) fn new(first_users_revision: u64) -> Self {
+        Self { first_users_revision, ..Self::default() }
+    }
+
     /// Returns the id of the next request.
     pub(super) fn next_id(&mut self) -> u32 {
         self.last_id = self.last_id.wrapping_add(1).max(1);
@@ -128,7 +139,17 @@ impl Wanted {
         requester: Option<Requester>,
     ) {
         let (id, requesters) = (self.next_id(), requester.into_iter().collect());
-        self.pending.push(Pending { command, id, until, requesters, sent: false, was_denied: false });
+        let is_provisional = requester.is_some_and(|requester| requester.is_provisional);
+        seeded_bug!(OldUsersChangeCluster => let is_provisional = false);
+        self.pending.push(Pending {
+            command,
+            id,
+            until,
+            requesters,
+            sent: false,
+            was_denied: false,
+            is_provisional,
+        });
         self.ask_at = now;
     }
 
@@ -156,6 +177,10 @@ impl Wanted {
 
     /// Sends the requests if it is time to, and checks which ones are done.
     pub(super) fn retry(&mut self, core: &mut Core, now: Timestamp) -> io::Result<()> {
+        if core.admitted {
+            self.were_users_right
+                .get_or_insert(core.log.topology().users.revision == self.first_users_revision);
+        }
         let due = now >= self.ask_at;
         if self.pending.is_empty() || !due && !core.changed {
             return Ok(());
@@ -164,10 +189,18 @@ impl Wanted {
             self.ask_at = now.after(ASK_PAUSE);
         }
         for mut pending in std::mem::take(&mut self.pending) {
+            match self.were_users_right.filter(|_| pending.is_provisional) {
+                Some(true) => pending.is_provisional = false,
+                Some(false) => {
+                    self.answer(&pending.requesters, &Err(CommandError::UsersLoading));
+                    continue;
+                }
+                None => {}
+            }
             let left = pending.until.map(|until| Duration::from_nanos(until.nanos_since(now)));
             let left = left.map(|left| left.saturating_sub(LAST_REQUEST_BEFORE));
-            let verdict = if due && left != Some(Duration::ZERO) || core.log.topology().has(&pending.command)
-            {
+            let asks = due && left != Some(Duration::ZERO) || core.log.topology().has(&pending.command);
+            let verdict = if asks && !pending.is_provisional {
                 Some(core.act(|log, out| log.ask_in_time(now, &pending.command, out))?)
             } else {
                 None
@@ -209,8 +242,11 @@ impl Wanted {
         let voters = core.log.voter_set().voters.iter();
         let names: Vec<&str> =
             voters.filter_map(|voter| topology.nodes.get(voter).map(|node| node.name.text())).collect();
-        let voters = names.join(", ");
-        self.answer(&pending.requesters, &Err(pending.unconfirmed(NotAsked::NoLeader { voters })));
+        let reason = match core.log.leadership().leader {
+            Some(_) if pending.is_provisional => NotAsked::Starting,
+            _ => NotAsked::NoLeader { voters: names.join(", ") },
+        };
+        self.answer(&pending.requesters, &Err(pending.unconfirmed(reason)));
     }
 
     /// Passes the outcomes to workers. By then all threads have the new topology.

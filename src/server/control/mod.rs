@@ -134,6 +134,7 @@ impl Control {
             beginning;
         let listens = join_request.peer_address;
         let reach = Reach::new(metadata.number);
+        let wanted = Wanted::new(shared.users.current().table.revision);
         let clock_bound = ClockBound::new(clock.now(), metadata.clock_bound, lower_clock_bound);
         Self {
             poll,
@@ -141,7 +142,7 @@ impl Control {
             gossip: Gossip::default(),
             reach,
             publisher: Publisher::default(),
-            wanted: Wanted::default(),
+            wanted,
             admission: Admission::new(join_request, clock.now()),
             joining_processes: JoiningProcesses::new(clock.now()),
             seeds: Seeds::new(join),

@@ -274,6 +274,12 @@ impl Session {
         }
     }
 
+    /// Whether nothing runs for it, and nothing is sent to it, before its next request.
+    pub(crate) fn is_idle(&self) -> bool {
+        let listens = self.is_subscriber() || self.monitoring.is_monitor || self.tracking.is_some();
+        !listens && !self.readiness.waits()
+    }
+
     /// The selected database.
     #[inline]
     pub(crate) const fn database(&self) -> Space {

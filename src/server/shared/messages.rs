@@ -84,6 +84,8 @@ pub(crate) struct Requester {
     pub(crate) client: ConnectionId,
     /// The number to reply with if the change is made; `None` stands for OK.
     pub(crate) count: Option<u32>,
+    /// Whether its request was allowed by users that may lack the changes made while the node was down.
+    pub(crate) is_provisional: bool,
 }
 
 /// A worker's report that this node has received all data.

@@ -587,8 +587,12 @@ mod tests {
     #[test]
     fn a_login_waits_for_one_of_each_other_address_and_a_change_for_none() {
         let registry = UserRegistry::new(UserTable::default(), true);
-        let requester =
-            |session| Requester { worker: 0, client: ConnectionId { slot: 0, session }, count: None };
+        let requester = |session| Requester {
+            worker: 0,
+            client: ConnectionId { slot: 0, session },
+            count: None,
+            is_provisional: false,
+        };
         let login = |user: &str, address: &str, session| {
             let (user, peer) = (user.into(), Some(address.parse().expect("an address")));
             let (password, asked_at, reply) = (Vec::new(), Timestamp(0), LoginReply::Ok);

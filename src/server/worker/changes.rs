@@ -150,7 +150,7 @@ impl Changes {
         &mut self,
         engine: &mut Engine,
         connections: &mut Connections,
-        requester @ Requester { client, count, worker }: Requester,
+        requester @ Requester { client, count, worker, .. }: Requester,
         outcome: Result<(), CommandError>,
     ) {
         if self.notifying.extract_if(.., |session| *session == client.session).count() > 0

@@ -151,7 +151,12 @@ impl Connections {
                         && users.with_lost_logins.contains(session.user_name());
                     seeded_bug!(OldLoginOutlivesStart => let is_in_doubt = false);
                     session.closing |= is_in_doubt;
+                    let was_authenticated = session.is_authenticated();
                     session.adopt_rules(present, first, trusted);
+                    // The next request of an idle client gets NOAUTH, but nothing checks what is under way.
+                    let must_log_in = was_authenticated && !session.is_authenticated();
+                    seeded_bug!(BegunWithoutLoginGoesOn => let must_log_in = false);
+                    session.closing |= must_log_in && !session.is_idle();
                     session.is_provisional &= !are_up_to_date;
                 }
                 // What its client has not sent yet is not executed; a reply that it waits for is sent.

@@ -36,6 +36,8 @@ enum Own {
 pub(super) struct Asked {
     pub(super) client: ConnectionId,
     pub(super) peer: Option<SocketAddr>,
+    /// What the session was when its request was checked.
+    pub(super) is_provisional: bool,
     pub(super) pause: Pause,
 }
 
@@ -259,7 +261,8 @@ fn begin_pause(engine: &mut Engine, slot: usize, connection: &mut Connection, pa
     pause.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
     let end = if matches!(pause, Pause::Silent(_)) { PauseEnd::Silent } else { PauseEnd::Replies };
     connection.session.readiness.wait(Readiness::Paused(end));
-    Asked { client: connection.id(slot), peer: connection.peer, pause }
+    let is_provisional = connection.session.is_provisional;
+    Asked { client: connection.id(slot), peer: connection.peer, is_provisional, pause }
 }
 
 /// Lets the requests that run next share the long values in `input`.

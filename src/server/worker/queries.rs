@@ -167,8 +167,8 @@ impl Queries {
         connections: &mut Connections,
         unfinished: &mut UnfinishedCommands,
     ) {
-        let Asked { client, peer, pause } = asked;
-        let requester = Requester { worker: self.index, client, count: None };
+        let Asked { client, peer, is_provisional, pause } = asked;
+        let requester = Requester { worker: self.index, client, count: None, is_provisional };
         let actor = |connections: &Connections| {
             let user = connections.slab.client(client).map_or("", |it| it.session.user_name());
             Actor { user: user.to_owned(), peer }
@@ -189,7 +189,7 @@ impl Queries {
                 let dialect = dialect_of(&login.reply);
                 let task = |to| UserTask::Login(login, to);
                 engine.recorder.totals.wrong_passwords += engine.shared.users.drop_abandoned_logins() as u64;
-                if !self.ask_users(engine, client, dialect, task) {
+                if !self.ask_users(engine, requester, dialect, task) {
                     engine.recorder.totals.wrong_passwords += 1;
                 }
             }
@@ -197,7 +197,7 @@ impl Queries {
                 let (actor, dialect) = (actor(connections), Dialect::Resp(RespVersion::Two));
                 let audited = Changes::of_users(&change, actor.clone());
                 let task = |to| UserTask::Change(change, to, actor);
-                if self.ask_users(engine, client, dialect, task) {
+                if self.ask_users(engine, requester, dialect, task) {
                     self.changes.expect(requester, audited);
                 }
             }
@@ -212,7 +212,7 @@ impl Queries {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, true);
             }
             Pause::Silent(pause) => {
-                self.ask(Asked { client, peer, pause: *pause }, engine, connections, unfinished);
+                self.ask(Asked { pause: *pause, ..asked }, engine, connections, unfinished);
             }
             Pause::Snapshot(request) => self.snapshots.add(client, request),
             Pause::RdbCopy(copy) => self.rdb_copies.add(client, copy),
@@ -227,11 +227,10 @@ impl Queries {
     fn ask_users(
         &mut self,
         engine: &mut Engine,
-        client: ConnectionId,
+        requester @ Requester { client, .. }: Requester,
         dialect: Dialect,
         task: impl FnOnce(Requester) -> UserTask,
     ) -> bool {
-        let requester = Requester { worker: self.index, client, count: None };
         let is_queued = engine.shared.users.send(task(requester));
         if !is_queued {
             let error = CommandError::ControlOverloaded;
@@ -266,7 +265,7 @@ impl Queries {
         let account = current.get(&login.user).filter(|current| Arc::ptr_eq(current, &account));
         let Some(account) = account else {
             // The user has changed since, and perhaps its passwords: they are checked again.
-            self.ask_users(engine, client, dialect, |to| UserTask::Login(login, to));
+            self.ask_users(engine, requester, dialect, |to| UserTask::Login(login, to));
             return;
         };
         connections.end_pause(engine, client, |engine, session, output| {

@@ -110,3 +110,116 @@ fn a_node_that_has_missed_a_change_of_users_decides_nothing_for_good() {
         .finds(SeededBug::OldLoginOutlivesStart, STAYS)
         .finds(SeededBug::NewPasswordsBarAddress, BARRED);
 }
+
+const OPEN: &str = "a client has kept its access without the new password";
+const CHANGES: &str = "a removed password has changed the cluster";
+const KEEPS: &str = "a user that exists was reported as absent";
+
+/// Starts node 2 alone, after `line` has changed the users without it.
+fn start_behind(cluster: &Cluster, line: &str) -> Verdict {
+    cluster.kill(2);
+    cluster.served(0, &["SET", "key", "value"])?;
+    send_all(&mut connect(cluster, 0)?, line)?;
+    isolate(cluster, 2, true);
+    cluster.start(2);
+    cluster.served(2, &["ACL", "WHOAMI"]).map(drop)
+}
+
+/// Has a client send `line` to a node that has missed the first password of the default user. Returns what the client
+/// receives from then on, also for a last `GET`, until its connection is closed or silent.
+fn miss_the_first_password(cluster: &Cluster, line: &str) -> Verdict<String> {
+    cluster.served(2, &["ACL", "SETUSER", "guest", "on", "nopass"])?;
+    start_behind(cluster, "CONFIG SET requirepass new")?;
+    let mut client = connect(cluster, 2)?;
+    post_all(&client, line)?;
+    cluster.sleep_ms(300);
+    isolate(cluster, 2, false);
+    let send = |line| send_all(&mut connect(cluster, 2)?, line);
+    cluster.wait_until("the node serves", || send("AUTH new; EXISTS key").is_ok())?;
+    send("AUTH new; SET key secret; SET secret 1; PUBLISH news secret")?;
+    _ = post_all(&client, "GET key");
+    client.set_patience_ms(2_000);
+    let received = format!("{:?}", std::iter::from_fn(|| client.reply().ok()).collect::<Vec<_>>());
+    ensure(!received.contains("secret"), &format!("{OPEN}: {received}"))?;
+    Ok(received)
+}
+
+/// The scenario in which a client sends this line.
+macro_rules! missed_password {
+    ($is_mirror:literal, $line:literal) => {
+        Scenario(Layout { is_mirror: $is_mirror, ..Layout::default() }, |cluster| {
+            miss_the_first_password(cluster, $line).map(drop)
+        })
+    };
+}
+
+#[test]
+fn a_login_that_needed_no_password_ends_when_the_node_learns_of_one() {
+    missed_password!(false, "AUTH default any").holds().finds(SeededBug::OpenDefaultLosesNoLogin, OPEN);
+    missed_password!(true, "HELLO 3 AUTH default any")
+        .holds()
+        .finds(SeededBug::OpenDefaultLosesNoLogin, OPEN);
+    missed_password!(false, "AUTH guest any; RESET").holds().finds(SeededBug::OpenDefaultLosesNoLogin, OPEN);
+}
+
+#[test]
+fn what_a_client_began_without_a_login_ends_when_the_node_learns_of_a_password() {
+    missed_password!(true, "GET key").holds().finds(SeededBug::BegunWithoutLoginGoesOn, OPEN);
+    missed_password!(false, "PSUBSCRIBE *").holds().finds(SeededBug::BegunWithoutLoginGoesOn, OPEN);
+    missed_password!(false, "MONITOR").holds().finds(SeededBug::BegunWithoutLoginGoesOn, OPEN);
+    missed_password!(false, "HELLO 3; CLIENT TRACKING ON BCAST")
+        .holds()
+        .finds(SeededBug::BegunWithoutLoginGoesOn, OPEN);
+    let stay_idle = |cluster: &Rc<Cluster>| {
+        let received = miss_the_first_password(cluster, "PING")?;
+        ensure(received.contains("NOAUTH"), &format!("an idle client is not asked to log in: {received}"))
+    };
+    Scenario(Layout::default(), stay_idle).holds();
+}
+
+/// Has an administrator of the starting node 2 ask for a new user and a setting, and lets the node join.
+fn ask_for_changes(cluster: &Cluster, missed: &str) -> Verdict<Vec<Reply>> {
+    cluster.served(2, &["ACL", "SETUSER", "admin", "on", ">old", "~*", "+@all"])?;
+    start_behind(cluster, missed)?;
+    let ask = |line| {
+        let mut client = connect(cluster, 2)?;
+        send_all(&mut client, "AUTH admin old")?;
+        post_all(&client, line).map(|_| client)
+    };
+    let clients = [ask("ACL SETUSER late on nopass")?, ask("CONFIG SET notify-keyspace-events KEA")?];
+    cluster.sleep_ms(100);
+    isolate(cluster, 2, false);
+    clients.into_iter().map(|mut it| it.reply().map_err(|error| error.to_string())).collect()
+}
+
+fn is_loading(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(it) if it.starts_with("LOADING"))
+}
+
+#[test]
+fn a_starting_node_changes_the_cluster_only_if_its_users_were_right() {
+    let with_old_users = |cluster: &Rc<Cluster>| {
+        let replies = ask_for_changes(cluster, "ACL SETUSER admin resetpass >new")?;
+        cluster.wait_until_healthy()?;
+        let has_no_user = cluster.served(0, &["ACL", "GETUSER", "late"])? == Reply::Null;
+        ensure(has_no_user && replies.iter().all(is_loading), &format!("{CHANGES}: {replies:?}"))
+    };
+    let with_right_users = |cluster: &Rc<Cluster>| {
+        let replies = ask_for_changes(cluster, "PING")?;
+        ensure(replies == [Reply::ok(), Reply::ok()], &format!("an allowed change has failed: {replies:?}"))
+    };
+    for is_mirror in [false, true] {
+        let layout = Layout { is_mirror, ..Layout::default() };
+        Scenario(layout.clone(), with_right_users).holds();
+        Scenario(layout, with_old_users).holds().finds(SeededBug::OldUsersChangeCluster, CHANGES);
+    }
+}
+
+#[test]
+fn a_starting_node_does_not_deny_a_user_that_it_has_missed() {
+    let delete = |cluster: &Rc<Cluster>| {
+        start_behind(cluster, "ACL SETUSER missed on nopass")?;
+        ensure(cluster.call(2, &["ACL", "DELUSER", "missed"]).as_ref().is_some_and(is_loading), KEEPS)
+    };
+    Scenario(Layout::default(), delete).holds().finds(SeededBug::MissedUserNotDeleted, KEEPS);
+}
