@@ -12,7 +12,7 @@
 use super::{TopologyLog, convert};
 use crate::config::topology::SURVIVOR_SKIPS;
 use crate::message::consensus::{
-    Change, Message, MessageKind, Metadata, PersistentState, Snapshot, VoterSet,
+    Change, Index, Message, MessageKind, Metadata, PersistentState, Snapshot, VoterSet,
 };
 use crate::message::topology::{Name, NodeState, Topology};
 use crate::types::{ClusterId, NodeNumber};
@@ -79,8 +79,18 @@ impl PersistentState {
     /// included: a leader may have confirmed them, and a new one would commit them.
     #[must_use]
     pub fn latest_topology(&self) -> Topology {
+        self.topology_at(Index::MAX)
+    }
+
+    /// The topology with the changes that this node knows to be committed.
+    pub(crate) fn committed_topology(&self) -> Topology {
+        self.topology_at(self.commit)
+    }
+
+    /// No kind of change may be skipped, because each is judged by the state that the earlier ones have left.
+    fn topology_at(&self, index: Index) -> Topology {
         let mut topology = self.snapshot.topology.clone();
-        for entry in &self.entries {
+        for entry in self.entries.iter().filter(|entry| entry.index <= index) {
             if let Change::Topology(change) = &entry.change {
                 // A denied change has no effect, here as there.
                 let _ = topology.apply(change);
@@ -124,7 +134,9 @@ impl Metadata {
 mod tests {
     use super::*;
     use crate::message::consensus::LogEntry;
-    use crate::message::topology::{JoinRequest, ProtocolVersions, Setting, TopologyChange};
+    use crate::message::topology::{
+        JoinRequest, ProtocolVersions, Setting, TopologyChange, UserChange, UserRules,
+    };
     use crate::types::{ProcessId, WallTime};
     use std::num::NonZeroU64;
 
@@ -142,6 +154,24 @@ mod tests {
             virtual_nodes: 8,
             protocol: ProtocolVersions::OWN,
         })
+    }
+
+    #[test]
+    fn the_committed_users_have_a_password_that_needed_an_upgrade() {
+        let mut topology = Topology::new(ClusterId(7), 8, crate::config::settings(1, None));
+        topology.apply(&join("n1", 1)).expect("it is let in");
+        topology.protocol = ProtocolVersions::V21 - 1;
+        let set = |name: &str| {
+            let rules = Some(UserRules(format!("on #{} ~* +@all", "a".repeat(64)).into()));
+            TopologyChange::Users { since: 0, changes: vec![UserChange { name: name.into(), rules }] }
+        };
+        let changes = [TopologyChange::UseProtocol(ProtocolVersions::V21), set("default"), set("later")];
+        let entry = |(index, change)| LogEntry { index, term: 1, change: Change::Topology(change) };
+        let entries = (1..).zip(changes).map(entry).collect();
+        let state = PersistentState { commit: 2, entries, ..PersistentState::admitted(topology) };
+        let names = |topology: Topology| topology.users.users.into_keys().collect::<Vec<_>>();
+        assert_eq!(names(state.committed_topology()), ["default"]);
+        assert_eq!(names(state.latest_topology()), ["default", "later"]);
     }
 
     #[test]

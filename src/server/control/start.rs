@@ -138,15 +138,7 @@ impl Beginning {
 
     /// The users as of the last committed entry that is known, so that no deleted one is let in by a node that starts.
     pub(crate) fn users(&self) -> UserTable {
-        let PersistentState { snapshot, entries, commit, .. } = &self.metadata.persistent_state;
-        let mut topology = snapshot.topology.clone();
-        for entry in entries.iter().filter(|entry| entry.index <= *commit) {
-            if let Change::Topology(change @ TopologyChange::Users { .. }) = &entry.change {
-                // A denied change has no effect, here as there.
-                let _ = topology.apply(change);
-            }
-        }
-        topology.users
+        self.metadata.persistent_state.committed_topology().users
     }
 }
 
