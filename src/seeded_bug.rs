@@ -395,6 +395,8 @@ pub enum SeededBug {
     OpenDefaultLosesNoLogin,
     /// What a client has begun without a login goes on when the node learns that it needs one.
     BegunWithoutLoginGoesOn,
+    /// What a client has begun on a starting node goes on when the node learns of other rules for its user.
+    BegunByOldRulesGoesOn,
     /// A change of the cluster is made although only the old users of a starting node have allowed it.
     OldUsersChangeCluster,
     /// A starting node answers that there is no user to delete, although it may have missed that user.

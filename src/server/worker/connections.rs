@@ -153,10 +153,14 @@ impl Connections {
                     session.closing |= is_in_doubt;
                     let was_authenticated = session.is_authenticated();
                     session.adopt_rules(present, first, trusted);
-                    // The next request of an idle client gets NOAUTH, but nothing checks what is under way.
-                    let must_log_in = was_authenticated && !session.is_authenticated();
+                    // The next request of an idle client is checked, but nothing checks what is under way.
+                    let must_log_in = !session.is_authenticated();
                     seeded_bug!(BegunWithoutLoginGoesOn => let must_log_in = false);
-                    session.closing |= must_log_in && !session.is_idle();
+                    let may_do_less =
+                        session.is_provisional && !is_same && session.restricted_user().is_some();
+                    seeded_bug!(BegunByOldRulesGoesOn => let may_do_less = false);
+                    session.closing |=
+                        was_authenticated && (must_log_in || may_do_less) && !session.is_idle();
                     session.is_provisional &= !are_up_to_date;
                 }
                 // What its client has not sent yet is not executed; a reply that it waits for is sent.

@@ -177,6 +177,22 @@ fn what_a_client_began_without_a_login_ends_when_the_node_learns_of_a_password()
     Scenario(Layout::default(), stay_idle).holds();
 }
 
+#[test]
+fn what_old_rules_have_allowed_ends_when_the_node_learns_of_new_ones() {
+    const LISTENS: &str = "a client has gone on with a command that was forbidden before it began";
+    let listen = |cluster: &Rc<Cluster>| {
+        cluster.served(2, &["ACL", "SETUSER", "app", "on", "nopass", "~*", "&*", "+@all"])?;
+        start_behind(cluster, "ACL SETUSER app -subscribe")?;
+        let mut client = connect(cluster, 2)?;
+        send_all(&mut client, "AUTH app any; SUBSCRIBE news")?;
+        isolate(cluster, 2, false);
+        cluster.wait_until_healthy()?;
+        cluster.served(0, &["PUBLISH", "news", "secret"])?;
+        ensure(client.reply().is_err(), LISTENS)
+    };
+    Scenario(Layout::default(), listen).holds().finds(SeededBug::BegunByOldRulesGoesOn, LISTENS);
+}
+
 /// Has an administrator of the starting node 2 ask for a new user and a setting, and lets the node join.
 fn ask_for_changes(cluster: &Cluster, missed: &str) -> Verdict<Vec<Reply>> {
     cluster.served(2, &["ACL", "SETUSER", "admin", "on", ">old", "~*", "+@all"])?;
