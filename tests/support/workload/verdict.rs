@@ -234,7 +234,16 @@ impl<'r> History<'r> {
             tokens.push(token);
             self.tally.count("message");
         }
-        if let Some(&(_, ended)) = messages.last() {
+        if let (Some(&(_, ended)), Some(&last)) = (messages.last(), tokens.last()) {
+            // A connection can break between two messages of one transaction. The rest was published all the same.
+            let rest = self.transactions.iter().find_map(|it| {
+                let place = it.steps.iter().position(|step| *step == KeyStep::Append(channel, last))?;
+                Some(&it.steps[place + 1..])
+            });
+            tokens.extend(rest.into_iter().flatten().filter_map(|step| match *step {
+                KeyStep::Append(key, token) if key == channel => Some(token),
+                _ => None,
+            }));
             self.add(0, Ending::Done(ended), vec![KeyStep::Read(channel, tokens)]);
         }
         Ok(())

@@ -51,7 +51,8 @@ impl Wire for OfHistory<'_> {
     }
 
     fn receive(&mut self) -> Option<Reply> {
-        self.1.receive()
+        let reply = self.1.reply();
+        reply.inspect_err(|error| tracing::debug!("a connection of history {} ends: {error}", self.0)).ok()
     }
 
     fn may_refuse(&self) -> bool {

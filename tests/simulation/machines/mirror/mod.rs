@@ -180,11 +180,15 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     }
 }
 
+/// A seed in which the connection of a subscriber is reset between two messages of one transaction.
+const SUBSCRIBER_CUT_OFF: u64 = 82_017_390;
+
 #[test]
 fn mirrors_are_one_server_under_random_faults() {
     match number_in_environment("MIRROR_SEED") {
         Some(seed) => println!("{:?}", run(seed, true).unwrap_or_else(|why| panic!("{why}"))),
-        None => many("MIRROR").map_or_else(|| run_and_tell(fixed_and_fresh(15)), run_and_tell),
+        None => many("MIRROR")
+            .map_or_else(|| run_and_tell(fixed_and_fresh(15).chain([SUBSCRIBER_CUT_OFF])), run_and_tell),
     }
 }
 
