@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use support::harness::{Client, Process, Reply};
-use support::workload::{Mix, Tally, Workload};
+use support::workload::{Fault, Mix, Tally, Wire, Workload};
 
 use crate::node::durability::Directory;
 
@@ -66,4 +66,72 @@ fn four_workers_show_one_order_to_all_clients() {
 fn four_workers_that_save_their_values_show_one_order_to_all_clients() {
     let directory = Directory::new("one-order");
     shows_one_order(&["--durability", "interval", "--data-dir", directory.path().to_str().unwrap()]);
+}
+
+/// A connection that notes the first message of each script that publishes several.
+struct Publisher(Client, Vec<Reply>);
+
+impl Wire for Publisher {
+    fn send(&mut self, commands: &[Vec<String>]) -> bool {
+        for command in commands {
+            let mut published = command.windows(3).filter(|words| words[0] == "PUBLISH");
+            if let (Some(first), Some(_)) = (published.next(), published.next()) {
+                self.1.push(Reply::List(["message", &first[1], &first[2]].map(Reply::bulk).into()));
+            }
+        }
+        Wire::send(&mut self.0, commands)
+    }
+
+    fn receive(&mut self) -> Option<Reply> {
+        self.0.receive()
+    }
+}
+
+/// A subscriber's connection that delivers these messages, and then breaks.
+struct Delivery(std::vec::IntoIter<Reply>);
+
+impl Wire for Delivery {
+    fn send(&mut self, _: &[Vec<String>]) -> bool {
+        false
+    }
+
+    fn receive(&mut self) -> Option<Reply> {
+        self.0.next()
+    }
+}
+
+/// Judges a history whose subscriber gets the messages as `change` leaves them. That is also given the place of a
+/// script's first message, which another one of the script follows.
+fn judge_messages(change: fn(&mut Vec<Reply>, usize)) -> Result<Tally, Fault> {
+    let (node, workload, mut random) = (Process::start(&[]), Workload::new(Mix::Lasting), Rng::with_seed(1));
+    let mut subscriber = Client::connect(node.address);
+    assert!(Workload::subscribe(&mut subscriber));
+    let mut publisher = Publisher(Client::connect(node.address), Vec::new());
+    while publisher.1.len() < 2 {
+        assert!(workload.send_any(0, &mut publisher, &mut random));
+    }
+    assert!(workload.conclude(&mut publisher));
+    let mut messages = Vec::new();
+    while messages.last() != publisher.1.last() {
+        messages.push(subscriber.reply());
+    }
+    let place = messages.iter().position(|it| *it == publisher.1[0]).expect("it was published");
+    change(&mut messages, place);
+    workload.listen(&mut Delivery(messages.into_iter()));
+    workload.judge()
+}
+
+#[test]
+fn the_check_lets_the_messages_of_a_script_break_off_but_not_have_a_gap_or_another_order() {
+    let is_violation = |change| matches!(judge_messages(change), Err(Fault::Violation(_)));
+    judge_messages(|messages, first| messages.truncate(first + 1)).expect("a connection can break anywhere");
+    assert!(is_violation(|messages, first| drop(messages.remove(first + 1))));
+    assert!(is_violation(|messages, first| {
+        messages.truncate(first + 2);
+        messages.remove(first);
+    }));
+    assert!(is_violation(|messages, first| {
+        messages.truncate(first + 2);
+        messages.swap(first, first + 1);
+    }));
 }
