@@ -7,7 +7,7 @@ use support::harness::Reply;
 
 use super::exchanges::{connect, post_all, send_all};
 use super::{Scenario, ensure, keys};
-use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::cluster::{Cluster, Layout, Verdict, name};
 use crate::machines::connection::Connection;
 use crate::machines::faults::set_cut;
 
@@ -228,6 +228,32 @@ fn a_starting_node_changes_the_cluster_only_if_its_users_were_right() {
         let layout = Layout { is_mirror, ..Layout::default() };
         Scenario(layout.clone(), with_right_users).holds();
         Scenario(layout, with_old_users).holds().finds(SeededBug::OldUsersChangeCluster, CHANGES);
+    }
+}
+
+/// A node that reaches only the leader waits for the clocks of the others, and that takes longer than a change waits.
+fn ask_a_node_that_joins_late(cluster: &Rc<Cluster>) -> Verdict {
+    const CHANGE: [&str; 5] = ["ACL", "SETUSER", "late", "on", "nopass"];
+    let leader = cluster.describe(0).and_then(|it| it.leader);
+    let leader = (0..5).find(|node| Some(name(*node)) == leader).ok_or("there is no leader")?;
+    let node = (leader + 1) % 5;
+    cluster.kill(node);
+    let is_other = |it| it < 5 && it != node && it != leader;
+    set_cut(cluster, true, |from, to| from == node && is_other(to) || to == node && is_other(from));
+    cluster.start(node);
+    cluster.served(node, &["ACL", "WHOAMI"])?;
+    let reply = cluster.call(node, &CHANGE);
+    let says_why = |it: &str| it.starts_with("UNAVAILABLE nothing was changed: this node has not joined");
+    ensure(matches!(&reply, Some(Reply::Error(it)) if says_why(it)), &format!("the reply is {reply:?}"))?;
+    cluster.sleep_ms(5_000);
+    ensure(cluster.served(leader, &["ACL", "GETUSER", "late"])? == Reply::Null, "a refused change was made")?;
+    ensure(cluster.call(node, &CHANGE) == Some(Reply::ok()), "the second try has failed")
+}
+
+#[test]
+fn a_node_that_joins_late_refuses_a_change_and_makes_it_at_the_next_try() {
+    for is_mirror in [false, true] {
+        Scenario(Layout { nodes: 5, is_mirror, ..Layout::default() }, ask_a_node_that_joins_late).holds();
     }
 }
 
