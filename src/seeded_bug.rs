@@ -427,6 +427,8 @@ pub enum SeededBug {
     ExpiryByTimeOfTurn,
     /// The result of a large program is stored although a key that it has read has changed.
     ClaimedChangeIgnored,
+    /// A large program takes effect before an EXEC that has found its watched key unchanged.
+    CheckOfWatchIsNoRead,
     /// A key is not reserved for the blocked client that a push has woken.
     WokenWaiterOvertaken,
     /// The next process of a mirror's primary goes on with the term of the last one.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::seeded_bug::seeded_bug;
 use crate::store::claims::{Claim, ClaimId, read, write};
 use crate::store::table::Table;
 use crate::store::{LiveCell, Store, live};
@@ -114,6 +115,15 @@ impl Store {
     #[inline]
     pub fn note_read(&self, hash: KeyHash, key: &[u8]) {
         self.table.tell_claims_of_read(hash, key, None);
+    }
+
+    /// Notes that a transaction relies on a watched key of a shard that it holds, apart from its `own` claim.
+    #[inline]
+    pub(crate) fn note_watched(&self, key: &[u8], own: Option<&Claim>) {
+        seeded_bug!(CheckOfWatchIsNoRead => return);
+        if self.journal().has_claims() {
+            self.table.tell_claims_of_read(self.hash(key), key, own.map(|own| own.id));
+        }
     }
 
     /// Notes that a command has listed or counted keys, apart from its `own` claim.

@@ -25,7 +25,7 @@ use crate::server::session::transaction::{Watched, Watches};
 use crate::server::shared::Shared;
 use crate::server::shared::time::Moment;
 use crate::space::Space;
-use crate::store::{Entitlement, LiveCell, LockedShards, OutOfMemory, Store};
+use crate::store::{Claim, Entitlement, LiveCell, LockedShards, OutOfMemory, Store};
 use crate::types::{KeyHash, ValueType, WallTime};
 
 /// How a program gets its result.
@@ -43,7 +43,12 @@ pub(super) enum Manner<'e> {
     Evaluated(&'e Evaluated),
 }
 
-impl Manner<'_> {
+impl<'e> Manner<'e> {
+    /// The claim under which a helper has evaluated the program.
+    fn claim(self) -> Option<&'e Claim> {
+        if let Self::Evaluated(evaluated) = self { Some(&evaluated.claiming.claim) } else { None }
+    }
+
     /// What hinders a program of this manner at a key.
     #[cold]
     fn hindrance(self, shared: &Shared, (hash, key): (KeyHash, &[u8]), writes: bool) -> Option<Hindrance> {
@@ -313,9 +318,9 @@ impl Pass<'_> {
         if outcome.publishes() && !take_place_in_order(shared, &mut order, moment) {
             return Ok(Some(Again::InOrder));
         }
+        self.note_watches(store);
         if store.announcements().are_on() {
-            let absent = writes.as_slice().iter().filter(|it| !it.existed);
-            shards.remove_expired(absent.map(|it| (it.hash(), &it.key[..])), now);
+            shards.remove_expired(absent_keys(writes), now);
             publishing.set_due(true);
         }
         let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
@@ -336,6 +341,21 @@ impl Pass<'_> {
         }
         Ok(None)
     }
+
+    /// Tells the claims of other programs that the watched keys were read. A pass that is hindered must not do that,
+    /// or it would outdate the program for which it waits.
+    #[inline]
+    fn note_watches(&self, store: &Store) {
+        if let Some(watches) = self.watches {
+            watches.keys().for_each(|key| store.note_watched(key, self.manner.claim()));
+        }
+    }
+}
+
+/// The written keys that had no live cell.
+#[inline]
+fn absent_keys(writes: &Writes) -> impl Iterator<Item = (KeyHash, &[u8])> {
+    writes.as_slice().iter().filter(|it| !it.existed).map(|it| (it.hash(), &it.key[..]))
 }
 
 /// Keeps others from publishing, unless the caller has the `order` already. Returns whether messages of this moment

@@ -31,7 +31,7 @@ use crate::types::{KeyHash, ValueType, Version, WallTime};
 /// The claim of a program, which ends when this is dropped.
 pub(super) struct Claiming {
     shared: Arc<Shared>,
-    claim: Arc<Claim>,
+    pub(super) claim: Arc<Claim>,
 }
 
 impl Drop for Claiming {

@@ -264,6 +264,69 @@ fn messages_arrive_in_the_order_of_their_times() {
     );
 }
 
+/// The microseconds of a reply to TIME.
+fn microseconds(time: &Reply) -> Option<u64> {
+    let Reply::List(parts) = time else { return None };
+    let [Reply::Bulk(seconds), Reply::Bulk(micros)] = &parts[..] else { return None };
+    let number = |text| str::from_utf8(text).ok()?.parse::<u64>().ok();
+    Some(number(seconds)? * 1_000_000 + number(micros)?)
+}
+
+/// Watches a key for a transaction that does not use it. Returns whether that was aborted, and two times: between them
+/// the key must have changed if it was, and must not have changed otherwise.
+fn watch_for_a_while(cluster: &Cluster, open: &mut Connection) -> Option<(bool, u64, u64)> {
+    let time =
+        |open: &mut Connection| microseconds(&open.call(&["EVAL", "return redis.call('TIME')", "0"]).ok()?);
+    let before = time(open)?;
+    open.call(&["WATCH", "key"]).ok()?;
+    let watched = time(open)?;
+    cluster.system.sleep(Duration::from_micros(fastrand::u64(..2_000)));
+    open.post(&[&["MULTI"], &["TIME"], &["EXEC"]]).ok()?;
+    match [open.reply().ok()?, open.reply().ok()?, open.reply().ok()?] {
+        [.., Reply::List(replies)] => Some((false, watched, microseconds(replies.first()?)?)),
+        _ => Some((true, before, time(open)?)),
+    }
+}
+
+/// Large scripts change a key and return their times, while other clients watch it.
+fn watch_beside_large_scripts(cluster: &Rc<Cluster>) -> Verdict {
+    const SCRIPT: &str = "local time = redis.call('TIME') \
+        redis.pcall('RESTORE', 'never', 0, string.rep('payload!', 16000)) \
+        redis.call('INCR', KEYS[1]) \
+        return time";
+    cluster.machine(0, |machine| machine.preemption_odds = 2);
+    let (changes, spans) = (Rc::new(RefCell::new(Vec::new())), Rc::new(RefCell::new(Vec::new())));
+    let seen = (Rc::clone(&changes), Rc::clone(&spans));
+    let are_served = cluster.at_once(3, move |cluster, client| {
+        let mut open = connect(cluster).ok()?;
+        for _ in 0..12 {
+            if client == 0 {
+                let time = microseconds(&open.call(&["EVAL", SCRIPT, "1", "key"]).ok()?)?;
+                seen.0.borrow_mut().push(time);
+                cluster.system.sleep(Duration::from_micros(fastrand::u64(..8_000)));
+            } else {
+                let span = watch_for_a_while(cluster, &mut open)?;
+                seen.1.borrow_mut().push(span);
+            }
+        }
+        Some(())
+    });
+    are_served.into_iter().collect::<Option<()>>().ok_or("a healthy node has failed a request")?;
+    let is_right = |&(is_aborted, from, to): &(bool, u64, u64)| {
+        is_aborted == changes.borrow().iter().any(|time| (from..to).contains(time))
+    };
+    if spans.take().iter().all(is_right) { Ok(()) } else { Err("a watch contradicts the times".into()) }
+}
+
+#[test]
+fn a_watch_sees_the_change_of_a_large_script_at_the_time_of_that_script() {
+    holds_and_finds(
+        watch_beside_large_scripts,
+        SeededBug::CheckOfWatchIsNoRead,
+        "a watch contradicts the times",
+    );
+}
+
 /// A client sends the requests `before`, a push and a pop in one pipeline, while another is blocked on the list.
 fn pop_behind_a_push(cluster: &Rc<Cluster>, before: &[&[&str]]) -> Verdict {
     let (waiter, mut pusher) = (connect(cluster)?, connect(cluster)?);
