@@ -466,6 +466,7 @@ impl CommandError {
     /// How a refusal by the users begins, for the statistics of errors; empty for other errors.
     pub(crate) const fn code_of_refusal(&self) -> &'static [u8] {
         match self {
+            Self::NotAuthenticated => b"-NOAUTH",
             Self::WrongPassword => b"-WRONGPASS",
             Self::User(UserError::Forbidden(_)) => b"-NOPERM",
             Self::UsersLoading => b"-LOADING",

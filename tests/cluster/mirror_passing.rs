@@ -195,8 +195,8 @@ impl TlsClient {
     }
 }
 
-/// Writes a certificate for each of three nodes into `directory`; returns the authority with its certificate.
-fn certify_nodes(directory: &Path) -> (Authority, String) {
+/// A mirror whose nodes have their certificates in `directory`, and the authority with its certificate.
+fn certified_mirror(directory: &Path) -> (Mirror, Authority, String) {
     let (ca, key) = Authority::generate(VALIDITY);
     let authority = Authority::from_pem(&ca, &key).unwrap();
     let write = |file: String, content: &str| {
@@ -211,16 +211,40 @@ fn certify_nodes(directory: &Path) -> (Authority, String) {
         write(format!("{node}.pem"), &certificate);
         write(format!("{node}.key"), &key);
     }
-    (authority, ca)
+    let [cert, key, trusted] =
+        ["%.pem", "%.key", "ca.pem"].map(|file| directory.join(file).display().to_string());
+    (Mirror::start(&["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &trusted]), authority, ca)
+}
+
+/// The others are stopped meanwhile, so that the node cannot learn of the user before the clients have asked.
+#[test]
+fn a_starting_node_refuses_no_certificate_for_good() {
+    let directory = new_directory();
+    let (Mirror { mut cluster, primary, follower, other }, authority, ca) = certified_mirror(&directory);
+    let address = SocketAddr::new(cluster.peers_at(follower).ip(), 7440);
+    cluster.nodes[follower].signal(Signal::TERM);
+    cluster.nodes[follower].exit();
+    wait_until("it is set", || call(&mut cluster.resp(primary), "ACL SETUSER new on +@all") == Reply::ok());
+    [primary, other].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::STOP));
+    cluster.nodes[follower] = cluster.start_node(follower, 0, &["--tls-listen", &address.to_string()]);
+    let issue = |user: &str| authority.issue(&[user.into()], Holder::Client, VALIDITY).unwrap();
+    let [mut new, mut unknown, mut guest] =
+        [Some("new"), Some("unknown"), None].map(|user| TlsClient::connect(address, &ca, user.map(issue)));
+    for (client, code) in [(&mut new, "-LOADING"), (&mut unknown, "-LOADING"), (&mut guest, "-NOAUTH")] {
+        for reply in ["ACL WHOAMI", "HELLO 3"].map(|words| client.call(words)) {
+            assert!(reply.starts_with(code), "{reply}");
+        }
+    }
+    [primary, other].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::CONT));
+    wait_until("it is its user", || new.call("ACL WHOAMI") == "new");
+    wait_until("it must log in", || unknown.call("ACL WHOAMI").starts_with("-NOAUTH"));
+    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[test]
 fn a_client_keeps_its_user_and_never_gets_one_from_its_followers_certificate() {
     let directory = new_directory();
-    let (authority, ca) = certify_nodes(&directory);
-    let [cert, key, trusted] =
-        ["%.pem", "%.key", "ca.pem"].map(|file| directory.join(file).display().to_string());
-    let mut mirror = Mirror::start(&["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &trusted]);
+    let (mut mirror, authority, ca) = certified_mirror(&directory);
     let (follower, mut direct) = (mirror.follower, mirror.direct());
     let address = SocketAddr::new(mirror.cluster.peers_at(follower).ip(), 7440);
     mirror.cluster.nodes[follower].signal(Signal::TERM);

@@ -178,7 +178,9 @@ pub(super) fn hello(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
     let reply = LoginReply::Hello { version, name };
     match credentials {
         Some((user, password)) => log_in(context, user, password, reply),
-        None if !context.session.is_authenticated() => return Err(CommandError::HelloFirst),
+        None if !context.session.is_authenticated() => {
+            return Err(context.session.demand_for_login(CommandError::HelloFirst));
+        }
         None => answer_login(context.engine, context.session, context.out.bytes(), reply),
     }
     Ok(())

@@ -106,6 +106,8 @@ pub(crate) struct Session {
     /// Whether it is judged by users that may lack the changes made while the node was down.
     pub(crate) is_provisional: bool,
     pub(crate) has_logged_in: bool,
+    /// Whether it has shown this node a certificate.
+    pub(crate) is_certified: bool,
     /// The user; `None` is the default user who may do everything.
     user: Option<Arc<Account>>,
     /// The user that the client is without a login.
@@ -168,6 +170,7 @@ impl Session {
             authenticated: trusted,
             is_provisional: false,
             has_logged_in: false,
+            is_certified: false,
             user: None,
             first_user: None,
             restricted: false,
@@ -229,6 +232,12 @@ impl Session {
     pub(crate) fn refusal(&self, error: CommandError) -> CommandError {
         seeded_bug!(RefusedByOldUsers => return error);
         if self.is_provisional { CommandError::UsersLoading } else { error }
+    }
+
+    /// The error for a missing login. A certificate is an attempt to log in, which outdated users may have failed.
+    /// Other clients are asked for a password even by a Redis that is loading.
+    pub(crate) fn demand_for_login(&self, error: CommandError) -> CommandError {
+        if self.is_certified { self.refusal(error) } else { error }
     }
 
     fn set_user(&mut self, account: Arc<Account>) {

@@ -160,6 +160,7 @@ impl Connection {
     /// Makes the client the user that it is without a login.
     pub(super) fn begin_session(&mut self, shared: &Shared) {
         self.session.is_provisional = !shared.users.are_up_to_date();
+        self.session.is_certified = self.stream.is_certified();
         let users = shared.users.current();
         let (account, needs_no_login) = self.first_user(&users, shared);
         self.session.begin_as(account, needs_no_login);

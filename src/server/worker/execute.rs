@@ -345,7 +345,7 @@ impl Ran<'_> {
             self.run_one(engine, connection, output, request)
         } else {
             unknown::note_transaction(&mut connection.session, &self.arguments(request));
-            self.refuse_unauthenticated(engine, output, request);
+            self.refuse_unauthenticated(engine, connection, output, request);
             None
         };
         if connection.session.stage() == Stage::Replying {
@@ -477,9 +477,16 @@ impl Ran<'_> {
         connection.pending_replies.as_ref().is_some_and(|pending_replies| !pending_replies.is_empty())
     }
 
-    fn refuse_unauthenticated(&self, engine: &mut Engine, output: &mut Output, request: &Request) {
-        engine.recorder.error_reply(ErrorKind::Command, None, b"-NOAUTH");
-        refuse(self.dialect(request, RespVersion::Two), "", &CommandError::NotAuthenticated, output.bytes());
+    fn refuse_unauthenticated(
+        &self,
+        engine: &mut Engine,
+        connection: &Connection,
+        output: &mut Output,
+        request: &Request,
+    ) {
+        let error = connection.session.demand_for_login(CommandError::NotAuthenticated);
+        engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
+        refuse(self.dialect(request, RespVersion::Two), "", &error, output.bytes());
     }
 
     /// Whether an unauthenticated client may send it.
