@@ -501,6 +501,14 @@ pub enum SeededBug {
     LeftFilesForgotten,
     /// A switch-over to a member that cannot take over waits for it forever.
     SwitchOverNeverEnds,
+    /// A departure or a switch-over is refused in the moment between two terms.
+    RefusedBetweenTerms,
+    /// A switch-over is requested for a term that a change of the members is about to end.
+    SwitchOverRacesMembers,
+    /// A switch-over that has come too late for its term counts as accepted.
+    LapsedSwitchOverIsDone,
+    /// A request that has waited for a primary deposes the next one, or removes a node that has returned.
+    ArrivalForgotten,
     /// A primary without a lease delivers messages.
     MessageWithoutLease,
     /// A primary takes values although a majority needs followers whose disks are full.

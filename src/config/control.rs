@@ -14,6 +14,8 @@ pub const ORDER_TIMEOUT: Duration = Duration::from_secs(4);
 pub const REQUEST_STANDS_FOR: Duration = Duration::from_millis(300);
 /// How long before that timeout a leader may receive a request, so that what it proposes is committed in time.
 pub const LAST_REQUEST_BEFORE: Duration = Duration::from_millis(500);
+/// How long a switch-over waits for changes of a mirror's members. A new node may need minutes for its copy.
+pub const MEMBERS_AWAITED_FOR: Duration = Duration::from_secs(2);
 /// Minimum time without a leader before a node may continue without the only voter.
 pub const LEADERLESS_MIN: Duration = Duration::from_secs(2);
 /// Maximum number of topology commands that are requested at once.

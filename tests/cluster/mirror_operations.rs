@@ -196,6 +196,19 @@ fn a_switch_over_is_reported_when_the_next_primary_serves() {
 }
 
 #[test]
+fn a_switch_over_waits_for_departures_and_for_the_followers_of_a_new_primary() {
+    let cluster = mirror(5, &[]);
+    let first = primary(&cluster, 0);
+    let [second, third, fourth, fifth] = [1, 2, 3, 4].map(|after| (first + after) % 5);
+    exits(&cluster, second, &format!("leave {} {}", name(fourth), name(fifth)), 0);
+    for heir in [second, third, first] {
+        exits(&cluster, second, &format!("switch-over {}", name(heir)), 0);
+        assert_eq!(cluster.resp(heir).info("mirror_is_primary"), 1);
+    }
+    has_all_keys(&cluster, first);
+}
+
+#[test]
 fn members_leave_down_to_one_without_taking_a_needed_vote() {
     let mut cluster = mirror(3, &[]);
     let mut left = vec![0, 1, 2];

@@ -11,8 +11,11 @@ use super::changes::complete;
 use super::find;
 use super::operator::Operator;
 use super::wait::{Waiting, patient_operator};
+use crate::cli::clock::{now, pause};
 use crate::cli::output::{CliError, print};
 use crate::cli::target::Target;
+use crate::config::control::ORDER_TIMEOUT;
+use crate::config::local::WATCH_PERIOD;
 use crate::message::description::ClusterNode;
 use crate::message::description::survey::Survey;
 use crate::message::topology::{ClusterLayout, Denial};
@@ -20,7 +23,8 @@ use crate::message::topology::{ClusterLayout, Denial};
 /// `cluster switch-over`.
 pub(super) fn switch_over(target: &Target, to: Option<&str>) -> Result<ExitCode, CliError> {
     let mut operator = patient_operator(target)?;
-    let before = operator.survey()?;
+    let deposed = operator.describe()?.primary().map(|node| node.name.clone());
+    let before = survey_when_steady(&mut operator, target, to)?;
     let other_layout =
         || CliError::NotDone(Denial::OtherLayout(ClusterLayout::Ring, "a switch-over".into()).to_string());
     let first_term = before.cluster.mirror.as_ref().ok_or_else(other_layout)?.term;
@@ -30,6 +34,9 @@ pub(super) fn switch_over(target: &Target, to: Option<&str>) -> Result<ExitCode,
         let value = json!({ "switched": false, "primary": old, "term": first_term });
         return print(target.json, &value, || format!("{old} is the primary already"));
     }
+    if let Some(deposed) = deposed.filter(|deposed| to.is_none() && *deposed != old) {
+        return print_switched(target, &deposed, &old, first_term);
+    }
     check_heirs(&before, to)?;
     match operator.change(&[&["CLUSTER", "SWITCH-OVER"], to.as_slice()].concat()) {
         // The primary may have closed the connection while it handed over. The surveys tell.
@@ -38,9 +45,10 @@ pub(super) fn switch_over(target: &Target, to: Option<&str>) -> Result<ExitCode,
     }
     let mut outcome = (String::new(), first_term);
     complete(&mut operator, target, |survey| {
-        let term = survey.cluster.mirror.as_ref().map_or(0, |mirror| mirror.term);
+        let (term, is_pending) =
+            survey.cluster.mirror.as_ref().map_or((0, false), |it| (it.term, it.switches_over));
         match survey.serving_primary() {
-            _ if term <= first_term => Ok(vec![format!("{old} is handing over")]),
+            _ if term <= first_term || is_pending => Ok(vec![format!("{old} is handing over")]),
             None => Ok(vec!["the next primary has not opened its term".into()]),
             Some(primary) => {
                 outcome = (primary.name.clone(), term);
@@ -56,9 +64,35 @@ pub(super) fn switch_over(target: &Target, to: Option<&str>) -> Result<ExitCode,
         Some(to) if to != new => {
             Err(CliError::Part(format!("{old} has handed over, but to {new} instead of {to}")))
         }
-        _ => print(target.json, &json!({ "switched": true, "primary": new, "term": term }), || {
-            format!("{new} is the primary in term {term}, instead of {old}")
-        }),
+        _ => print_switched(target, &old, &new, term),
+    }
+}
+
+fn print_switched(target: &Target, old: &str, new: &str, term: u64) -> Result<ExitCode, CliError> {
+    print(target.json, &json!({ "switched": true, "primary": new, "term": term }), || {
+        format!("{new} is the primary in term {term}, instead of {old}")
+    })
+}
+
+/// The first survey in which the primary could hand over, or the last one in time. Whenever a term begins, a healthy
+/// mirror is briefly without a primary, and then without followers.
+fn survey_when_steady(
+    operator: &mut Operator,
+    target: &Target,
+    to: Option<&str>,
+) -> Result<Survey, CliError> {
+    let deadline = now() + target.timeout().min(ORDER_TIMEOUT);
+    loop {
+        let survey = operator.survey()?;
+        let Some(mirror) = &survey.cluster.mirror else { return Ok(survey) };
+        let heir = to.map(|to| find(&survey.cluster, to)).transpose()?;
+        let is_in_vain = now() >= deadline || heir.is_some_and(|heir| heir.liveness == "dead");
+        let is_steady =
+            survey.serving_primary().is_some() && mirror.leaving.is_empty() && !mirror.switches_over;
+        if is_steady && check_heirs(&survey, to).is_ok() || is_in_vain {
+            return Ok(survey);
+        }
+        pause(WATCH_PERIOD);
     }
 }
 

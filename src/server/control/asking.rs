@@ -4,10 +4,12 @@
 //! done, refused or unknown; after that the request is not sent again, and a leader ignores copies that arrive late. A
 //! newer value of a setting replaces an older one, so that the older one is never applied after it. What a starting
 //! node has allowed is sent only when the node has joined, and only if the users are still those that it started with.
+//! What the primary of a mirror carries out is sent only when there is one.
 
 use std::collections::VecDeque;
 use std::io;
 use std::mem::discriminant;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::cluster::topology::ChangeStatus;
@@ -16,6 +18,7 @@ use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQU
 use crate::message::control::ControlMessage;
 use crate::message::topology::{Denial, TopologyChange};
 use crate::seeded_bug::seeded_bug;
+use crate::server::control::between_terms::Arrival;
 use crate::server::control::core::Core;
 use crate::server::shared::Shared;
 use crate::server::shared::messages::{Requester, ToWorker};
@@ -35,6 +38,8 @@ struct Pending {
     was_denied: bool,
     /// Whether it is unknown if the users that have allowed it are those of the cluster.
     is_provisional: bool,
+    /// Only the request of a client to a mirror gets one.
+    arrival: Option<Arrival>,
 }
 
 impl Pending {
@@ -45,6 +50,21 @@ impl Pending {
             Some(left) => ControlMessage::TimedRequest { id, command, until: core.wall.after(left) },
             None => ControlMessage::Request { id, command },
         }
+    }
+
+    /// Continues if it may be sent. Otherwise it breaks with its outcome, or with `None` while it waits.
+    fn admit(&mut self, core: &Core, left: Option<Duration>) -> ControlFlow<Option<ChangeStatus>> {
+        if self.is_provisional {
+            return ControlFlow::Break(None);
+        }
+        let topology = core.log.topology();
+        let (Some(mirror), Some(left)) = (&topology.mirror, left) else { return ControlFlow::Continue(()) };
+        let arrival = self.arrival.get_or_insert_with(|| Arrival::new(mirror, core.dead()));
+        self.sent &= !arrival.has_lapsed(mirror, &self.command);
+        if self.sent {
+            return ControlFlow::Continue(());
+        }
+        arrival.admit(topology, &mut self.command, &core.dead(), left)
     }
 
     /// The error if it is given up: `reason`, unless it was sent.
@@ -149,6 +169,7 @@ impl Wanted {
             sent: false,
             was_denied: false,
             is_provisional,
+            arrival: None,
         });
         self.ask_at = now;
     }
@@ -198,12 +219,15 @@ impl Wanted {
                 None => {}
             }
             let left = pending.until.map(|until| Duration::from_nanos(until.nanos_since(now)));
+            let admission = pending.admit(core, left);
             let left = left.map(|left| left.saturating_sub(LAST_REQUEST_BEFORE));
             let asks = due && left != Some(Duration::ZERO) || core.log.topology().has(&pending.command);
-            let verdict = if asks && !pending.is_provisional {
-                Some(core.act(|log, out| log.ask_in_time(now, &pending.command, out))?)
-            } else {
-                None
+            let verdict = match admission {
+                ControlFlow::Continue(()) if asks => {
+                    Some(core.act(|log, out| log.ask_in_time(now, &pending.command, out))?)
+                }
+                ControlFlow::Continue(()) => None,
+                ControlFlow::Break(verdict) => verdict,
             };
             match verdict {
                 Some(ChangeStatus::Done) if !has_taken_effect(core, &pending.command) => pending.sent = true,

@@ -13,6 +13,7 @@
 mod absences;
 mod admission;
 mod asking;
+mod between_terms;
 mod clock_bound;
 mod clocks;
 mod collecting;

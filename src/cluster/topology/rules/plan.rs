@@ -10,7 +10,7 @@ use crate::cluster::ring::{lacks, share};
 use crate::cluster::topology::rules::{judge_setting, judge_virtual_nodes};
 use crate::message::description::RingPlan;
 use crate::message::topology::{
-    Denial, Mirror, MirrorChange, Name, Node, RingMembers, Setting, Topology, TopologyChange,
+    Denial, MirrorChange, Name, Node, RingMembers, Setting, Topology, TopologyChange,
 };
 use crate::types::NodeNumber;
 
@@ -99,15 +99,6 @@ impl Topology {
                     return Err(Denial::OutOfBounds(why.into()));
                 };
                 let (node, _) = self.departing(change, name, dead)?;
-                let is_stuck = |mirror: &Mirror| {
-                    mirror.members.contains(&node)
-                        && mirror.primary_node().is_none_or(|it| dead.contains(&it))
-                };
-                if self.mirror.as_deref().is_some_and(is_stuck) {
-                    let why = "nothing was changed: the primary changes the members, and the mirror has none at \
-                               present. Start or replace the dead members, see `annulus cluster status`";
-                    return Err(Denial::OutOfBounds(why.into()));
-                }
                 return Ok(TopologyChange::Mirror(MirrorChange::Leave { node }));
             }
             RingChange::Weight(..) => "the weight of a node",
@@ -131,6 +122,23 @@ impl Topology {
             return Err(Denial::OutOfBounds(format!("nothing was changed: {} is dead", node.name)));
         }
         Ok(TopologyChange::Mirror(MirrorChange::SwitchOver { term, to: to.map(|(number, _)| number) }))
+    }
+
+    /// Refuses a command that the primary of a mirror carries out, while no primary is alive.
+    pub(crate) fn judge_primary(&self, command: &TopologyChange, dead: &[NodeNumber]) -> Result<(), Denial> {
+        let without_primary =
+            self.mirror.as_ref().filter(|it| it.primary_node().is_none_or(|it| dead.contains(&it)));
+        let (Some(mirror), TopologyChange::Mirror(change)) = (without_primary, command) else {
+            return Ok(());
+        };
+        let why = match change {
+            MirrorChange::Leave { node } if mirror.members.contains(node) => {
+                "the primary changes the members, and the mirror has none at present. Start or replace the dead members"
+            }
+            MirrorChange::SwitchOver { .. } => "the mirror has no primary at present",
+            _ => return Ok(()),
+        };
+        Err(Denial::OutOfBounds(format!("nothing was changed: {why}, see `annulus cluster status`")))
     }
 
     /// The node of this name, which must be alive to leave and dead to be removed.

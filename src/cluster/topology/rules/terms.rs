@@ -291,6 +291,13 @@ impl Topology {
         mirror.is_none_or(|mirror| mirror.members.contains(&node) && !mirror.leaving.contains(&node))
     }
 
+    /// Whether a node is about to get or to lose a seat in a mirror, which ends the present term.
+    pub(crate) fn awaits_change_of_members(&self) -> bool {
+        self.mirror.as_ref().is_some_and(|mirror| {
+            !mirror.leaving.is_empty() || mirror.members.len() < self.nodes.len().min(MEMBERS_MAX)
+        })
+    }
+
     /// Refuses to go on without the members that are `gone` if no term could open then, because most of the members
     /// are `dead`. With `keep_seats` those that are gone stay members.
     pub(crate) fn judge_majority(

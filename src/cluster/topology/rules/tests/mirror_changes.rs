@@ -65,12 +65,17 @@ fn no_live_member_leaves_if_the_dead_ones_would_be_needed_for_a_majority() {
 fn members_change_only_under_a_primary_and_those_that_go_do_not_vote() {
     let (mut topology, leave) = (mirror(), RingChange::Leave(vec!["b".into()]));
     join(&mut topology, &join_request("d", 4)).unwrap();
-    assert!(topology.command_for(&leave, &numbers(&[1])).is_err());
-    topology.apply(&topology.command_for(&leave, &numbers(&[])).unwrap()).unwrap();
+    let leave = topology.command_for(&leave, &numbers(&[])).unwrap();
+    assert!(topology.judge_primary(&leave, &[NodeNumber(1)]).is_err());
+    assert!(topology.judge_primary(&leave, &[]).is_ok());
+    topology.apply(&leave).unwrap();
     assert_eq!([1, 2, 3, 4].map(|node| topology.may_vote(NodeNumber(node))), [true, false, true, false]);
     let seal = MirrorChange::Seal { term: 1, succession: Succession::default(), toggles: None };
     topology.apply(&TopologyChange::Mirror(seal)).unwrap();
-    assert!(topology.command_for(&RingChange::Leave(vec!["c".into()]), &numbers(&[])).is_err());
+    let [member, spare] =
+        [3, 4].map(|node| TopologyChange::Mirror(MirrorChange::Leave { node: NodeNumber(node) }));
+    assert!(topology.judge_primary(&member, &[]).is_err());
+    assert!(topology.judge_primary(&spare, &[]).is_ok());
 }
 
 #[test]
