@@ -17,6 +17,7 @@ mod host;
 mod leading;
 mod link;
 mod member;
+mod receiver;
 mod succession;
 
 use std::io;
