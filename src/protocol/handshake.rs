@@ -42,6 +42,8 @@ pub enum Purpose {
     Follow,
     /// The connecting node passes the connection of a client on to the primary of a mirror.
     Pass,
+    /// The connecting node passes the clients of one of its workers on to the primary of a mirror.
+    Trunk,
     /// Accepts the link.
     Welcome,
     /// Refuses the link and closes it.
@@ -87,6 +89,7 @@ mod purpose {
     pub(super) const CERTIFICATE: u8 = 8;
     pub(super) const FOLLOW: u8 = 9;
     pub(super) const PASS: u8 = 10;
+    pub(super) const TRUNK: u8 = 11;
 }
 
 /// Encodes an introduction without an extension.
@@ -101,6 +104,7 @@ pub fn encode_handshake(handshake: &Handshake) -> [u8; HANDSHAKE_BYTES] {
         Purpose::Join => purpose::JOIN,
         Purpose::Follow => purpose::FOLLOW,
         Purpose::Pass => purpose::PASS,
+        Purpose::Trunk => purpose::TRUNK,
         Purpose::Welcome => purpose::WELCOME,
         Purpose::Refused(LinkRefusal::Version) => purpose::VERSION,
         Purpose::Refused(LinkRefusal::Cluster) => purpose::CLUSTER,
@@ -153,6 +157,7 @@ pub fn decode_handshake(bytes: &[u8; HANDSHAKE_BYTES]) -> Result<Handshake, Prot
         purpose::JOIN => Purpose::Join,
         purpose::FOLLOW => Purpose::Follow,
         purpose::PASS => Purpose::Pass,
+        purpose::TRUNK => Purpose::Trunk,
         purpose::WELCOME => Purpose::Welcome,
         purpose::VERSION => Purpose::Refused(LinkRefusal::Version),
         purpose::CLUSTER => Purpose::Refused(LinkRefusal::Cluster),
@@ -190,6 +195,7 @@ mod tests {
             Purpose::Join,
             Purpose::Follow,
             Purpose::Pass,
+            Purpose::Trunk,
             Purpose::Welcome,
         ];
         let purposes = said.into_iter().chain(refusals.map(Purpose::Refused));
