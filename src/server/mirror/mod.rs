@@ -17,6 +17,7 @@ mod host;
 mod leading;
 mod link;
 mod member;
+mod placing;
 mod receiver;
 mod succession;
 
@@ -33,7 +34,6 @@ use crate::server::machine::sockets::{Events, Poll, TcpListener};
 use crate::server::machine::threads;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::messages::ToWorker;
 
 use callers::{Callers, LISTENERS, Welcomed};
 use feed::Feed;
@@ -97,8 +97,8 @@ impl Mirroring {
                 let now = host.clock.now();
                 for Welcomed { stream, theirs } in callers.attend(now, poll.registry(), host) {
                     let token = Token(FEEDS + usize::from(theirs.node.0));
-                    if theirs.purpose == Purpose::Pass {
-                        self.serve_passed(ToWorker::ServePassed(Box::new(stream)));
+                    if matches!(theirs.purpose, Purpose::Pass | Purpose::Trunk) {
+                        placing::give_to_worker(&host.shared, stream, &theirs);
                     } else if let Ok(end) = StreamEnd::new(stream, poll.registry(), token) {
                         member.add(Feed::new(&theirs, end, now));
                     }
@@ -109,15 +109,5 @@ impl Mirroring {
             idle = Duration::from_nanos(due_at.nanos_since(host.clock.now()));
         }
         Ok(())
-    }
-
-    /// Gives a client that a follower passes on to the worker with the fewest.
-    fn serve_passed(&self, message: ToWorker) {
-        let Shared { loads, mailboxes, .. } = &*self.host.shared;
-        let least = (0..loads.len()).min_by_key(|worker| loads[*worker].load(Ordering::Relaxed)).unwrap_or(0);
-        loads[least].fetch_add(1, Ordering::Relaxed);
-        if mailboxes[least].send(message).is_err() {
-            loads[least].fetch_sub(1, Ordering::Relaxed);
-        }
     }
 }
