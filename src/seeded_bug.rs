@@ -489,6 +489,20 @@ pub enum SeededBug {
     DurableGroupNotSynced,
     /// A follower sends a client's first requests again if the primary has not answered them.
     PassedRequestRepeated,
+    /// A follower passes a client on without asking whether the primary still serves.
+    PassedWithoutAdmission,
+    /// A circuit sends whatever its other end has read.
+    CircuitWithoutWindow,
+    /// A primary serves the blocked clients of a trunk that has no lease.
+    WaiterServedWithoutLease,
+    /// A follower gives up its clients for silence while their trunk may have a lease.
+    TrunkLeaseNotWaitedOut,
+    /// CLIENT KILL closes only connections that have reached the primary.
+    KillStaysOnPrimary,
+    /// A new trunk does not carry the kills that its other end has missed.
+    MissedKillForgotten,
+    /// A session that is on its way to the primary during a kill goes on.
+    PassedSessionEscapesKill,
     /// A primary ignores the memory limits of its followers.
     LimitsOfFollowersIgnored,
     /// A primary counts the followers that are in step only when it sends a heartbeat.

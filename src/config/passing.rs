@@ -19,3 +19,40 @@ pub(crate) const ENDING_SILENCE: Duration = Duration::from_millis(50);
 
 /// How often a worker checks for that silence.
 pub(crate) const ENDING_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The pause after a worker has failed to open its trunk while no client waits for it.
+pub(crate) const IDLE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often a primary asks for a new lease on each trunk.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// For so long after it has sent a probe that the follower answers, a primary serves the blocked clients of a trunk.
+pub(crate) const TRUNK_LEASE: Duration = Duration::from_secs(1);
+
+/// How long the follower waits for that lease to end. The margin allows for clocks whose rates differ by a tenth.
+pub(crate) const TRUNK_LEASE_WAIT: Duration = Duration::from_millis(1120);
+
+/// How often a blocked client that was passed over looks whether its trunk has a lease again.
+pub(crate) const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// While more bytes than these wait for a trunk's socket, long writes take turns. The kernel holds as many unsent ones.
+pub(crate) const TRUNK_QUEUED_BYTES_HIGH: usize = 256 << 10;
+
+/// Writes up to this length need no turn, …
+pub(crate) const SHORT_WRITE_BYTES_MAX: usize = 4 << 10;
+
+/// … unless more bytes than these wait.
+pub(crate) const TRUNK_QUEUED_BYTES_MAX: usize = 2 << 20;
+
+/// A worker reads about so many bytes of a trunk in a turn.
+pub(crate) const TRUNK_READ_BYTES: usize = 256 << 10;
+
+/// How long the reply to CLIENT KILL waits for the other members, and how often it looks for their answers.
+pub(crate) const KILL_WAIT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// How long a member keeps a CLIENT KILL for those who have missed it. One that names a user has no such limit.
+pub(crate) const KILL_KEPT_FOR: Duration = Duration::from_secs(30);
+
+/// Maximum number of kept kills that name a user, and of others.
+pub(crate) const KILLS_KEPT_MAX: usize = 1024;

@@ -31,6 +31,7 @@ cfg_if::public! { if #[cfg(feature = "internals")] {
     #[cfg(feature = "node")] mod range_copy;
     #[cfg(feature = "node")] mod record;
     #[cfg(feature = "node")] mod resp;
+    #[cfg(feature = "node")] mod trunk;
 }}
 
 use crate::cfg_if;

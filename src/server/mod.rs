@@ -214,9 +214,10 @@ impl RunningNode {
         let replication = peers.and_then(|listener| self.replication(config, listener, index as u32));
         let engine = Engine::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
         let mirroring = self.mirror.as_ref().map(|(mirroring, _)| Arc::clone(mirroring));
-        let worker =
-            Worker::new(index, poll, ports, engine, replication, config.spin).sending_with(mirroring);
-        self.spawn(&format!("worker-{index}"), move || worker.run())
+        let spin = config.spin;
+        self.spawn(&format!("worker-{index}"), move || {
+            Worker::new(index, poll, ports, engine, replication, spin).sending_with(mirroring).run()
+        })
     }
 
     /// Starts a thread. When it ends, the whole node stops.
@@ -401,6 +402,8 @@ fn share(
         client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
         identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
         client_pause: Default::default(),
+        kills: Default::default(),
+        trunk_places: Default::default(),
         channels: shared::channels::Channels::new(count),
         waiters: shared::waiters::Waiters::default(),
         time: Default::default(),

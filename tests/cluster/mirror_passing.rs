@@ -158,6 +158,24 @@ fn the_primarys_limit_of_connections_counts_the_clients_of_followers() {
     assert_eq!((second.rest(), call(&mut first, "GET counter")), (Vec::new(), Reply::bulk("1")));
 }
 
+#[test]
+fn passed_clients_take_no_file_of_the_primary_and_each_gets_its_own_long_replies() {
+    let mirror = Mirror::start(&[]);
+    let folder = format!("/proc/{}/fd", mirror.cluster.nodes[mirror.primary].child.id());
+    let files = || std::fs::read_dir(&folder).map_or(0, Iterator::count);
+    let (before, value) = (files(), |number: usize| format!("{number:04}").repeat(100 * number + 1));
+    let mut clients: Vec<Client> = (0..200).map(|_| mirror.passed()).collect();
+    for (number, client) in clients.iter_mut().enumerate() {
+        client.send(&line(&format!("SET {number} {}", value(number))));
+        client.send(&line(&format!("GET {number}")).repeat(5));
+    }
+    for (number, client) in clients.iter_mut().enumerate().rev() {
+        assert_eq!(client.reply(), Reply::ok());
+        (0..5).for_each(|_| assert!(text(client.reply()) == value(number), "{number}"));
+    }
+    assert!(files() < before + 20, "{} files after {before}", files());
+}
+
 /// A client of a port with TLS, whose replies have one line each.
 struct TlsClient(BufReader<StreamOwned<ClientConnection, TcpStream>>);
 

@@ -32,6 +32,7 @@ use annulus::protocol::preamble::{
     PREAMBLE_BYTES, decode_greeting, decode_preamble, encode_greeting, encode_preamble,
 };
 use annulus::protocol::resp::request::{Argument, Arguments, Parsed, parse};
+use annulus::protocol::trunk::{decode_trunk_frame, encode_trunk_frame};
 use annulus::protocol::{FrameLimits, ProtocolError};
 use annulus::types::{Incarnation, NodeNumber, Timestamp};
 use foca::Codec;
@@ -293,6 +294,12 @@ pub fn openings(bytes: &[u8]) {
         if let Ok(Some((session, _))) = decode_session(bytes) {
             let again = encode_session(&session);
             assert_eq!(decode_session(&again), Ok(Some((session, again.len()))));
+        }
+        let frame = [&[bytes.last().map_or(0, |kind| kind % 12); 9], bytes].concat();
+        if let Ok(Some((decoded, length))) = decode_trunk_frame(&frame) {
+            let mut again = Vec::new();
+            encode_trunk_frame(&decoded, &mut again);
+            assert_eq!(again, frame[..length]);
         }
     }
 }

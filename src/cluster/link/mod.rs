@@ -5,17 +5,21 @@
 
 mod incoming;
 mod liveness;
+mod multiplexer;
 mod outgoing;
 mod postponed;
 mod relay;
 mod retry;
 mod staged;
 mod stall;
+mod trunk_lease;
 
 pub use incoming::{Incoming, ReceivedMessage};
 pub use liveness::LinkLiveness;
+pub use multiplexer::{Breach, CircuitEvent, Multiplexer};
 pub use outgoing::{Long, Outgoing, Taken};
 pub use postponed::{PostponedRead, PostponedReads};
 pub use relay::{Arrival, Backlog, StreamMark, StreamReceiver, StreamSender};
 pub use retry::Retry;
 pub use staged::Staged;
+pub use trunk_lease::{GrantedLease, HeldLease};

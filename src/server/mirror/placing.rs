@@ -2,14 +2,18 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::protocol::handshake::Handshake;
+use crate::protocol::handshake::{Handshake, Purpose};
 use crate::server::net::stream::Stream;
 use crate::server::shared::Shared;
 use crate::server::shared::messages::ToWorker;
 
-/// Gives the connection to the worker with the fewest clients.
-pub(super) fn give_to_worker(shared: &Shared, stream: Stream, _theirs: &Handshake) {
-    let Shared { loads, mailboxes, .. } = shared;
+/// Gives a trunk or a single client to the worker with the fewest. If its mailbox is full, the connection ends.
+pub(super) fn give_to_worker(shared: &Shared, stream: Stream, theirs: &Handshake) {
+    let Shared { loads, mailboxes, trunk_places, .. } = shared;
+    if theirs.purpose == Purpose::Trunk {
+        let (worker, place) = trunk_places.choose(theirs.node, mailboxes.len());
+        return drop(mailboxes[worker].send(ToWorker::ServeTrunk(Box::new((stream, *theirs)), place)));
+    }
     let least = (0..loads.len()).min_by_key(|worker| loads[*worker].load(Ordering::Relaxed)).unwrap_or(0);
     loads[least].fetch_add(1, Ordering::Relaxed);
     if mailboxes[least].send(ToWorker::ServePassed(Box::new(stream))).is_err() {

@@ -9,4 +9,6 @@ pub(crate) mod stream;
 pub mod sync;
 pub(crate) mod tap;
 mod tls;
+pub(crate) mod transport;
+pub(crate) mod trunk;
 pub(crate) mod unix;

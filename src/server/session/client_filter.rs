@@ -5,6 +5,8 @@
 
 use std::mem::discriminant;
 
+use serde::{Deserialize, Serialize};
+
 use crate::command::admin_error::AdminError;
 use crate::command::error::{CommandError, WrongWord, capitals, check_names, small_letters};
 use crate::command::parse::database;
@@ -13,8 +15,15 @@ use crate::protocol::resp::request::Arguments;
 use crate::server::session::Session;
 use crate::space::Space;
 
-/// Something that is true of some connections.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// No name or address is this long, so a longer text matches as little when it is cut. A filter then fits into a frame.
+const TEXT_BYTES_MAX: usize = 1024;
+
+fn text(value: &[u8]) -> Vec<u8> {
+    value[..value.len().min(TEXT_BYTES_MAX)].into()
+}
+
+/// Something that is true of some connections. A new kind goes at the end, because members send these to each other.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 enum Condition {
     /// The id is one of these, which are sorted.
     Ids(Vec<u64>),
@@ -75,14 +84,14 @@ impl Condition {
                 "master" | "primary" | "replica" | "slave" => None,
                 _ => return Err(CommandError::word(WrongWord::ClientType, value)),
             }),
-            b"ADDR" => Self::Address(value.into()),
-            b"LADDR" => Self::LocalAddress(value.into()),
-            b"IP" => Self::Ip(value.into()),
-            b"USER" if is_user(value) => Self::User(value.into()),
+            b"ADDR" => Self::Address(text(value)),
+            b"LADDR" => Self::LocalAddress(text(value)),
+            b"IP" => Self::Ip(text(value)),
+            b"USER" if is_user(value) => Self::User(text(value)),
             b"USER" => return Err(CommandError::word(WrongWord::User, value)),
-            b"NAME" => Self::Name(value.into()),
-            b"LIB-NAME" => Self::LibraryName(value.into()),
-            b"LIB-VER" => Self::LibraryVersion(value.into()),
+            b"NAME" => Self::Name(text(value)),
+            b"LIB-NAME" => Self::LibraryName(text(value)),
+            b"LIB-VER" => Self::LibraryVersion(text(value)),
             b"DB" => {
                 Self::Database(integer("DB").and(database(value).map_err(|_| AdminError::FilterDatabase))?)
             }
@@ -94,7 +103,7 @@ impl Condition {
 }
 
 /// A filter for connections.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct ClientFilter {
     /// The conditions, each with whether it must hold or must not.
     conditions: Vec<(bool, Condition)>,
@@ -115,6 +124,11 @@ impl ClientFilter {
             && self.conditions.iter().all(|(wanted, condition)| condition.holds(candidate) == *wanted)
     }
 
+    /// Whether it chooses connections by their user.
+    pub(crate) fn names_user(&self) -> bool {
+        self.conditions.iter().any(|(_, condition)| matches!(condition, Condition::User(_)))
+    }
+
     /// A filter for the connection with this id.
     pub(crate) fn of_id(id: u64) -> Self {
         Self { conditions: vec![(true, Condition::Ids(vec![id]))], except: None }
@@ -122,7 +136,7 @@ impl ClientFilter {
 
     /// A filter for the connection from this address.
     pub(crate) fn of_address(address: &[u8]) -> Self {
-        Self { conditions: vec![(true, Condition::Address(address.into()))], except: None }
+        Self { conditions: vec![(true, Condition::Address(text(address)))], except: None }
     }
 
     /// Parses the options that the client `own` has sent. `is_user` tells whether there is a user of a name.

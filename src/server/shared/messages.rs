@@ -16,6 +16,7 @@ use crate::server::session::ConnectionId;
 use crate::server::session::password::Account;
 use crate::server::shared::census::{Census, ClusterSearch};
 use crate::server::shared::published_view::PublishedView;
+use crate::server::shared::trunk_places::TrunkPlace;
 use crate::server::shared::users::Login;
 use crate::types::{Epoch, Timestamp, WallTime};
 
@@ -33,6 +34,8 @@ pub(crate) enum ToWorker {
     Serve(TcpStream, PortKind, Option<SocketAddr>),
     /// Serve a client that another member passes on. Its handshake was answered, and nothing further was read.
     ServePassed(Box<Stream>),
+    /// The same for a trunk, with the handshake of its follower.
+    ServeTrunk(Box<(Stream, Handshake)>, TrunkPlace),
     /// Add your data to a census.
     Collect(Arc<Census>),
     /// A census of yours is complete.

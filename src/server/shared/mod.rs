@@ -15,6 +15,7 @@ pub(crate) mod holds;
 pub(crate) mod kept_settings;
 pub(crate) mod key_order;
 pub(crate) mod key_samples;
+pub(crate) mod kills;
 pub(crate) mod messages;
 pub(crate) mod mirror;
 pub(crate) mod monitors;
@@ -30,6 +31,7 @@ mod stopping;
 pub(crate) mod time;
 pub(crate) mod traces;
 pub(crate) mod tracking;
+pub(crate) mod trunk_places;
 pub(crate) mod until_saved;
 pub(crate) mod users;
 pub(crate) mod waiters;
@@ -90,6 +92,8 @@ pub(crate) struct Shared {
     /// The memory account of clients' buffers.
     pub(crate) client_buffers: LinkBuffers,
     pub(crate) client_pause: client_pause::ClientPause,
+    pub(crate) kills: kills::Kills,
+    pub(crate) trunk_places: trunk_places::TrunkPlaces,
     pub(crate) channels: Channels,
     pub(crate) time: time::NodeTime,
     pub(crate) traces: traces::Traces,

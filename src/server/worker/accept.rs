@@ -17,6 +17,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::machine::process::spares_files_and_links;
 use crate::server::machine::sockets::{Registry, TcpListener, TcpStream};
 use crate::server::net::stream::Stream;
+use crate::server::net::transport::Transport;
 use crate::server::net::unix::UnixListener;
 use crate::server::session::binding::Binding;
 use crate::server::session::readiness::Readiness;
@@ -208,7 +209,7 @@ pub(super) fn serve(
     if engine.shared.mirror.is_some() {
         session.set_binding(Binding::Unbound);
     }
-    let mut connection = Connection::new(stream, peer, session, engine.now);
+    let mut connection = Connection::new(Transport::Socket(stream), peer, session, engine.now);
     connection.begin_session(&engine.shared);
     entry.insert(connection);
     if engine.shared.traces.is_on() {
@@ -220,9 +221,9 @@ pub(super) fn serve(
 #[cold]
 pub(super) fn watch_congested(engine: &Engine, connections: &mut Connections, registry: &Registry) {
     while let Some(slot) = connections.congested.pop() {
-        let Some(connection) = connections.slab.get_mut(slot) else { continue };
-        if registry.reregister(connection.stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS).is_err()
-        {
+        let transport = connections.slab.get_mut(slot).map(|connection| &mut connection.stream);
+        let Some(Transport::Socket(stream)) = transport else { continue };
+        if registry.reregister(stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS).is_err() {
             connections.close(engine, slot);
         }
     }

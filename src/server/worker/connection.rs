@@ -16,7 +16,8 @@ use crate::server::execute::client_line::{self, Traffic};
 use crate::server::execute::engine::Engine;
 use crate::server::net::input::Input;
 use crate::server::net::output::Output;
-use crate::server::net::stream::{Read, Stream};
+use crate::server::net::stream::Read;
+use crate::server::net::transport::Transport;
 use crate::server::replication::PendingReplies;
 use crate::server::session::passed::Credentials;
 use crate::server::session::password::Account;
@@ -30,7 +31,7 @@ use crate::types::Timestamp;
 
 /// A connection.
 pub(crate) struct Connection {
-    pub(crate) stream: Stream,
+    pub(crate) stream: Transport,
     /// The address of the client; `None` for a client of the Unix socket.
     pub(crate) peer: Option<SocketAddr>,
     pub(crate) session: Session,
@@ -99,7 +100,7 @@ impl BySession for Slab<Connection> {
 
 impl Connection {
     pub(crate) fn new(
-        stream: Stream,
+        stream: Transport,
         peer: Option<SocketAddr>,
         mut session: Session,
         now: Timestamp,
@@ -138,7 +139,7 @@ impl Connection {
     /// How the client has connected, to this node or to the follower that has passed it on.
     pub(super) fn credentials(&self) -> Credentials {
         match self.passage.as_deref() {
-            Some(Passage::Arrived(credentials)) => credentials.clone(),
+            Some(Passage::Arrived { credentials, .. }) => credentials.clone(),
             _ => Credentials {
                 is_encrypted: self.stream.is_encrypted(),
                 certificate_names: self.stream.client_names(),

@@ -24,6 +24,7 @@ mod execute;
 mod field_sweep;
 mod housekeeping;
 mod intake;
+mod killing;
 mod outlook;
 mod passage;
 mod peers;
@@ -141,7 +142,8 @@ impl Worker {
             if !self.connections.congested.is_empty() {
                 accept::watch_congested(&self.engine, &mut self.connections, self.poll.registry());
             }
-            let awake = self.engine.now < self.awake_until;
+            let has_frames = self.connections.primary.has_trunks() && self.connections.flush_trunks();
+            let awake = has_frames || self.engine.now < self.awake_until;
             let mut timeout = if awake { Duration::ZERO } else { self.idle_for() };
             if self.connections.tracer.is_some() {
                 timeout = self.end_traced_turn(timeout);
@@ -161,6 +163,9 @@ impl Worker {
             self.connections.release_saved(&mut self.engine);
             for event in &events {
                 self.note(event);
+            }
+            if self.connections.primary.has_trunks() {
+                self.connections.receive_trunks(&mut self.engine);
             }
             self.attend_blocked();
             self.unfinished.resume(&mut self.engine, &mut self.connections);
@@ -298,6 +303,9 @@ impl Worker {
                 serve(self.index, engine, connections, self.poll.registry(), socket, port, peer);
             }
             ToWorker::ServePassed(stream) => connections.serve_passed(engine, self.poll.registry(), *stream),
+            ToWorker::ServeTrunk(trunk, place) => {
+                connections.serve_trunk(self.poll.registry(), *trunk, place)
+            }
             ToWorker::Collect(census) => self.queries_with_context().1.contribute(&census),
             ToWorker::Adopt(cluster_view) => {
                 peers.adopt(engine, &cluster_view);
@@ -400,6 +408,8 @@ impl Worker {
             }
         }
         let in_ring = self.peers.get_mut().filter(|_| engine.shared.mirror.is_none());
-        connections.slab.is_empty() && in_ring.is_none_or(|replication| replication.has_departed(engine.now))
+        connections.slab.is_empty()
+            && (connections.has_flushed_trunks() || late)
+            && in_ring.is_none_or(|replication| replication.has_departed(engine.now))
     }
 }

@@ -1,22 +1,34 @@
 //! The state of a worker and of its connections in a mirror. The folder `primary` acts on it.
 
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use slab::Slab;
+
+use crate::cluster::link::{GrantedLease, HeldLease};
+use crate::config::passing::{IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
+use crate::protocol::handshake::Handshake;
 use crate::server::net::link::Wire;
-use crate::server::net::stream::Stream;
+use crate::server::net::transport::Transport;
+use crate::server::net::trunk::TrunkEnd;
 use crate::server::session::ConnectionId;
 use crate::server::session::passed::Credentials;
+use crate::server::shared::kills::Kill;
 use crate::server::shared::mirror::{PrimaryAddress, WorkerRole};
+use crate::server::shared::trunk_places::TrunkPlace;
 use crate::types::Timestamp;
 
 pub(super) const NEVER: Timestamp = Timestamp(u64::MAX);
 
 /// A connection's part in passing a client on.
 pub(super) enum Passage {
-    /// On a follower, while the client waits for the connection to the primary.
+    /// On a follower, while the client waits for a connection of its own to a primary that has no trunks.
     Opening(Box<Opening>),
-    /// On a follower, afterwards.
+    /// On a follower, once the client is passed on.
     Open(Upstream),
-    /// On the primary, with what the follower has seen of the client.
-    Arrived(Credentials),
+    /// On the primary, with what the follower has seen of the client, and the last kill that it had applied.
+    Arrived { credentials: Credentials, last_kill: u64 },
 }
 
 /// What a worker knows of the primary, and its clients that depend on it.
@@ -28,10 +40,16 @@ pub(super) struct Primary {
     pub(super) is_adopting: bool,
     /// Whether commands of bound sessions may be under way.
     pub(super) has_served: bool,
-    /// The connections whose next request waits for a primary.
-    pub(super) waiting: Vec<ConnectionId>,
+    /// The connections whose next request waits for a primary, and since when.
+    pub(super) waiting: Vec<(ConnectionId, Timestamp)>,
     /// The clients whose passage this node is ending.
     pub(super) ending: Vec<ConnectionId>,
+    pub(super) trunks: Slab<Trunk>,
+    /// The connection that becomes this worker's trunk to the primary.
+    pub(super) opening: Option<Box<Opening>>,
+    /// The number of the last kill that the worker has applied and sent on.
+    pub(super) last_kill: u64,
+    pub(super) kill_replies: Vec<KillReply>,
     /// No connection to the primary is opened before this time, because one has failed.
     pub(super) retry_at: Timestamp,
     /// When the worker attends to all this without an event.
@@ -47,6 +65,10 @@ impl Default for Primary {
             has_served: false,
             waiting: Vec::new(),
             ending: Vec::new(),
+            trunks: Slab::new(),
+            opening: None,
+            last_kill: 0,
+            kill_replies: Vec::new(),
             retry_at: Timestamp::default(),
             next_at: NEVER,
         }
@@ -62,6 +84,76 @@ impl Primary {
     pub(super) fn attend_by(&mut self, at: Timestamp) {
         self.next_at = self.next_at.min(at);
     }
+
+    #[inline]
+    pub(super) fn has_trunks(&self) -> bool {
+        !self.trunks.is_empty()
+    }
+
+    /// The trunk on which a follower passes further clients on.
+    pub(super) fn outbound(&mut self) -> Option<(&TrunkEnd, &mut Outbound)> {
+        self.trunks.iter_mut().find_map(|(_, trunk)| match &mut trunk.side {
+            Side::Follower(outbound) if !outbound.lease.is_withdrawn() => Some((&trunk.end, outbound)),
+            _ => None,
+        })
+    }
+
+    /// Delays the next connection to the primary, because one has failed.
+    pub(super) fn pause_opening(&mut self, now: Timestamp) {
+        self.retry_at = now.after(RETRY_INTERVAL);
+        self.attend_by(if self.waiting.is_empty() { now.after(IDLE_RETRY_INTERVAL) } else { self.retry_at });
+    }
+}
+
+/// The link that carries all passed clients between one worker of a follower and one of the primary.
+pub(super) struct Trunk {
+    pub(super) end: TrunkEnd,
+    pub(super) peer: Option<SocketAddr>,
+    pub(super) side: Side,
+    /// The kills that the other end has not answered; `None` until the first knock, before which a primary is silent.
+    pub(super) kills: Option<VecDeque<SentKill>>,
+}
+
+/// Which end of a trunk this node is.
+pub(super) enum Side {
+    Follower(Outbound),
+    Primary(Inbound),
+}
+
+pub(super) struct Outbound {
+    pub(super) primary: PrimaryAddress,
+    /// The last knock that was sent, and the last one that was answered.
+    pub(super) knocked: Timestamp,
+    pub(super) admitted: Option<Timestamp>,
+    /// It is withdrawn when this node begins to end the trunk.
+    pub(super) lease: GrantedLease,
+    /// When a frame of a circuit last arrived.
+    pub(super) replied_at: Timestamp,
+}
+
+pub(super) struct Inbound {
+    pub(super) follower: Handshake,
+    /// Whether the topology log still had that process when the last probe was due.
+    pub(super) is_present: bool,
+    /// The last knock, until it is answered.
+    pub(super) knock: Option<Timestamp>,
+    pub(super) lease: HeldLease,
+    pub(super) _place: TrunkPlace,
+}
+
+pub(super) struct SentKill {
+    pub(super) number: u64,
+    pub(super) kill: Arc<Kill>,
+    /// Whether the reply to the command waits for the answer.
+    pub(super) is_awaited: bool,
+}
+
+/// The reply to a CLIENT KILL, which waits for the other members.
+pub(super) struct KillReply {
+    pub(super) client: ConnectionId,
+    pub(super) kill: Arc<Kill>,
+    pub(super) is_counted: bool,
+    pub(super) until: Timestamp,
 }
 
 /// A connection to the primary whose handshake is not answered yet.
@@ -81,9 +173,9 @@ pub(super) enum Sending {
     Closed,
 }
 
-/// A follower's connection to the primary for one client.
+/// A follower's way to the primary for one client.
 pub(super) struct Upstream {
-    pub(super) stream: Stream,
+    pub(super) stream: Transport,
     pub(super) primary: PrimaryAddress,
     /// The unsent part of the encoded session, which precedes the client's bytes.
     pub(super) session: Vec<u8>,

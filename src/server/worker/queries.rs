@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::command::budget::Budget;
 use crate::command::error::quoted;
-use crate::command::{CommandError, Dialect, Reply, refuse, write_resp};
+use crate::command::{CommandError, Dialect, Reply, write_resp};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work;
 use crate::metrics::{ErrorKind, Histograms};
@@ -26,10 +26,10 @@ use crate::server::execute::query::Query;
 use crate::server::net::output::Output;
 use crate::server::replication::Replication;
 use crate::server::session::ConnectionId;
-use crate::server::session::client_filter::{Candidate, ClientFilter};
+use crate::server::session::client_filter::ClientFilter;
 use crate::server::session::password::Account;
-use crate::server::session::readiness::Readiness;
 use crate::server::shared::census::{Census, Collected, Forget, Wanted};
+use crate::server::shared::kills::Kill;
 use crate::server::shared::messages::{Requester, ToWorker};
 use crate::server::shared::slow_log;
 use crate::server::shared::users::{Actor, Login, LoginReply, UserTask};
@@ -37,6 +37,8 @@ use crate::server::worker::changes::Changes;
 use crate::server::worker::connection::{BySession, Connection};
 use crate::server::worker::connections::Connections;
 use crate::server::worker::intake::Asked;
+use crate::server::worker::killing::answer_kill;
+use crate::server::worker::primary::kills::spread_kill;
 use crate::server::worker::rdb_copies::RdbCopies;
 use crate::server::worker::snapshot_waits::SnapshotWaits;
 use crate::server::worker::unfinished::UnfinishedCommands;
@@ -48,6 +50,8 @@ struct PendingQuery {
     query: Query,
     /// Index of its list, or of its number of closed connections.
     place: usize,
+    /// Its kill, if the other members of a mirror carry that out too.
+    spread: Option<Arc<Kill>>,
 }
 
 impl PendingQuery {
@@ -218,7 +222,7 @@ impl Queries {
             Pause::RdbCopy(copy) => self.rdb_copies.add(client, copy),
             Pause::Survey => self.changes.survey(engine, connections, requester, None),
             Pause::Query(query) => {
-                self.waiting.push_back(PendingQuery { client, query, place: 0 });
+                self.waiting.push_back(PendingQuery { client, query, place: 0, spread: None });
             }
         }
     }
@@ -307,6 +311,9 @@ impl Queries {
             while let Some(pending) = self.waiting.front_mut()
                 && pending.add_to(&mut wanted)
             {
+                if let Query::Kill { filter, .. } = &pending.query {
+                    pending.spread = spread_kill(worker.engine, filter);
+                }
                 self.served.extend(self.waiting.pop_front());
             }
             self.census = Some(Census::begin(Some(self.index), wanted, &worker.engine.shared.mailboxes));
@@ -319,9 +326,14 @@ impl Queries {
         let Some(merged) = &self.merged else { return };
         let mut budget = Budget::new(work::STEPS);
         while !budget.is_spent()
-            && let Some(pending) = self.served.pop_front()
+            && let Some(mut pending) = self.served.pop_front()
         {
             budget.charge(work::STEPS_PER_ANSWER);
+            if let (Some(kill), Query::Kill { counted, .. }) = (pending.spread.take(), &pending.query) {
+                let closed = merged.known.killed.get(pending.place).copied().unwrap_or(0);
+                worker.connections.await_kill(worker.engine.now, pending.client, kill, closed, *counted);
+                continue;
+            }
             worker.connections.end_pause(worker.engine, pending.client, |engine, session, output| {
                 answer(engine, &pending, merged, session.resp, output);
             });
@@ -405,7 +417,11 @@ impl QueryContext<'_> {
             },
             heaviest: if wanted.heaviest > 0 { self.heaviest(wanted.heaviest) } else { Vec::new() },
             lists: wanted.lists.iter().map(|filter| self.list(filter)).collect(),
-            killed: wanted.kills.iter().map(|filter| self.kill(filter)).collect(),
+            killed: wanted
+                .kills
+                .iter()
+                .map(|filter| self.connections.kill(self.engine, filter, |_| true))
+                .collect(),
             unblocked: wanted
                 .unblocks
                 .iter()
@@ -414,23 +430,10 @@ impl QueryContext<'_> {
         }
     }
 
-    /// The slots of matching connections.
-    fn matching(&self, filter: &ClientFilter) -> Vec<usize> {
-        let matches = |connection: &Connection| {
-            let (session, ends) = (&connection.session, &|| self.engine.shared.ends_of(connection.peer));
-            let [age_s, idle_s] = [session.connected_at, connection.active_at]
-                .map(|since| self.engine.now.nanos_since(since) / 1_000_000_000);
-            connection.half_closed_since.is_none()
-                && filter.matches(&Candidate { session, age_s, idle_s, ends })
-        };
-        let all = self.connections.slab.iter();
-        all.filter(|(_, connection)| matches(connection)).map(|(slot, _)| slot).collect()
-    }
-
     /// Ids and lines of matching connections.
     fn list(&self, filter: &ClientFilter) -> Vec<(u64, String)> {
-        let matching = self.matching(filter).into_iter().map(|slot| &self.connections.slab[slot]);
-        matching.map(|connection| (connection.session.id, self.line(connection))).collect()
+        let matching = self.connections.slab.iter().filter(|(_, it)| it.matches(self.engine, filter));
+        matching.map(|(_, connection)| (connection.session.id, self.line(connection))).collect()
     }
 
     /// The `count` connections with the largest buffers, of a bounded number from a random one on.
@@ -451,24 +454,6 @@ impl QueryContext<'_> {
     fn line(&self, connection: &Connection) -> String {
         let traffic = connection.traffic(self.engine.now, &self.engine.shared);
         client_line::describe(&connection.session, &traffic)
-    }
-
-    /// Closes matching connections, that of the requesting client after its reply; returns their number.
-    fn kill(&mut self, filter: &ClientFilter) -> u64 {
-        let slots = self.matching(filter);
-        for &slot in &slots {
-            let session = &mut self.connections.slab[slot].session;
-            if !matches!(session.readiness, Readiness::Ready | Readiness::BehindSaving | Readiness::HeldBack)
-            {
-                session.closing = true;
-                if session.readiness.is_blocked() {
-                    self.connections.blocked.stir(self.engine, session.id);
-                }
-            } else {
-                self.connections.close(self.engine, slot);
-            }
-        }
-        slots.len() as u64
     }
 }
 
@@ -508,14 +493,11 @@ fn answer(
             }
             output.bytes().extend_from_slice(reply::END);
         }
-        (Query::Kill { counted: true, .. }, _) => reply::integer(out, killed as i64),
-        (Query::Kill { counted: false, .. }, _) if killed == 0 => {
-            refuse(Dialect::Resp(version), "", &CommandError::NoSuchClient, out);
-        }
+        (Query::Kill { counted, .. }, _) => answer_kill(killed, *counted, version, out),
         (Query::Unblock(..), _) => {
             reply::integer(out, (known.unblocked.get(pending.place) == Some(&true)).into());
         }
-        (Query::Kill { .. } | Query::Forget(_) | Query::PauseKnown, _) => reply::ok(out),
+        (Query::Forget(_) | Query::PauseKnown, _) => reply::ok(out),
         (Query::Info { .. } | Query::Stats { .. } | Query::Latencies { .. }, None) => {}
     }
 }

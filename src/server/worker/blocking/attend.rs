@@ -5,20 +5,24 @@
 use std::sync::atomic::Ordering;
 
 use super::Parked;
+use super::notices::leave;
 use crate::command::budget::Budget;
 use crate::command::spec::entry;
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::users::forbidden_of_command;
 use crate::command::{CommandError, Dialect};
 use crate::config::blocking::CLIENTS_PER_TURN_MAX;
+use crate::config::passing::LEASE_CHECK_INTERVAL;
 use crate::config::work;
 use crate::metrics::Timing;
 use crate::program::Outcome;
 use crate::program::wait::{Next, Unblocking, Wait};
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::blocking::{Tried, next_try, try_here};
 use crate::server::execute::context::fail;
 use crate::server::execute::deferred::Deferred;
 use crate::server::execute::engine::Engine;
+use crate::server::net::transport::Transport;
 use crate::server::replication::{Replication, Tried as Ended};
 use crate::server::session::{ConnectionId, Presence, Session};
 use crate::server::shared::slow_log::excerpt;
@@ -36,8 +40,15 @@ impl Connections {
             connection.working_bytes = wait.held_bytes();
             self.charge(client.slot);
         }
-        let parked =
-            Parked { client, wait, timer: None, is_counted: false, tried_at: engine.now, tried_ns: 0 };
+        let parked = Parked {
+            client,
+            wait,
+            timer: None,
+            is_counted: false,
+            is_passed_over: false,
+            tried_at: engine.now,
+            tried_ns: 0,
+        };
         self.blocked.parked.insert(client.session, parked);
         self.blocked.stir(engine, client.session);
     }
@@ -106,7 +117,19 @@ impl Connections {
                 Presence::Gone => true,
             };
             match (parked.wait.next(engine.now, has_left), connection) {
+                (Next::Try, Some(connection))
+                    if parked.wait.is_blocked() && lacks_lease(engine, &connection.stream) =>
+                {
+                    if !std::mem::replace(&mut parked.is_passed_over, true) {
+                        let wait = &parked.wait;
+                        wait.registered()
+                            .iter()
+                            .for_each(|waited| leave(engine, None, &waited.key, wait.waiter));
+                    }
+                    return self.blocked.set_timer(session, Some(engine.now.after(LEASE_CHECK_INTERVAL)));
+                }
                 (Next::Try, Some(connection)) => {
+                    parked.is_passed_over = false;
                     let Some(forbidden) = forbidden(&connection.session, &parked.wait) else {
                         let (client, replication) = (parked.client, replication.as_deref_mut());
                         if let Some(deferred) = parked.make_try(engine, replication, &connection.session) {
@@ -196,6 +219,12 @@ impl Parked {
         self.tried_ns = engine.time.now().nanos_since(self.tried_at);
         self.wait.note(looked_at, result, engine.now);
     }
+}
+
+/// Whether the follower of a passed client may have given it up, so that an element for it would be lost.
+fn lacks_lease(engine: &Engine, transport: &Transport) -> bool {
+    seeded_bug!(WaiterServedWithoutLease => return false);
+    matches!(transport, Transport::Circuit(circuit) if !circuit.has_lease(engine.time.now()))
 }
 
 /// What the user of a session may no longer do of its blocking command.

@@ -27,6 +27,8 @@ struct Parked {
     timer: Option<Timestamp>,
     /// Whether it counts among the blocked clients.
     is_counted: bool,
+    /// Whether it has left the queues of its keys until its trunk has a lease. It keeps its rank.
+    is_passed_over: bool,
     /// When its last try began, and how long that took. The time between tries is no latency.
     tried_at: Timestamp,
     tried_ns: u64,

@@ -95,7 +95,8 @@ impl Connections {
         seeded_bug!(WaitersNotRenewed => return);
         blocked.renewal_at = engine.now.after(RENEWAL_INTERVAL);
         // A waiter whose tries are refused must not keep the first place from those who can be served.
-        let waits = blocked.parked.values().map(|parked| &parked.wait).filter(|wait| wait.can_try());
+        let waits = blocked.parked.values().filter(|parked| !parked.is_passed_over);
+        let waits = waits.map(|parked| &parked.wait).filter(|wait| wait.can_try());
         let mut all: Vec<(u64, &WaitedKey, &Waiter)> = Vec::with_capacity(blocked.parked.len());
         waits.for_each(|wait| all.extend(wait.registered().iter().map(|it| (it.hash.0, it, &wait.waiter))));
         all.sort_unstable_by_key(|(hash, ..)| *hash);
@@ -120,7 +121,7 @@ impl Connections {
 }
 
 /// Tells the proposer of a key that a waiter is gone. The other replicas forget it when its lease ends.
-fn leave(engine: &mut Engine, replication: Option<&Replication>, key: &[u8], waiter: Waiter) {
+pub(super) fn leave(engine: &mut Engine, replication: Option<&Replication>, key: &[u8], waiter: Waiter) {
     let (own, worker) = engine.own_destination();
     if let Some(node) = replication.map_or(Some(own), |it| it.proposer_of(engine.shared.store.hash(key))) {
         engine.notices.add((node, worker), &Notice::Leave { key: Blob(key), waiter });

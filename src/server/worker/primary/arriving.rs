@@ -3,29 +3,35 @@
 //! Invariant: no request runs before the session has arrived, and this node knows every change of users that the
 //! follower knew. The client's address and certificate count, never those of the follower.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mio::Token;
 
 use super::tolerate_full_buffers;
+use crate::cluster::link::{Breach, HeldLease};
 use crate::command::CommandError;
 use crate::command::users::DEFAULT_USER;
+use crate::protocol::handshake::Handshake;
 use crate::protocol::passed_session::decode_session;
+use crate::protocol::trunk::{CircuitId, TrunkFrame};
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::Registry;
 use crate::server::net::stream::Stream;
+use crate::server::net::transport::Transport;
 use crate::server::session::Session;
 use crate::server::session::binding::Binding;
 use crate::server::session::passed::Credentials;
 use crate::server::session::readiness::Readiness;
+use crate::server::shared::trunk_places::TrunkPlace;
 use crate::server::worker::accept::{BOTH_WAYS, FIRST_CONNECTION, connections_max_for, host_of};
 use crate::server::worker::connection::{Connection, Received};
 use crate::server::worker::connections::{Connections, refuse_connection};
-use crate::server::worker::passage::Passage;
+use crate::server::worker::passage::{Inbound, Passage, Side, Trunk};
 
 impl Connections {
-    /// Serves the connection of a follower, which was welcomed and is counted for this worker.
+    /// Serves one client of a follower before protocol 24, which was welcomed and is counted for this worker.
     #[cold]
     pub(in crate::server::worker) fn serve_passed(
         &mut self,
@@ -39,19 +45,84 @@ impl Connections {
             engine.shared.loads[self.index].fetch_sub(1, Ordering::Relaxed);
             return;
         }
-        engine.recorder.totals.connections_accepted += 1;
         tolerate_full_buffers(&mut stream);
+        let follower = stream.socket().peer_addr().ok();
+        self.await_session(engine, Transport::Socket(stream), follower, self.primary.last_kill);
+        self.queue(slot);
+    }
+
+    /// Serves a trunk that was welcomed.
+    #[cold]
+    pub(in crate::server::worker) fn serve_trunk(
+        &mut self,
+        registry: &Registry,
+        (mut stream, follower): (Stream, Handshake),
+        place: TrunkPlace,
+    ) {
+        if let Err(error) = registry.register(stream.socket(), self.next_trunk_token(), BOTH_WAYS) {
+            return tracing::warn!(%error, "cannot serve a connection");
+        }
+        let inbound =
+            Inbound { follower, is_present: true, knock: None, lease: HeldLease::default(), _place: place };
+        self.add_trunk(stream, Side::Primary(inbound));
+    }
+
+    /// On the primary's end of a trunk, renews the lease and answers a knock. A process that has lost its place in the
+    /// cluster gets only the replies for the clients that it has.
+    pub(super) fn attend_follower(&mut self, engine: &Engine, key: usize) {
+        self.catch_up_on_kills(engine);
+        let serves = self.primary.serves() && !engine.shared.stopping.load(Ordering::Relaxed);
+        let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } = &mut self.primary.trunks[key]
+        else {
+            return;
+        };
+        if inbound.lease.poll_probe(engine.now) {
+            let Handshake { node, process_id, .. } = inbound.follower;
+            inbound.is_present = engine.shared.cluster.as_ref().is_some_and(|cluster| {
+                cluster.snapshot().topology.nodes.get(&node).is_some_and(|it| it.process_id == process_id)
+            });
+            if inbound.is_present {
+                end.send(&TrunkFrame::Probe(engine.now));
+            }
+        }
+        if let Some(knock) = inbound.knock.take_if(|_| serves && inbound.is_present) {
+            end.send(&TrunkFrame::Admit(knock));
+        }
+    }
+
+    /// Serves the client of a circuit that a follower has opened.
+    pub(super) fn serve_circuit(
+        &mut self,
+        engine: &mut Engine,
+        key: usize,
+        id: CircuitId,
+    ) -> Result<(), Breach> {
+        let (Trunk { end, peer, side, .. }, slot) = (&self.primary.trunks[key], self.slab.vacant_key());
+        let circuit = end.accept(id, slot)?;
+        if matches!(side, Side::Primary(inbound) if inbound.is_present) {
+            engine.shared.loads[self.index].fetch_add(1, Ordering::Relaxed);
+            self.await_session(engine, Transport::Circuit(circuit), *peer, self.last_answered_kill(key));
+        }
+        Ok(())
+    }
+
+    fn await_session(
+        &mut self,
+        engine: &mut Engine,
+        transport: Transport,
+        follower: Option<SocketAddr>,
+        last_kill: u64,
+    ) {
+        engine.recorder.totals.connections_accepted += 1;
         let id = engine.shared.next_connection.fetch_add(1, Ordering::Relaxed);
         let mut session = Session::new(id, engine.now, false, false);
         session.set_binding(Binding::Unbound);
         session.readiness.wait(Readiness::AwaitsSession);
-        let follower = stream.socket().peer_addr().ok();
-        let connection = Connection::new(stream, follower, session, engine.now);
+        let connection = Connection::new(transport, follower, session, engine.now);
         // These credentials give no user.
         let credentials = Credentials { is_encrypted: true, certificate_names: Vec::new() };
-        let passage = Some(Box::new(Passage::Arrived(credentials)));
+        let passage = Some(Box::new(Passage::Arrived { credentials, last_kill }));
         self.slab.insert(Connection { passage, readable: true, is_told_of_room: true, ..connection });
-        self.queue(slot);
     }
 
     /// Reads the session that precedes a client's bytes, and continues it when it is complete.
@@ -75,10 +146,14 @@ impl Connections {
         }
     }
 
-    /// Holds a client whose address is now known to the limit of connections, which has already counted it.
+    /// Holds a client that is now known to the kills on its way, and to the limit of connections, which has counted it.
     fn admit_passed(&mut self, engine: &mut Engine, slot: usize) {
         let (peer, protocol) = (self.slab[slot].peer, self.slab[slot].session.protocol);
-        if engine.shared.connections()
+        if let Some(Passage::Arrived { last_kill, .. }) = self.slab[slot].passage.as_deref()
+            && self.has_escaped_kill(engine, slot, *last_kill)
+        {
+            self.slab[slot].broken = true;
+        } else if engine.shared.connections()
             > connections_max_for(engine.shared.settings.connections_max(), host_of(peer))
         {
             engine.recorder.totals.connections_refused += 1;
@@ -113,8 +188,9 @@ impl Connection {
             account.filter(|it| passed.user == DEFAULT_USER || it.created_at == passed.user_created_at);
         let account = Arc::clone(account.ok_or("its user was deleted")?);
         let certificate_names = passed.certificate_names.iter().map(|name| (*name).to_owned()).collect();
-        let credentials = Credentials { is_encrypted: passed.is_encrypted, certificate_names };
-        self.passage = Some(Box::new(Passage::Arrived(credentials)));
+        if let Some(Passage::Arrived { credentials, .. }) = self.passage.as_deref_mut() {
+            *credentials = Credentials { is_encrypted: passed.is_encrypted, certificate_names };
+        }
         self.begin_session(&engine.shared);
         self.session.continue_passed(&passed, account);
         input.use_up(length);

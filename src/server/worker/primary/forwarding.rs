@@ -1,31 +1,29 @@
 //! Forwards the bytes of a follower's client to the primary, and those of the primary to the client.
 //!
 //! Invariant: each byte is sent at most once and in order, and none is interpreted. A side is read only when the other
-//! has taken all its earlier bytes, so each direction buffers one read, and neither waits for the other. Whatever ends
-//! a passage, the client first gets what the primary has sent.
+//! has taken all its earlier bytes, so each direction buffers one read and one window, and neither waits for the other.
+//! Whatever ends a passage, the client first gets what the primary has sent.
 
 use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use super::tolerate_full_buffers;
-use crate::config::passing::{ENDING_INTERVAL, ENDING_SILENCE};
+use crate::config::passing::{ENDING_INTERVAL, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX};
 use crate::config::turn::WRITTEN_BYTES;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::Event;
 use crate::server::net::input::Input;
-use crate::server::net::stream::{Read, Stream};
+use crate::server::net::transport::Transport;
 use crate::server::session::readiness::Readiness;
-use crate::server::shared::mirror::PrimaryAddress;
+use crate::server::shared::mirror::{PrimaryAddress, WorkerRole};
 use crate::server::worker::connection::{BySession, Connection, Received};
 use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::{Passage, Sending, Upstream};
+use crate::server::worker::passage::{Passage, Primary, Sending, Side, Trunk, Upstream};
 use crate::types::Timestamp;
 
 impl Upstream {
-    pub(super) fn new(mut stream: Stream, primary: PrimaryAddress, session: Vec<u8>) -> Self {
-        tolerate_full_buffers(&mut stream);
+    pub(super) fn new(stream: Transport, primary: PrimaryAddress, session: Vec<u8>) -> Self {
         let sending = Sending::Open;
         Self { stream, primary, session, sending, readable: false, read_closed: false, silent_since: None }
     }
@@ -98,17 +96,23 @@ impl Upstream {
         }
     }
 
-    /// Reads once, and returns the number of bytes; `None` if no more will come.
-    fn receive(&mut self, now: Timestamp, space: &mut [u8]) -> Option<usize> {
-        match self.stream.read(space) {
-            Ok(Read { bytes: bytes @ 1.., is_full }) => {
+    /// Reads once; `None` if no more will come.
+    fn receive(&mut self, now: Timestamp, space: &mut [u8]) -> Option<Vec<u8>> {
+        let read = match &mut self.stream {
+            Transport::Socket(stream) => {
+                stream.read(space).map(|read| (space[..read.bytes].to_vec(), read.is_full))
+            }
+            Transport::Circuit(circuit) => circuit.take().map(|bytes| (bytes, false)),
+        };
+        match read {
+            Ok((bytes, is_full)) if !bytes.is_empty() => {
                 self.readable = is_full || self.read_closed;
                 self.silent_since = self.silent_since.map(|_| now);
                 Some(bytes)
             }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
                 self.readable = error.kind() == ErrorKind::Interrupted;
-                Some(0)
+                Some(Vec::new())
             }
             _ => None,
         }
@@ -116,10 +120,20 @@ impl Upstream {
 
     /// Whether this node ends the passage, and waits no longer for the primary to close. A node that stops waits as
     /// long as it can, because its primary is well and holds replies until they are committed.
-    fn is_given_up(&self, engine: &Engine) -> bool {
-        self.silent_since.is_some_and(|since| engine.now >= since.after(ENDING_SILENCE))
+    fn is_given_up(&self, engine: &Engine, primary: &Primary) -> bool {
+        let is_silent = |since: Timestamp| engine.now >= since.after(ENDING_SILENCE);
+        // A primary that is replaced commits nothing more, so its lease does not matter.
+        let is_replaced = || ![WorkerRole::Waits, WorkerRole::Passes(self.primary)].contains(&primary.role);
+        let may_go_on = |trunk: &Trunk| match (&trunk.side, &self.stream) {
+            (Side::Follower(outbound), Transport::Circuit(circuit)) if trunk.end.carries(circuit) => {
+                !is_silent(outbound.replied_at) || !is_replaced() && !outbound.lease.has_ended(engine.now)
+            }
+            _ => false,
+        };
+        self.silent_since.is_some_and(is_silent)
             && !self.readable
             && !engine.shared.stopping.load(Ordering::Relaxed)
+            && !primary.trunks.iter().any(|(_, trunk)| may_go_on(trunk))
     }
 }
 
@@ -131,8 +145,10 @@ impl Connections {
             unreachable!("a client is passed on by an open passage")
         };
         let has_requests = upstream.forward_requests(engine, &mut self.slab[slot], space);
-        let is_open = self.forward_replies(engine, slot, upstream, space) && !upstream.is_given_up(engine);
+        let is_open = self.forward_replies(engine, slot, upstream, space)
+            && !upstream.is_given_up(engine, &self.primary);
         let client = &mut self.slab[slot];
+        client.working_bytes = upstream.stream.held_bytes();
         if !is_open {
             seeded_bug!(PassedRequestRepeated => if !client.input.is_empty() {
                 client.session.readiness = Readiness::Ready;
@@ -160,11 +176,15 @@ impl Connections {
         if !upstream.readable || self.slab[slot].waiting_bytes() > 0 {
             return true;
         }
-        let Some(count) = upstream.receive(engine.now, space) else { return false };
-        if count > 0 {
+        let Some(bytes) = upstream.receive(engine.now, space) else { return false };
+        if !bytes.is_empty() {
             seeded_bug!(PassedRequestRepeated => self.slab[slot].input = Input::default());
             let mut output = self.take_output(slot);
-            output.bytes().extend_from_slice(&space[..count]);
+            if bytes.len() > SHORT_WRITE_BYTES_MAX {
+                output.share(bytes.into());
+            } else {
+                output.give(bytes);
+            }
             self.slab[slot].active_at = engine.now;
             self.send_unless_held(engine, slot, output);
         }
@@ -173,6 +193,10 @@ impl Connections {
 
     /// Begins to end all passages but those to the primary `kept`. The primary answers what it has got, and closes.
     pub(super) fn end_passages(&mut self, now: Timestamp, kept: Option<PrimaryAddress>) {
+        self.primary.opening.take_if(|opening| Some(opening.primary) != kept);
+        if let Some((_, outbound)) = self.primary.outbound().filter(|(_, it)| Some(it.primary) != kept) {
+            outbound.lease.withdraw();
+        }
         for (slot, connection) in &mut self.slab {
             match connection.passage.as_deref_mut() {
                 Some(Passage::Opening(opening)) if Some(opening.primary) != kept => connection.passage = None,

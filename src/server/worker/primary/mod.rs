@@ -13,8 +13,10 @@ mod arriving;
 mod committing;
 mod forwarding;
 mod gate;
+pub(super) mod kills;
 mod opening;
 mod roles;
+mod trunks;
 mod waiting;
 
 use crate::server::execute::engine::Engine;
@@ -29,18 +31,34 @@ use crate::types::Timestamp;
 /// The token of the connection to the primary for the client in slot 0. Those of links are far above.
 const PASSAGES: usize = 1 << 40;
 
+/// The token of the first trunk, and that of the connection which becomes one.
+const TRUNKS: usize = 1 << 39;
+const OPENING: usize = TRUNKS - 1;
+
 impl Connections {
-    /// Records an I/O event, if it belongs to a connection to the primary.
+    /// Records an I/O event, if it belongs to a connection between a follower and the primary.
     #[inline(never)]
     pub(super) fn note_passage(&mut self, token: usize, event: &Event) {
+        if let Some(opening) = self.primary.opening.as_mut().filter(|_| token == OPENING) {
+            opening.wire.note(event);
+            return self.primary.attend_by(Timestamp::default());
+        }
+        if let Some(trunk) = token.checked_sub(TRUNKS).and_then(|key| self.primary.trunks.get_mut(key)) {
+            return trunk.end.note(event);
+        }
         let Some(slot) = token.checked_sub(PASSAGES) else { return };
         let Some(connection) = self.slab.get_mut(slot) else { return };
         match connection.passage.as_deref_mut() {
             Some(Passage::Opening(opening)) => opening.wire.note(event),
             Some(Passage::Open(upstream)) => upstream.note(event),
-            Some(Passage::Arrived(_)) | None => return,
+            Some(Passage::Arrived { .. }) | None => return,
         }
-        if !std::mem::replace(&mut connection.queued, true) {
+        self.activate(slot);
+    }
+
+    /// Gives a connection a part in the turn that has just begun.
+    fn activate(&mut self, slot: usize) {
+        if !std::mem::replace(&mut self.slab[slot].queued, true) {
             self.active.push(slot);
         }
     }
@@ -71,7 +89,7 @@ impl Connections {
     }
 }
 
-/// Lets a connection between nodes stay full for any time, as that of a client may: the primary does not read while a
+/// Lets one client's connection between nodes stay full for any time, because the primary does not read while the
 /// client is blocked. Keepalive still detects a machine that has vanished.
 fn tolerate_full_buffers(stream: &mut Stream) {
     #[cfg(target_os = "linux")]

@@ -1,29 +1,47 @@
-//! Opens a follower's connection to the primary for a client that waits.
+//! Opens a follower's trunk to the primary, and passes on the clients that wait. For a primary before protocol 24, each
+//! client gets a connection of its own.
 //!
-//! Invariant: no byte of the client is sent before the process that the role names has welcomed this node. Until then a
-//! failure costs the client nothing but time, and the connection is tried again.
+//! Invariant: no byte of a client is sent before the process that the role names has shown that it lives, after the
+//! client began to wait. Until then a failure costs the client nothing but time, and it can reach the next primary.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
 
-use mio::{Interest, Token};
+use mio::Token;
 
-use super::PASSAGES;
+use super::{OPENING, PASSAGES, tolerate_full_buffers};
+use crate::cluster::link::GrantedLease;
 use crate::config::link::HANDSHAKE_TIMEOUT;
-use crate::config::passing::RETRY_INTERVAL;
+use crate::message::topology::ProtocolVersions;
 use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake};
 use crate::protocol::passed_session::encode_session;
+use crate::protocol::trunk::TrunkFrame;
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::process::spares_files_and_links;
 use crate::server::machine::sockets::{Registry, TcpStream};
 use crate::server::net::link::{LinkError, Wire};
 use crate::server::net::stream::Stream;
+use crate::server::net::transport::Transport;
 use crate::server::session::readiness::Readiness;
 use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::mirror::PrimaryAddress;
+use crate::server::shared::mirror::{PrimaryAddress, WorkerRole};
+use crate::server::worker::accept::BOTH_WAYS;
 use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::{Opening, Passage, Upstream};
+use crate::server::worker::passage::{Opening, Outbound, Passage, Side, Upstream};
 use crate::types::Timestamp;
+
+/// Whether a primary's release accepts trunks.
+pub(super) fn has_trunks(engine: &Engine, primary: PrimaryAddress) -> bool {
+    let Some(snapshot) = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
+        return false;
+    };
+    snapshot
+        .topology
+        .nodes
+        .get(&primary.node)
+        .is_none_or(|node| node.protocol.newest >= ProtocolVersions::V24)
+}
 
 impl Opening {
     fn begin(
@@ -34,14 +52,15 @@ impl Opening {
         token: Token,
     ) -> io::Result<Self> {
         let mut socket = TcpStream::connect(primary.peers)?;
-        if !spares_files_and_links(&socket) {
+        let purpose = if token == Token(OPENING) { Purpose::Trunk } else { Purpose::Pass };
+        if purpose == Purpose::Pass && !spares_files_and_links(&socket) {
             return Err(io::Error::other(
                 "a client of a follower takes two files: raise the limit of open files",
             ));
         }
-        registry.register(&mut socket, token, Interest::READABLE | Interest::WRITABLE)?;
+        registry.register(&mut socket, token, BOTH_WAYS)?;
         let mut wire = Wire::new(Stream::connect(socket, cluster.identity.get())?);
-        wire.output().extend(encode_handshake(&Handshake { purpose: Purpose::Pass, ..cluster.own }));
+        wire.output().extend(encode_handshake(&Handshake { purpose, ..cluster.own }));
         Ok(Self { wire, primary, deadline: now.after(HANDSHAKE_TIMEOUT) })
     }
 
@@ -74,6 +93,80 @@ impl Opening {
 }
 
 impl Connections {
+    /// Sees to it that a follower's worker has a trunk. It needs one without clients too, to learn of kills.
+    pub(super) fn keep_trunk(&mut self, engine: &Engine, registry: &Registry) {
+        let (WorkerRole::Passes(primary), Some(cluster)) = (self.primary.role, &engine.shared.cluster) else {
+            return;
+        };
+        let is_stopping = engine.shared.stopping.load(Ordering::Relaxed);
+        if self.primary.outbound().is_some() || is_stopping || !has_trunks(engine, primary) {
+            return;
+        }
+        if engine.now < self.primary.retry_at {
+            self.primary.attend_by(self.primary.retry_at);
+        } else if let Err(error) = self.open_trunk(engine, cluster, registry, primary) {
+            self.pause_after(engine.now, &error);
+        }
+    }
+
+    fn open_trunk(
+        &mut self,
+        engine: &Engine,
+        cluster: &ClusterHandle,
+        registry: &Registry,
+        primary: PrimaryAddress,
+    ) -> Result<(), LinkError> {
+        let mut opening = match self.primary.opening.take() {
+            Some(opening) => opening,
+            None => Box::new(Opening::begin(engine.now, cluster, primary, registry, Token(OPENING))?),
+        };
+        if !opening.is_welcomed(cluster)? {
+            if engine.now >= opening.deadline {
+                return Err(LinkError::Kernel(ErrorKind::TimedOut.into()));
+            }
+            self.primary.attend_by(opening.deadline);
+            self.primary.opening = Some(opening);
+            return Ok(());
+        }
+        let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, engine.now);
+        registry.deregister(stream.socket())?;
+        registry.register(stream.socket(), self.next_trunk_token(), BOTH_WAYS)?;
+        let outbound = Outbound {
+            primary,
+            knocked: now,
+            admitted: None,
+            lease: GrantedLease::default(),
+            replied_at: now,
+        };
+        let key = self.add_trunk(stream, Side::Follower(outbound));
+        self.primary.trunks[key].end.send(&TrunkFrame::Knock(now));
+        self.send_kept_kills(engine, key);
+        Ok(())
+    }
+
+    /// Passes on a client that has waited `since` then, or knocks for it. Returns whether it is passed on.
+    pub(super) fn pass_on_trunk(
+        &mut self,
+        engine: &Engine,
+        slot: usize,
+        since: Timestamp,
+        is_overdue: bool,
+    ) -> bool {
+        let Some((end, outbound)) = self.primary.outbound() else { return false };
+        // If the heartbeats go on, the primary's worker is only busy, and the client waits for it as a direct one does.
+        let is_heard = || engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.status().is_ready);
+        let is_admitted = outbound.admitted.is_some_and(|knock| since <= knock || is_overdue && is_heard());
+        seeded_bug!(PassedWithoutAdmission => let is_admitted = true);
+        if is_admitted {
+            let (circuit, primary) = (end.open(slot), outbound.primary);
+            self.pass_on(engine, slot, Transport::Circuit(circuit), primary);
+        } else if outbound.knocked < since {
+            outbound.knocked = engine.now.max(since);
+            end.send(&TrunkFrame::Knock(outbound.knocked));
+        }
+        is_admitted
+    }
+
     /// Sees to it that a connection to `primary` is being opened for a client, or will be after a pause.
     pub(super) fn open_passage(
         &mut self,
@@ -119,25 +212,35 @@ impl Connections {
             return;
         };
         let Opening { wire, primary, .. } = *opening;
-        let Some(stream) = wire.into_stream() else {
+        let Some(mut stream) = wire.into_stream() else {
             return self.fail_opening(engine.now, slot, &LinkError::Hasty);
         };
-        let (credentials, revision) = (connection.credentials(), shared.users.current().table.revision);
+        tolerate_full_buffers(&mut stream);
+        self.pass_on(engine, slot, Transport::Socket(stream), primary);
+    }
+
+    fn pass_on(&mut self, engine: &Engine, slot: usize, transport: Transport, primary: PrimaryAddress) {
+        let connection = &mut self.slab[slot];
+        let (credentials, revision) =
+            (connection.credentials(), engine.shared.users.current().table.revision);
         let session = encode_session(&connection.session.to_passed(connection.peer, &credentials, revision));
-        connection.passage = Some(Box::new(Passage::Open(Upstream::new(stream, primary, session))));
+        connection.passage = Some(Box::new(Passage::Open(Upstream::new(transport, primary, session))));
         connection.session.readiness = Readiness::PassedOn;
     }
 
     fn fail_opening(&mut self, now: Timestamp, slot: usize, error: &LinkError) {
         self.slab[slot].passage = None;
-        self.primary.retry_at = now.after(RETRY_INTERVAL);
-        self.primary.attend_by(self.primary.retry_at);
+        self.pause_after(now, error);
+    }
+
+    fn pause_after(&mut self, now: Timestamp, error: &LinkError) {
+        self.primary.pause_opening(now);
         let is_usual_in_failover = match error {
             LinkError::Kernel(kernel) => error.is_goodbye() || kernel.kind() == ErrorKind::ConnectionRefused,
             other => matches!(other, LinkError::Refused(LinkRefusal::OtherProcess)),
         };
-        if !is_usual_in_failover {
-            self.limited_log.log_client(now, "cannot reach the primary for", self.slab[slot].peer, error);
+        if !is_usual_in_failover && let WorkerRole::Passes(primary) = self.primary.role {
+            self.limited_log.log(now, "the primary", Some(primary.peers), error);
         }
     }
 }

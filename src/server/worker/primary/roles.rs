@@ -20,7 +20,9 @@ impl Worker {
     pub(in crate::server::worker) fn attend_primary(&mut self) {
         let (shared, primary) = (&self.engine.shared, &self.connections.primary);
         if let Some(mirror) = &shared.mirror
-            && (mirror.role_changes() != primary.change || self.engine.now >= primary.next_at)
+            && (mirror.role_changes() != primary.change
+                || self.engine.now >= primary.next_at
+                || shared.kills.last() != primary.last_kill)
         {
             self.follow_role(mirror.role());
         }
@@ -47,6 +49,9 @@ impl Worker {
                 connections.finish_adoption(engine);
             }
         }
+        connections.catch_up_on_kills(engine);
+        connections.answer_kills(engine);
+        connections.keep_trunk(engine, poll.registry());
         connections.attend_waiting(engine, poll.registry());
         connections.attend_ending(engine.now);
     }
@@ -57,6 +62,7 @@ impl Connections {
         let primary = &mut self.primary;
         (primary.role, primary.change, primary.is_adopting) = (role, change, true);
         primary.has_served |= role == WorkerRole::Serves;
+        primary.retry_at = engine.now;
         self.release_held_back(engine);
         self.end_passages(
             engine.now,

@@ -8,6 +8,7 @@ use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::opening::has_trunks;
 use crate::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::Registry;
@@ -44,7 +45,7 @@ impl Connections {
         }
         let deadline = engine.now.after(wait_max(&engine.shared));
         session.readiness.wait(Readiness::AwaitsPrimary(deadline));
-        self.primary.waiting.push(connection.id(slot));
+        self.primary.waiting.push((connection.id(slot), engine.time.now()));
         let passes = matches!(self.primary.role, WorkerRole::Passes(_));
         let is_due = passes || engine.shared.stopping.load(Ordering::Relaxed);
         self.primary.attend_by(if is_due { engine.now } else { deadline });
@@ -54,24 +55,30 @@ impl Connections {
     /// Ends the waits that can end, and opens the passages that are due.
     pub(super) fn attend_waiting(&mut self, engine: &Engine, registry: &Registry) {
         let is_stopping = engine.shared.stopping.load(Ordering::Relaxed);
-        for client in mem::take(&mut self.primary.waiting) {
+        let without_trunks = match self.primary.role {
+            WorkerRole::Passes(primary) if !has_trunks(engine, primary) => Some(primary),
+            _ => None,
+        };
+        for (client, since) in mem::take(&mut self.primary.waiting) {
             let Some(connection) = self.slab.client_mut(client) else { continue };
             let Readiness::AwaitsPrimary(deadline) = connection.session.readiness else { continue };
             // A client is passed on only once. It reconnects, and its follower then knows the new primary.
             connection.session.closing |= matches!(
                 (self.primary.role, connection.passage.as_deref()),
-                (WorkerRole::Passes(_), Some(Passage::Arrived(_)))
+                (WorkerRole::Passes(_), Some(Passage::Arrived { .. }))
             );
             // Libraries take an error for the command's result, but look for another node when a connection ends.
             connection.session.closing |= is_stopping && !self.primary.serves();
             if self.primary.serves() || connection.session.closing {
                 self.end_wait(engine.now, client.slot, Binding::Unbound);
+            } else if self.pass_on_trunk(engine, client.slot, since, engine.now >= deadline) {
+                self.activate(client.slot);
             } else if engine.now >= deadline {
                 self.end_wait(engine.now, client.slot, Binding::Refused(engine.now.after(REFUSAL_PERIOD)));
             } else {
-                self.primary.waiting.push(client);
+                self.primary.waiting.push((client, since));
                 self.primary.attend_by(deadline);
-                if let WorkerRole::Passes(primary) = self.primary.role {
+                if let Some(primary) = without_trunks {
                     self.open_passage(engine, registry, client.slot, primary);
                 }
             }

@@ -66,8 +66,11 @@ fn a_write_of_an_earlier_term_is_read_only_when_the_present_one_has_opened() {
 /// The primary has run a follower's request, and dies before its reply arrives.
 fn lose_a_passed_reply(cluster: &Rc<Cluster>) -> Verdict {
     let ([primary, follower, other], stalls) = (roles(cluster)?, Stalls::new(cluster));
-    stalls.stall(Stalled::Passages, primary, &[follower]);
+    stalls.stall(Stalled::Streams, primary, &[follower, other]);
     let client = post(cluster, follower, &["INCR", "count"])?;
+    cluster.sleep_ms(50);
+    stalls.stall(Stalled::Passages, primary, &[follower]);
+    stalls.end(Stalled::Streams, primary);
     cluster.sleep_ms(50);
     crash(cluster, primary);
     let heir = successor(cluster, &[follower, other])?;

@@ -7,6 +7,7 @@ mod disks;
 mod leases;
 mod notifications;
 mod operations;
+mod passing;
 mod stalls;
 
 use annulus::config::Durability;

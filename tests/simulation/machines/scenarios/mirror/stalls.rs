@@ -120,7 +120,7 @@ impl Rules {
         let handshake = way.opening.first_chunk().and_then(|bytes| decode_handshake(bytes).ok());
         let kind = match handshake.map(|it| it.purpose) {
             Some(Purpose::Follow) => Stalled::Streams,
-            Some(Purpose::Pass) => Stalled::Passages,
+            Some(Purpose::Pass | Purpose::Trunk) => Stalled::Passages,
             _ => Stalled::Control,
         };
         if stalled.contains(&kind) {

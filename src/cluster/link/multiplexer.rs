@@ -1,0 +1,359 @@
+//! The circuits of one end of a trunk: their unread bytes, their credit, and their turns at the shared output.
+//!
+//! Invariants: a circuit's bytes arrive once and in order. No circuit has more unread bytes than its window, so the
+//! trunk is always read, and a client that reads nothing delays no other. The owner of a circuit that was refused a
+//! write is reported when it can go on, as by a poll.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, ErrorKind, IoSlice};
+use std::mem;
+
+use crate::config::passing::{SHORT_WRITE_BYTES_MAX, TRUNK_QUEUED_BYTES_HIGH, TRUNK_QUEUED_BYTES_MAX};
+use crate::protocol::trunk::{
+    CircuitFrame, CircuitId, PAYLOAD_BYTES_MAX, TrunkFrame, WINDOW_BYTES, encode_trunk_frame,
+};
+use crate::seeded_bug::seeded_bug;
+
+/// The other end has ignored a window, sent bytes after their end, or used an id again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Breach;
+
+/// Tells the owner of a circuit to attend to it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CircuitEvent {
+    /// The number with which the circuit was opened or accepted.
+    pub owner: usize,
+    /// Whether the other end sends no more.
+    pub is_read_closed: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum OtherEnd {
+    #[default]
+    Open,
+    Finished,
+    Closed,
+}
+
+/// A circuit's claim on a crowded output.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Turn {
+    #[default]
+    None,
+    Awaited,
+    Given,
+}
+
+#[derive(Default)]
+struct State {
+    owner: usize,
+    /// Received bytes, of which the first `read` are done with.
+    inbox: Vec<u8>,
+    read: usize,
+    /// Bytes that were read, and for which the other end has no new credit yet.
+    owed: usize,
+    /// Bytes that were sent, and for which this end has none.
+    in_flight: usize,
+    turn: Turn,
+    other_end: OtherEnd,
+}
+
+impl State {
+    fn event(&self) -> CircuitEvent {
+        CircuitEvent { owner: self.owner, is_read_closed: self.other_end != OtherEnd::Open }
+    }
+}
+
+/// One end of a trunk.
+#[derive(Default)]
+pub struct Multiplexer {
+    circuits: BTreeMap<CircuitId, State>,
+    last_id: CircuitId,
+    /// Encoded frames, of which the first `sent` bytes are done with.
+    output: Vec<u8>,
+    sent: usize,
+    /// The circuits that await a turn, with the bytes that each would write.
+    turns: VecDeque<(CircuitId, usize)>,
+}
+
+const EXISTS: &str = "a circuit exists until its owner closes it";
+
+impl Multiplexer {
+    /// Opens a circuit.
+    pub fn open(&mut self, owner: usize) -> CircuitId {
+        let id = self.last_id + 1;
+        self.accept(id, owner).expect("the id is new");
+        self.send(&TrunkFrame::Open(id));
+        id
+    }
+
+    /// Adds a circuit that the other end has opened.
+    ///
+    /// # Errors
+    /// The id is not new.
+    pub fn accept(&mut self, id: CircuitId, owner: usize) -> Result<(), Breach> {
+        if id <= self.last_id {
+            return Err(Breach);
+        }
+        self.last_id = id;
+        self.circuits.insert(id, State { owner, ..State::default() });
+        Ok(())
+    }
+
+    /// Whether it has no circuit.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.circuits.is_empty()
+    }
+
+    /// Queues a frame that needs no credit.
+    pub fn send(&mut self, frame: &TrunkFrame<'_>) {
+        encode_trunk_frame(frame, &mut self.output);
+    }
+
+    /// Handles a frame. One for a circuit that this end has closed is dropped.
+    ///
+    /// # Errors
+    /// The frame breaks the rules of a circuit.
+    pub fn handle(&mut self, id: CircuitId, frame: CircuitFrame<'_>) -> Result<Option<CircuitEvent>, Breach> {
+        let Some(state) = self.circuits.get_mut(&id) else { return Ok(None) };
+        match (frame, state.other_end) {
+            (CircuitFrame::Data(bytes), OtherEnd::Open) => {
+                state.inbox.drain(..mem::take(&mut state.read));
+                let length = state.inbox.len() + bytes.len();
+                let fits = length + state.owed <= WINDOW_BYTES;
+                seeded_bug!(CircuitWithoutWindow => let fits = true);
+                if !fits {
+                    return Err(Breach);
+                }
+                if length > state.inbox.capacity() {
+                    // A full frame is mostly followed by another.
+                    let room = if bytes.len() == PAYLOAD_BYTES_MAX { 2 * length } else { length };
+                    let room = room.next_power_of_two().min(WINDOW_BYTES).max(length);
+                    state.inbox.reserve_exact(room - state.inbox.len());
+                }
+                state.inbox.extend_from_slice(bytes);
+            }
+            (CircuitFrame::Credit(bytes), _) => {
+                state.in_flight = state.in_flight.checked_sub(bytes as usize).ok_or(Breach)?;
+            }
+            (CircuitFrame::Finish, OtherEnd::Open | OtherEnd::Finished) => {
+                state.other_end = OtherEnd::Finished
+            }
+            (CircuitFrame::Close, _) => state.other_end = OtherEnd::Closed,
+            (CircuitFrame::Data(_) | CircuitFrame::Finish, _) => return Err(Breach),
+        }
+        Ok(Some(state.event()))
+    }
+
+    /// Handles the end of the trunk. The bytes that have arrived can still be read.
+    pub fn handle_loss(&mut self) -> Vec<CircuitEvent> {
+        (self.output, self.sent) = (Vec::new(), 0);
+        self.circuits.values_mut().for_each(|state| state.other_end = OtherEnd::Closed);
+        self.circuits.values().map(State::event).collect()
+    }
+
+    /// Moves received bytes to `space`, and returns their number; 0 at their end.
+    ///
+    /// # Errors
+    /// `WouldBlock` if none have arrived.
+    pub fn read(&mut self, id: CircuitId, space: &mut [u8]) -> io::Result<usize> {
+        self.consume(id, |state| {
+            let count = space.len().min(state.inbox.len() - state.read);
+            space[..count].copy_from_slice(&state.inbox[state.read..][..count]);
+            state.read += count;
+            (count, count)
+        })
+    }
+
+    /// The same for all received bytes, without a copy.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn take(&mut self, id: CircuitId) -> io::Result<Vec<u8>> {
+        self.consume(id, |state| {
+            state.inbox.drain(..mem::take(&mut state.read));
+            (state.inbox.len(), mem::take(&mut state.inbox))
+        })
+    }
+
+    fn consume<R>(&mut self, id: CircuitId, read: impl FnOnce(&mut State) -> (usize, R)) -> io::Result<R> {
+        let state = self.circuits.get_mut(&id).expect(EXISTS);
+        let is_open = state.other_end == OtherEnd::Open;
+        if state.inbox.is_empty() && is_open {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        let (count, result) = read(state);
+        if state.read == state.inbox.len() {
+            (state.inbox, state.read) = (Vec::new(), 0);
+        }
+        state.owed += count;
+        if is_open && state.owed >= WINDOW_BYTES / 4 {
+            let credit = CircuitFrame::Credit(mem::take(&mut state.owed) as u32);
+            self.send(&TrunkFrame::Circuit(id, credit));
+        }
+        Ok(result)
+    }
+
+    /// Queues as many bytes as the circuit has credit for, and returns their number.
+    ///
+    /// # Errors
+    /// `WouldBlock` if it has no credit or awaits its turn, and `BrokenPipe` if the other end is gone.
+    pub fn write(&mut self, id: CircuitId, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        let (queued, state) = (self.unsent().len(), self.circuits.get_mut(&id).expect(EXISTS));
+        if state.other_end == OtherEnd::Closed {
+            return Err(ErrorKind::BrokenPipe.into());
+        }
+        let credit = WINDOW_BYTES.saturating_sub(state.in_flight);
+        seeded_bug!(CircuitWithoutWindow => let credit = usize::MAX);
+        let count = slices.iter().map(|slice| slice.len()).sum::<usize>().min(credit);
+        let has_room = queued < TRUNK_QUEUED_BYTES_HIGH && self.turns.is_empty()
+            || queued < TRUNK_QUEUED_BYTES_MAX && count <= SHORT_WRITE_BYTES_MAX;
+        if credit > 0 && !has_room && state.turn == Turn::None {
+            state.turn = Turn::Awaited;
+            self.turns.push_back((id, count));
+        }
+        if credit == 0 || state.turn == Turn::Awaited {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        (state.in_flight, state.turn) = (state.in_flight + count, Turn::None);
+        let mut left = count;
+        for slice in slices {
+            for piece in slice[..slice.len().min(left)].chunks(PAYLOAD_BYTES_MAX) {
+                self.send(&TrunkFrame::Circuit(id, CircuitFrame::Data(piece)));
+                left -= piece.len();
+            }
+        }
+        Ok(count)
+    }
+
+    /// Marks the end of this side's bytes.
+    pub fn finish(&mut self, id: CircuitId) {
+        if self.circuits.get(&id).expect(EXISTS).other_end != OtherEnd::Closed {
+            self.send(&TrunkFrame::Circuit(id, CircuitFrame::Finish));
+        }
+    }
+
+    /// Forgets a circuit. What it has written still arrives.
+    pub fn close(&mut self, id: CircuitId) {
+        if self.circuits.remove(&id).expect(EXISTS).other_end != OtherEnd::Closed {
+            self.send(&TrunkFrame::Circuit(id, CircuitFrame::Close));
+        }
+    }
+
+    /// The memory of a circuit's unread bytes.
+    #[must_use]
+    pub fn held_bytes(&self, id: CircuitId) -> usize {
+        self.circuits.get(&id).expect(EXISTS).inbox.capacity()
+    }
+
+    /// The bytes that wait for the socket.
+    #[must_use]
+    pub fn unsent(&self) -> &[u8] {
+        &self.output[self.sent..]
+    }
+
+    /// Drops the first of those bytes.
+    pub fn advance(&mut self, count: usize) {
+        self.sent += count;
+        if self.sent >= self.output.len() - self.sent {
+            self.output.drain(..mem::take(&mut self.sent));
+            self.output.shrink_to(4 * TRUNK_QUEUED_BYTES_HIGH);
+        }
+    }
+
+    /// Gives turns to as many circuits as the output has room for, those first that have waited longest.
+    pub fn poll_turns(&mut self, mut report: impl FnMut(usize)) {
+        let mut queued = self.unsent().len();
+        while queued < TRUNK_QUEUED_BYTES_HIGH
+            && let Some((id, count)) = self.turns.pop_front()
+        {
+            let Some(state) = self.circuits.get_mut(&id) else { continue };
+            assert!(state.turn == Turn::Awaited, "a circuit awaits one turn at a time");
+            (state.turn, queued) = (Turn::Given, queued + count);
+            report(state.owner);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::trunk::decode_trunk_frame;
+
+    /// Delivers all frames, and returns the owners that are reported. An accepted circuit's owner is its id.
+    fn deliver(from: &mut Multiplexer, to: &mut Multiplexer) -> Vec<usize> {
+        let mut owners = Vec::new();
+        while let Some((frame, length)) = decode_trunk_frame(from.unsent()).unwrap() {
+            match frame {
+                TrunkFrame::Open(id) => to.accept(id, id as usize).unwrap(),
+                TrunkFrame::Circuit(id, frame) => {
+                    owners.extend(to.handle(id, frame).unwrap().map(|it| it.owner))
+                }
+                other => panic!("{other:?}"),
+            }
+            from.advance(length);
+        }
+        owners.dedup();
+        owners
+    }
+
+    fn write(end: &mut Multiplexer, id: CircuitId, bytes: &[u8]) -> Result<usize, ErrorKind> {
+        end.write(id, &[IoSlice::new(bytes)]).map_err(|error| error.kind())
+    }
+
+    #[test]
+    fn a_circuit_that_is_not_read_stops_at_its_window_and_others_go_on() {
+        let [mut near, mut far] = <[Multiplexer; 2]>::default();
+        let (slow, quick) = (near.open(7), near.open(8));
+        let long: Vec<u8> = (0..2 * WINDOW_BYTES).map(|at| (at % 251) as u8).collect();
+        assert_eq!(write(&mut near, slow, &long), Ok(WINDOW_BYTES));
+        assert_eq!(
+            (write(&mut near, slow, b"x"), write(&mut near, quick, b"y")),
+            (Err(ErrorKind::WouldBlock), Ok(1))
+        );
+        assert_eq!((deliver(&mut near, &mut far), far.take(quick).unwrap()), (vec![1, 2], b"y".to_vec()));
+        assert_eq!((far.held_bytes(slow), far.held_bytes(quick)), (WINDOW_BYTES, 0));
+        assert_eq!(far.handle(slow, CircuitFrame::Data(b"x")), Err(Breach));
+        let mut first = vec![0; 100_000];
+        assert_eq!((far.read(slow, &mut first).unwrap(), deliver(&mut far, &mut near)), (100_000, vec![7]));
+        assert_eq!(write(&mut near, slow, &long[WINDOW_BYTES..]), Ok(100_000));
+        deliver(&mut near, &mut far);
+        assert!([first, far.take(slow).unwrap()].concat() == long[..WINDOW_BYTES + 100_000]);
+    }
+
+    #[test]
+    fn long_writes_take_turns_in_their_order() {
+        let ([mut near, mut far], long) = (<[Multiplexer; 2]>::default(), vec![0; WINDOW_BYTES]);
+        let ids = [0, 1, 2, 3].map(|owner| near.open(owner));
+        assert_eq!([0, 2, 1].map(|owner| write(&mut near, ids[owner], &long).is_ok()), [true, false, false]);
+        near.poll_turns(|_| panic!("the output is full"));
+        for expected in [2, 1, 3] {
+            deliver(&mut near, &mut far);
+            assert_eq!(write(&mut near, ids[3], &long), Err(ErrorKind::WouldBlock));
+            let mut given = Vec::new();
+            near.poll_turns(|owner| given.push(owner));
+            assert_eq!((given, write(&mut near, ids[expected], &long)), (vec![expected], Ok(WINDOW_BYTES)));
+        }
+    }
+
+    #[test]
+    fn bytes_are_read_before_any_end_and_no_id_is_used_again() {
+        let [mut near, mut far] = <[Multiplexer; 2]>::default();
+        let ids @ [finished, closed, lost] = [0, 1, 2].map(|owner| near.open(owner));
+        ids.into_iter().for_each(|id| assert_eq!(write(&mut near, id, b"last"), Ok(4)));
+        near.finish(finished);
+        near.close(closed);
+        deliver(&mut near, &mut far);
+        assert_eq!(ids.map(|id| write(&mut far, id, b"x")), [Ok(1), Err(ErrorKind::BrokenPipe), Ok(1)]);
+        assert_eq!(near.handle(closed, CircuitFrame::Data(b"late")), Ok(None));
+        assert_eq!(
+            (far.accept(lost, 0), far.handle(finished, CircuitFrame::Data(b"x"))),
+            (Err(Breach), Err(Breach))
+        );
+        assert_eq!(far.handle_loss().len(), 3);
+        for id in ids {
+            assert_eq!([(); 2].map(|()| far.take(id).unwrap()), [&b"last"[..], b""]);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The lease of a trunk, under which a primary hands elements to the follower's blocked clients.
+//!
+//! Invariant: the primary counts from the sending of a probe, and the follower from its arrival and for longer. So when
+//! a follower gives up its clients for silence, the primary has ceased to serve them, and a later job is not lost.
+
+use crate::config::passing::{PROBE_INTERVAL, TRUNK_LEASE, TRUNK_LEASE_WAIT};
+use crate::seeded_bug::seeded_bug;
+use crate::types::Timestamp;
+
+/// The primary's side.
+#[derive(Default)]
+pub struct HeldLease {
+    probed_at: Option<Timestamp>,
+    until: Timestamp,
+}
+
+impl HeldLease {
+    /// Returns whether a probe is to be sent now.
+    pub fn poll_probe(&mut self, now: Timestamp) -> bool {
+        let is_due = self.probed_at.is_none_or(|at| now >= at.after(PROBE_INTERVAL));
+        if is_due {
+            self.probed_at = Some(now);
+        }
+        is_due
+    }
+
+    /// Handles the answer to the probe that was `sent` then.
+    pub fn handle_grant(&mut self, sent: Timestamp) {
+        if Some(sent) <= self.probed_at {
+            self.until = sent.after(TRUNK_LEASE);
+        }
+    }
+
+    /// When the lease ends.
+    #[must_use]
+    pub const fn until(&self) -> Timestamp {
+        self.until
+    }
+}
+
+/// The follower's side.
+#[derive(Default)]
+pub struct GrantedLease {
+    until: Timestamp,
+    is_withdrawn: bool,
+}
+
+impl GrantedLease {
+    /// Returns whether a probe that has arrived by `now` is answered.
+    pub fn handle_probe(&mut self, now: Timestamp) -> bool {
+        if !self.is_withdrawn {
+            self.until = now.after(TRUNK_LEASE_WAIT);
+        }
+        !self.is_withdrawn
+    }
+
+    /// Has no further probe answered.
+    pub const fn withdraw(&mut self) {
+        self.is_withdrawn = true;
+    }
+
+    /// Whether no further probe is answered.
+    #[must_use]
+    pub const fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn
+    }
+
+    /// Whether the primary has no lease, and will get none.
+    #[must_use]
+    pub fn has_ended(&self, now: Timestamp) -> bool {
+        seeded_bug!(TrunkLeaseNotWaitedOut => return true);
+        self.is_withdrawn && now >= self.until
+    }
+}
+
+#[test]
+fn a_lease_counts_from_the_probe_and_ends_before_the_follower_gives_up() {
+    let at = |ms: u64| Timestamp(ms * 1_000_000);
+    let (mut held, mut granted) = (HeldLease::default(), GrantedLease::default());
+    assert_eq!([100, 299, 300].map(|ms| held.poll_probe(at(ms))), [true, false, true]);
+    assert!(granted.handle_probe(at(100)));
+    held.handle_grant(at(100));
+    held.handle_grant(at(301));
+    assert_eq!(held.until(), at(1_100), "no probe was sent at 301");
+    assert!(!granted.has_ended(at(9_000)), "the next probe would renew it");
+    granted.withdraw();
+    assert!(!granted.handle_probe(at(300)));
+    assert_eq!([1_200, 1_220].map(|ms| granted.has_ended(at(ms))), [false, true]);
+}

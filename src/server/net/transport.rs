@@ -1,0 +1,107 @@
+//! What carries the bytes of a client: a socket of its own, or a circuit of a trunk.
+//!
+//! Invariant: both behave as a non-blocking socket, so a worker serves a passed client as any other.
+
+use std::io::{self, IoSlice, Write};
+
+use crate::server::net::stream::{Read, Stream};
+use crate::server::net::tap::Tap;
+use crate::server::net::trunk::Circuit;
+
+/// The methods are those of [`Stream`].
+pub(crate) enum Transport {
+    Socket(Stream),
+    Circuit(Box<Circuit>),
+}
+
+impl Transport {
+    /// The socket, if it has one of its own.
+    #[inline]
+    pub(crate) const fn own(&self) -> Option<&Stream> {
+        if let Self::Socket(stream) = self { Some(stream) } else { None }
+    }
+
+    pub(crate) fn tap(&mut self) -> Option<&mut Tap> {
+        match self {
+            Self::Socket(stream) => stream.tap(),
+            Self::Circuit(circuit) => circuit.tap.as_deref_mut(),
+        }
+    }
+
+    pub(crate) fn set_tap(&mut self, tap: Option<Tap>) {
+        match self {
+            Self::Socket(stream) => stream.set_tap(tap),
+            Self::Circuit(circuit) => circuit.tap = tap.map(Box::new),
+        }
+    }
+
+    pub(crate) fn descriptor(&self) -> i32 {
+        match self {
+            Self::Socket(stream) => stream.descriptor(),
+            Self::Circuit(circuit) => circuit.descriptor(),
+        }
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.own().is_some_and(Stream::is_encrypted)
+    }
+
+    pub(crate) fn is_certified(&self) -> bool {
+        self.own().is_some_and(Stream::is_certified)
+    }
+
+    pub(crate) fn client_names(&self) -> Vec<String> {
+        self.own().map_or_else(Vec::new, Stream::client_names)
+    }
+
+    #[inline]
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.own().map_or(0, Stream::unsent_bytes)
+    }
+
+    #[inline]
+    pub(crate) fn held_bytes(&self) -> usize {
+        match self {
+            Self::Socket(stream) => stream.held_bytes(),
+            Self::Circuit(circuit) => circuit.held_bytes(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn read(&mut self, space: &mut [u8]) -> io::Result<Read> {
+        match self {
+            Self::Socket(stream) => stream.read(space),
+            Self::Circuit(circuit) => circuit.read(space),
+        }
+    }
+
+    pub(crate) fn shut_down(&mut self) -> io::Result<()> {
+        match self {
+            Self::Socket(stream) => stream.shut_down()?,
+            Self::Circuit(circuit) => circuit.finish(),
+        }
+        Ok(())
+    }
+}
+
+impl Write for Transport {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Socket(stream) => stream.write(bytes),
+            Self::Circuit(circuit) => circuit.write(&[IoSlice::new(bytes)]),
+        }
+    }
+
+    #[inline]
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        match self {
+            Self::Socket(stream) => stream.write_vectored(slices),
+            Self::Circuit(circuit) => circuit.write(slices),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if let Self::Socket(stream) = self { stream.flush() } else { Ok(()) }
+    }
+}

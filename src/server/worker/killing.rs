@@ -1,0 +1,63 @@
+//! Closes the connections of a worker that CLIENT KILL names.
+//!
+//! Invariant: a connection that waits for a command is closed after its reply, and runs nothing further. A client that
+//! is passed on counts only on the primary, which has its present session.
+
+use crate::command::{CommandError, Dialect, refuse};
+use crate::protocol::resp::{RespVersion, reply};
+use crate::server::execute::engine::Engine;
+use crate::server::session::Session;
+use crate::server::session::client_filter::{Candidate, ClientFilter};
+use crate::server::session::readiness::Readiness;
+use crate::server::worker::connection::Connection;
+use crate::server::worker::connections::Connections;
+
+impl Connection {
+    pub(super) fn matches(&self, engine: &Engine, filter: &ClientFilter) -> bool {
+        let (session, ends) = (&self.session, &|| engine.shared.ends_of(self.peer));
+        let [age_s, idle_s] =
+            [session.connected_at, self.active_at].map(|since| engine.now.nanos_since(since) / 1_000_000_000);
+        self.half_closed_since.is_none()
+            && !matches!(session.readiness, Readiness::PassedOn | Readiness::AwaitsSession)
+            && filter.matches(&Candidate { session, age_s, idle_s, ends })
+    }
+}
+
+impl Connections {
+    /// Closes the matching connections that the kill `concerns`, and returns their number.
+    pub(super) fn kill(
+        &mut self,
+        engine: &Engine,
+        filter: &ClientFilter,
+        concerns: impl Fn(&Session) -> bool,
+    ) -> u64 {
+        let matching = self.slab.iter().filter(|(_, it)| concerns(&it.session) && it.matches(engine, filter));
+        let slots: Vec<usize> = matching.map(|(slot, _)| slot).collect();
+        for &slot in &slots {
+            let session = &mut self.slab[slot].session;
+            match session.readiness {
+                Readiness::Ready
+                | Readiness::BehindSaving
+                | Readiness::HeldBack
+                | Readiness::AwaitsPrimary(_) => {
+                    self.close(engine, slot);
+                }
+                Readiness::Blocked(_) => {
+                    session.closing = true;
+                    self.blocked.stir(engine, session.id);
+                }
+                _ => session.closing = true,
+            }
+        }
+        slots.len() as u64
+    }
+}
+
+/// Encodes the reply to a kill. The form with only an address is not counted.
+pub(super) fn answer_kill(closed: u64, is_counted: bool, version: RespVersion, out: &mut Vec<u8>) {
+    match (is_counted, closed) {
+        (true, _) => reply::integer(out, closed as i64),
+        (false, 0) => refuse(Dialect::Resp(version), "", &CommandError::NoSuchClient, out),
+        (false, _) => reply::ok(out),
+    }
+}

@@ -1,0 +1,151 @@
+//! Carries CLIENT KILL to the connections that other members have not passed on.
+//!
+//! Invariant: every trunk carries every kept kill once in each direction, and before the admission of a later client.
+//! A session that was on its way meanwhile is checked when it arrives. So a connection is closed wherever it is.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::config::passing::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
+use crate::protocol::trunk::TrunkFrame;
+use crate::seeded_bug::seeded_bug;
+use crate::server::execute::engine::Engine;
+use crate::server::net::link::LinkError;
+use crate::server::session::ConnectionId;
+use crate::server::session::client_filter::ClientFilter;
+use crate::server::shared::kills::Kill;
+use crate::server::shared::messages::ToWorker;
+use crate::server::worker::connections::Connections;
+use crate::server::worker::killing::answer_kill;
+use crate::server::worker::passage::{KillReply, SentKill, Side, Trunk};
+use crate::types::Timestamp;
+
+/// Makes a kill known to all workers. It has an age if another node has sent it.
+fn publish(engine: &Engine, id: u64, filter: ClientFilter, age_ns: Option<u64>) -> Arc<Kill> {
+    let (shared, now) = (&engine.shared, engine.time.now());
+    let before = shared.kills.last();
+    let kill = shared.kills.add(Kill::new(id, filter, now, age_ns, shared.mailboxes.len()), now);
+    if shared.kills.last() != before {
+        // A worker whose mailbox is full is awake.
+        shared.mailboxes.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
+    }
+    kill
+}
+
+/// In a mirror, has the other members carry out a kill. This must precede the census on this node.
+pub(in crate::server::worker) fn spread_kill(engine: &Engine, filter: &ClientFilter) -> Option<Arc<Kill>> {
+    seeded_bug!(KillStaysOnPrimary => return None);
+    engine.shared.mirror.as_ref().map(|_| publish(engine, fastrand::u64(..), filter.clone(), None))
+}
+
+impl Trunk {
+    fn send_kill(&mut self, now: Timestamp, number: u64, kill: &Arc<Kill>) {
+        let Some(unanswered) = &mut self.kills else { return };
+        // The reply does not wait for a follower that has been silent already.
+        let is_awaited = matches!(&self.side, Side::Primary(inbound) if now < inbound.lease.until());
+        kill.outstanding.fetch_add(is_awaited.into(), Ordering::AcqRel);
+        unanswered.push_back(SentKill { number, kill: Arc::clone(kill), is_awaited });
+        let filter = postcard::to_stdvec(&kill.filter).expect("a vector has room");
+        self.end.send(&TrunkFrame::Kill { id: kill.id, age_ns: kill.age_ns(now), filter: &filter });
+    }
+}
+
+impl Connections {
+    /// Applies the kills that this worker has not seen, and sends them on.
+    pub(super) fn catch_up_on_kills(&mut self, engine: &Engine) {
+        let (kills, last) = (&engine.shared.kills, engine.shared.kills.last());
+        for (number, kill) in kills.between(mem::replace(&mut self.primary.last_kill, last), last) {
+            if !kill.is_own {
+                let closed = self.kill(engine, &kill.filter, |session| kill.concerns(session.connected_at));
+                kill.closed[self.index].fetch_add(closed, Ordering::Relaxed);
+            }
+            self.primary.trunks.iter_mut().for_each(|(_, trunk)| trunk.send_kill(engine.now, number, &kill));
+            kill.outstanding.fetch_sub(1, Ordering::AcqRel);
+        }
+    }
+
+    /// Sends all kept kills on a trunk, unless it has had them.
+    pub(super) fn send_kept_kills(&mut self, engine: &Engine, key: usize) {
+        let trunk = &mut self.primary.trunks[key];
+        if trunk.kills.is_none() {
+            trunk.kills.get_or_insert_default();
+            seeded_bug!(MissedKillForgotten => return);
+            for (number, kill) in engine.shared.kills.between(0, self.primary.last_kill) {
+                trunk.send_kill(engine.now, number, &kill);
+            }
+        }
+    }
+
+    pub(super) fn handle_kill(
+        &mut self,
+        engine: &Engine,
+        key: usize,
+        id: u64,
+        age_ns: u64,
+        filter: &[u8],
+    ) -> Result<(), LinkError> {
+        let filter = postcard::from_bytes(filter).map_err(|_| LinkError::Misplaced)?;
+        let kill = publish(engine, id, filter, Some(age_ns));
+        self.catch_up_on_kills(engine);
+        let closed = if kill.is_own { 0 } else { kill.closed[self.index].swap(0, Ordering::Relaxed) };
+        self.primary.trunks[key].end.send(&TrunkFrame::Killed(closed));
+        Ok(())
+    }
+
+    pub(super) fn handle_killed(&mut self, key: usize, count: u64) -> Result<(), LinkError> {
+        let unanswered = self.primary.trunks[key].kills.as_mut().ok_or(LinkError::Misplaced)?;
+        let SentKill { kill, is_awaited, .. } = unanswered.pop_front().ok_or(LinkError::Misplaced)?;
+        kill.closed[self.index].fetch_add(count, Ordering::Relaxed);
+        kill.outstanding.fetch_sub(is_awaited.into(), Ordering::AcqRel);
+        Ok(())
+    }
+
+    /// The number of the last kill that the other end of a trunk has applied before its present frame.
+    pub(super) fn last_answered_kill(&self, key: usize) -> u64 {
+        let first = self.primary.trunks[key].kills.iter().flatten().next();
+        first.map_or(self.primary.last_kill, |sent| sent.number - 1)
+    }
+
+    /// Whether a session that has just arrived has escaped one of the kills after this one.
+    pub(super) fn has_escaped_kill(&self, engine: &Engine, slot: usize, after: u64) -> bool {
+        seeded_bug!(PassedSessionEscapesKill => return false);
+        let missed = engine.shared.kills.between(after, engine.shared.kills.last());
+        let found = missed.iter().find(|(_, kill)| self.slab[slot].matches(engine, &kill.filter));
+        found.inspect(|(_, kill)| _ = kill.closed[self.index].fetch_add(1, Ordering::Relaxed)).is_some()
+    }
+
+    /// Has the reply to a kill wait for the other members. This node has `closed` so many connections.
+    pub(in crate::server::worker) fn await_kill(
+        &mut self,
+        now: Timestamp,
+        client: ConnectionId,
+        kill: Arc<Kill>,
+        closed: u64,
+        is_counted: bool,
+    ) {
+        kill.closed[self.index].fetch_add(closed, Ordering::Relaxed);
+        self.primary.kill_replies.push(KillReply {
+            client,
+            kill,
+            is_counted,
+            until: now.after(KILL_WAIT_MAX),
+        });
+        self.primary.attend_by(now);
+    }
+
+    pub(super) fn answer_kills(&mut self, engine: &mut Engine) {
+        for reply in mem::take(&mut self.primary.kill_replies) {
+            if reply.kill.outstanding.load(Ordering::Acquire) > 0 && engine.now < reply.until {
+                self.primary.kill_replies.push(reply);
+                self.primary.attend_by(engine.now.after(KILL_CHECK_INTERVAL));
+                continue;
+            }
+            let closed = reply.kill.closed.iter().map(|count| count.load(Ordering::Relaxed));
+            let closed = closed.fold(0, u64::saturating_add);
+            self.end_pause(engine, reply.client, |_, session, output| {
+                answer_kill(closed, reply.is_counted, session.resp, output.bytes());
+            });
+        }
+    }
+}

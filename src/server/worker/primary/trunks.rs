@@ -1,0 +1,166 @@
+//! Reads and writes a worker's trunks, and gives each frame to the part that it concerns.
+//!
+//! Invariant: trunks are read before blocked clients are attended to, so a client that has left takes nothing. A trunk
+//! that breaks ends all its sessions, and none of their bytes is sent again.
+
+use std::mem;
+
+use mio::Token;
+
+use super::TRUNKS;
+use crate::cluster::link::{Breach, CircuitEvent};
+use crate::protocol::trunk::{TrunkFrame, decode_trunk_frame};
+use crate::server::execute::engine::Engine;
+use crate::server::net::link::LinkError;
+use crate::server::net::stream::Stream;
+use crate::server::net::trunk::TrunkEnd;
+use crate::server::worker::connections::Connections;
+use crate::server::worker::passage::{Passage, Side, Trunk};
+use crate::types::Timestamp;
+
+impl From<Breach> for LinkError {
+    fn from(_: Breach) -> Self {
+        Self::Misplaced
+    }
+}
+
+impl Connections {
+    /// The token of the trunk that is added next.
+    pub(super) fn next_trunk_token(&self) -> Token {
+        Token(TRUNKS + self.primary.trunks.vacant_key())
+    }
+
+    /// Adds a trunk whose socket has that token, and returns its key.
+    pub(super) fn add_trunk(&mut self, mut stream: Stream, side: Side) -> usize {
+        let peer = stream.socket().peer_addr().ok();
+        self.primary.trunks.insert(Trunk { end: TrunkEnd::new(stream), peer, side, kills: None })
+    }
+
+    /// Handles the frames that have arrived, at the start of a turn.
+    #[inline(never)]
+    pub(in crate::server::worker) fn receive_trunks(&mut self, engine: &mut Engine) {
+        for key in 0..self.primary.trunks.capacity() {
+            let Some(trunk) = self.primary.trunks.get(key) else { continue };
+            let is_done = matches!(&trunk.side, Side::Follower(it) if it.lease.is_withdrawn())
+                && trunk.end.multiplexer().is_empty();
+            if is_done {
+                self.primary.trunks.remove(key);
+            } else if trunk.end.is_readable()
+                && let Err(error) = self.receive_trunk(engine, key)
+            {
+                self.lose_trunk(engine.now, key, &error);
+            } else {
+                self.attend_follower(engine, key);
+            }
+        }
+    }
+
+    fn receive_trunk(&mut self, engine: &mut Engine, key: usize) -> Result<(), LinkError> {
+        let end = &mut self.primary.trunks[key].end;
+        let (ended, mut input, mut used) = (end.receive(), mem::take(&mut end.input), 0);
+        while let Some((frame, length)) = decode_trunk_frame(&input[used..])? {
+            self.handle_frame(engine, key, frame)?;
+            used += length;
+        }
+        input.drain(..used);
+        self.primary.trunks[key].end.input = input;
+        Ok(ended?)
+    }
+
+    fn handle_frame(
+        &mut self,
+        engine: &mut Engine,
+        key: usize,
+        frame: TrunkFrame<'_>,
+    ) -> Result<(), LinkError> {
+        let Trunk { end, side, .. } = &mut self.primary.trunks[key];
+        match (frame, side) {
+            (TrunkFrame::Circuit(id, frame), side) => {
+                if let Side::Follower(outbound) = side {
+                    outbound.replied_at = engine.now;
+                }
+                let event = end.multiplexer().handle(id, frame)?;
+                event.into_iter().for_each(|event| self.stir_circuit(event));
+            }
+            (TrunkFrame::Open(id), Side::Primary(_)) => self.serve_circuit(engine, key, id)?,
+            (TrunkFrame::Knock(at), Side::Primary(inbound)) => {
+                inbound.knock = Some(at);
+                self.send_kept_kills(engine, key);
+            }
+            (TrunkFrame::Admit(at), Side::Follower(outbound)) => {
+                outbound.admitted = Some(at);
+                self.primary.attend_by(engine.now);
+            }
+            (TrunkFrame::Probe(at), Side::Follower(outbound)) => {
+                if outbound.lease.handle_probe(engine.time.now()) {
+                    end.send(&TrunkFrame::Grant(at));
+                }
+            }
+            (TrunkFrame::Grant(at), Side::Primary(inbound)) => {
+                inbound.lease.handle_grant(at);
+                end.set_lease(inbound.lease.until());
+            }
+            (TrunkFrame::Kill { id, age_ns, filter }, _) => {
+                self.handle_kill(engine, key, id, age_ns, filter)?
+            }
+            (TrunkFrame::Killed(count), _) => self.handle_killed(key, count)?,
+            _ => return Err(LinkError::Misplaced),
+        }
+        Ok(())
+    }
+
+    /// Gives the connection of a circuit a part in this turn, as an event of a socket does.
+    fn stir_circuit(&mut self, CircuitEvent { owner, is_read_closed }: CircuitEvent) {
+        let connection = &mut self.slab[owner];
+        match connection.passage.as_deref_mut() {
+            Some(Passage::Open(upstream)) => {
+                (upstream.readable, upstream.read_closed) = (true, is_read_closed)
+            }
+            _ => (connection.readable, connection.read_closed) = (true, is_read_closed),
+        }
+        self.activate(owner);
+    }
+
+    #[cold]
+    fn lose_trunk(&mut self, now: Timestamp, key: usize, error: &LinkError) {
+        let Trunk { end, side, peer, .. } = self.primary.trunks.remove(key);
+        if !error.is_goodbye() {
+            self.limited_log.log(now, "another node", peer, error);
+        }
+        end.set_lease(Timestamp::default());
+        let events = end.multiplexer().handle_loss();
+        for event in events {
+            // Nobody would get the replies to further requests.
+            if let Side::Primary(_) = side {
+                let connection = &mut self.slab[event.owner];
+                (connection.broken, connection.session.closing) = (true, true);
+            }
+            self.stir_circuit(event);
+        }
+        if let Side::Follower(_) = side {
+            self.primary.pause_opening(now);
+        }
+    }
+
+    /// Sends what a turn has queued. Returns whether a trunk has more to read.
+    #[inline(never)]
+    pub(in crate::server::worker) fn flush_trunks(&mut self) -> bool {
+        let (Self { primary, slab, queued, .. }, mut has_more) = (self, false);
+        for (_, Trunk { end, .. }) in &mut primary.trunks {
+            end.flush();
+            end.multiplexer().poll_turns(|slot| {
+                if !mem::replace(&mut slab[slot].queued, true) {
+                    queued.push(slot);
+                }
+            });
+            has_more |= end.is_readable();
+        }
+        has_more
+    }
+
+    /// Whether all replies for the clients of followers have left, so that a node which stops may end.
+    pub(in crate::server::worker) fn has_flushed_trunks(&mut self) -> bool {
+        self.flush_trunks();
+        self.primary.trunks.iter().all(|(_, trunk)| trunk.end.unsent_bytes() == 0)
+    }
+}
