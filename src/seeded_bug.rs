@@ -497,6 +497,8 @@ pub enum SeededBug {
     WaiterServedWithoutLease,
     /// A follower gives up its clients for silence while their trunk may have a lease.
     TrunkLeaseNotWaitedOut,
+    /// A command at the level `all` that has waited is answered when a majority has its change.
+    LateCommandForgetsAll,
     /// CLIENT KILL closes only connections that have reached the primary.
     KillStaysOnPrimary,
     /// A new trunk does not carry the kills that its other end has missed.

@@ -168,16 +168,27 @@ impl Engine {
         if saves { Ok(()) } else { Err(CommandError::NotDurable) }
     }
 
+    /// Refuses the level `all` while a member of a mirror is missing.
+    pub(crate) fn check_level(&self, level: Level) -> Result<(), CommandError> {
+        match self.shared.mirror.as_ref().filter(|_| level == Level::All).map(MirrorHandle::members_in_step) {
+            Some((in_step, members)) if in_step < members => {
+                Err(Failure::Refused(Cause::TooFewReachable).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// In a mirror, has the reply to the running request wait for what its level needs beyond a majority and a lease.
     ///
     /// # Errors
     /// The level is `all`, and a member is missing.
     #[cold]
     pub(crate) fn require_level(&mut self, level: Level) -> Result<(), CommandError> {
-        let mirror = self.shared.mirror.as_ref().filter(|_| self.shared.store.journal().is_on());
-        let Some((in_step, members)) = mirror.map(MirrorHandle::members_in_step) else { return Ok(()) };
+        if self.shared.mirror.is_none() || !self.shared.store.journal().is_on() {
+            return Ok(());
+        }
+        self.check_level(level)?;
         match level {
-            Level::All if in_step < members => return Err(Failure::Refused(Cause::TooFewReachable).into()),
             Level::All => self.named_level = Some(level),
             Level::Linearizable => _ = self.named_level.get_or_insert(level),
             Level::One | Level::Quorum => {}

@@ -238,6 +238,7 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
     prepare(program, engine, session, true);
     let durable = program.setting.durable;
     let result = if durable { engine.check_durable() } else { Ok(()) };
+    let result = result.and_then(|()| transaction.level.map_or(Ok(()), |level| engine.require_level(level)));
     let result =
         result.and_then(|()| carry_out(engine, program, Some(&transaction.watched), Manner::First, outcome));
     session.awaits_sync |= durable && result.is_ok();

@@ -150,6 +150,8 @@ pub(crate) struct Session {
     pub(crate) readiness: Readiness,
     /// A request that runs on this worker is durable, and the disk was not asked to sync all its changes yet.
     pub(crate) awaits_sync: bool,
+    /// In a mirror, the request that it is paused for has the level `all`.
+    pub(crate) awaits_all: bool,
 }
 
 impl Session {
@@ -195,6 +197,7 @@ impl Session {
             closing: false,
             readiness: Readiness::Ready,
             awaits_sync: false,
+            awaits_all: false,
         }
     }
 

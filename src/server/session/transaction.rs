@@ -11,9 +11,10 @@ use crate::command::words::Commands;
 use crate::program::watch::{Seen, Watch};
 use crate::program::{Outcome, Program, selected};
 use crate::protocol::resp::request::Arguments;
+use crate::seeded_bug::seeded_bug;
 use crate::space::Space;
 use crate::store::Absence;
-use crate::types::Version;
+use crate::types::{Level, Version};
 
 /// Bytes of memory that a watch takes beside its key, approximately.
 const WATCH_BYTES: usize = 96;
@@ -70,6 +71,8 @@ pub(crate) struct Transaction {
     pub(super) selected: Option<Space>,
     /// Whether one of them subscribes or unsubscribes.
     pub(crate) changes_subscriptions: bool,
+    /// The level beyond `quorum` that MULTI or one of them has named, for which a mirror waits after EXEC.
+    pub(crate) level: Option<Level>,
     /// Whether a command was refused since MULTI.
     pub(crate) is_broken: bool,
     pub(crate) watched: Watches,
@@ -159,7 +162,15 @@ impl Transaction {
     fn forget_commands(&mut self) {
         self.program.clear();
         self.own_commands.clear();
-        self.changes_subscriptions = false;
+        (self.changes_subscriptions, self.level) = (false, None);
+    }
+
+    /// Adds the level of a command. In a mirror, `all` includes `linearizable`.
+    pub(crate) fn raise_level(&mut self, level: Level) {
+        seeded_bug!(LateCommandForgetsAll => return);
+        if matches!((level, self.level), (Level::All, _) | (Level::Linearizable, None)) {
+            self.level = Some(level);
+        }
     }
 
     /// Forgets commands and watches. Small buffers are kept for the next transaction.

@@ -32,8 +32,9 @@ pub(super) struct Confirming {
 
 impl Confirming {
     /// Has the replies to the requests of a bound session, which have just run, wait for what their level needs.
-    pub(super) fn confirm(&mut self, engine: &mut Engine, session: &Session, slot: usize) {
+    pub(super) fn confirm(&mut self, engine: &mut Engine, session: &mut Session, slot: usize) {
         let named = engine.named_level.take();
+        session.awaits_all = named == Some(Level::All) && session.readiness.waits();
         let Some(mirror) = engine.shared.mirror.as_ref().filter(|_| session.is_bound_to_primary()) else {
             return;
         };

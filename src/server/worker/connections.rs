@@ -515,9 +515,11 @@ impl Connections {
             PauseEnd::Silent => write(engine, &mut connection.session, &mut Output::default()),
         }
         if connection.session.is_bound_to_primary() {
-            // The level that the request has named is not known any more.
-            engine.named_level = Some(Level::Linearizable);
-            self.confirming.confirm(engine, &connection.session, client.slot);
+            // Of the levels that a request may have named, only `all` is remembered. The others need at most this.
+            let level = if connection.session.awaits_all { Level::All } else { Level::Linearizable };
+            seeded_bug!(LateCommandForgetsAll => let level = Level::Linearizable);
+            engine.named_level = Some(level);
+            self.confirming.confirm(engine, &mut connection.session, client.slot);
         }
         self.send(engine, client.slot, output);
         self.settle(engine, client.slot);

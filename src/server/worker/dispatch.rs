@@ -9,7 +9,7 @@ use crate::command::blocking::Shape;
 use crate::command::counted::{operation_name, tells_secrets};
 use crate::command::level::Leveled;
 use crate::command::parse::parse;
-use crate::command::spec::{CommandId, GET, SET, Subject, entry, named};
+use crate::command::spec::{CommandId, GET, ProgramCommand, SET, Subject, entry, named};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Dialect};
 use crate::message::control::SlowEntry;
@@ -143,6 +143,9 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
     // If every command is timed, this one already is.
     let is_timed = spec.may_take_long() && !context.engine.times_all;
     let result = if is_timed { run_timed(context, arguments) } else { run(context, arguments) };
+    if matches!(spec.subject, Subject::Program(ProgramCommand::Multi)) {
+        context.session.transaction.iter_mut().for_each(|transaction| transaction.raise_level(level));
+    }
     if let Some(Pause::Blocked(wait)) = context.pause.as_deref_mut() {
         (wait.level, wait.durable) = (Some(level), durable);
         // In a cluster, the replicas sync.

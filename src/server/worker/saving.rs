@@ -107,7 +107,7 @@ impl Connections {
     #[inline(never)]
     fn hold_and_time(&mut self, engine: &mut Engine, ran: &Ran<'_>, stopped_at: Option<usize>) {
         let logged = engine.slow_log.take_new(self.slab[ran.slot].peer);
-        self.confirming.confirm(engine, &self.slab[ran.slot].session, ran.slot);
+        self.confirming.confirm(engine, &mut self.slab[ran.slot].session, ran.slot);
         let HeldReplies { queue, counted, keys } = &mut self.held;
         let Some(held) = hold(queue, engine, &mut self.slab[ran.slot], ran.slot) else {
             return engine.recorder.note_sent();

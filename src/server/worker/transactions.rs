@@ -64,6 +64,9 @@ pub(super) fn queue(
     arguments: &Arguments<'_>,
 ) {
     let (transaction, mut id, mut is_apart) = (session.transaction.get_or_insert_default(), id, false);
+    if matches!(entry(id).subject, Subject::AtLevel) && entry(id).fits(arguments.len()) {
+        Leveled::of(arguments).into_iter().for_each(|leveled| transaction.raise_level(leveled.level));
+    }
     let queued = behind_level(id, arguments).and_then(|(inner, arguments, durable)| {
         id = inner;
         transaction.program.setting.durable |= durable;

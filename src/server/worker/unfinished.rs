@@ -16,7 +16,7 @@ use crate::server::session::{ConnectionId, Presence};
 use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
-use crate::types::Timestamp;
+use crate::types::{Level, Timestamp};
 
 /// The unfinished command of a connection.
 struct UnfinishedRequest {
@@ -109,6 +109,8 @@ fn resume_one(
     let held_bytes =
         if result == Ok(Progress::Unfinished) { pending.unfinished.work.held_bytes() } else { 0 };
     let connection = &mut connections.slab[slot];
+    // Each request of a batch may name a level.
+    connection.session.awaits_all |= engine.named_level.take() == Some(Level::All);
     // A waiting client is not idle.
     connection.active_at = engine.now;
     if connection.working_bytes != held_bytes {

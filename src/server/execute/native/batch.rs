@@ -21,7 +21,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::{LongCommand, Unfinished};
 use crate::server::execute::pause::Pause;
 use crate::server::net::output::{Mark, Output};
-use crate::types::WallTime;
+use crate::types::{Level, WallTime};
 
 /// The incomplete response to a batch.
 struct Answer {
@@ -86,6 +86,13 @@ impl Answer {
     }
 
     fn add(&mut self, engine: &mut Engine, out: &mut Output, envelope: &Envelope<'_>) {
+        if let Some(level @ (Level::All | Level::Linearizable)) = envelope.level
+            && let Err(error) = engine.require_level(level)
+        {
+            let operation = operation_of(&envelope.request);
+            engine.recorder.count(operation);
+            return fail(engine, out, Dialect::Native(envelope.id), operation, &error);
+        }
         let (mark, before) = (out.mark(), out.shared_bytes());
         match run(engine, out, &self.limits, envelope, None, self.asked_at).map(|pause| *pause) {
             None => {}

@@ -128,6 +128,11 @@ impl Connections {
                     }
                     return self.blocked.set_timer(session, Some(engine.now.after(LEASE_CHECK_INTERVAL)));
                 }
+                (Next::Try, Some(connection))
+                    if let Err(error) = engine.check_level(level_of(&connection.session, &parked.wait)) =>
+                {
+                    self.end(engine, session, Some(Err(error)));
+                }
                 (Next::Try, Some(connection)) => {
                     parked.is_passed_over = false;
                     let Some(forbidden) = forbidden(&connection.session, &parked.wait) else {
@@ -172,6 +177,8 @@ impl Connections {
         engine.recorder.record_many(operation, level, &timing, 1);
         self.end_pause(engine, parked.client, |engine, session, output| {
             session.closing |= reply.is_none();
+            session.awaits_all =
+                matches!(reply, Some(Ok(Some(_)))) && level_of(session, &parked.wait) == Level::All;
             log_if_slow(engine, session, operation, parked.tried_ns / 1000, || {
                 excerpt(&parked.wait.arguments())
             });
@@ -221,6 +228,10 @@ impl Parked {
     }
 }
 
+fn level_of(session: &Session, wait: &Wait) -> Level {
+    wait.level.unwrap_or(session.context.level)
+}
+
 /// Whether the follower of a passed client may have given it up, so that an element for it would be lost.
 fn lacks_lease(engine: &Engine, transport: &Transport) -> bool {
     seeded_bug!(WaiterServedWithoutLease => return false);
@@ -229,8 +240,7 @@ fn lacks_lease(engine: &Engine, transport: &Transport) -> bool {
 
 /// What the user of a session may no longer do of its blocking command.
 fn forbidden(session: &Session, wait: &Wait) -> Option<Forbidden> {
-    let (level, budget) =
-        (wait.level.unwrap_or(session.context.level), &mut Budget::new(work::STEPS_OF_PERMISSION));
+    let (level, budget) = (level_of(session, wait), &mut Budget::new(work::STEPS_OF_PERMISSION));
     forbidden_of_command(
         session.restricted_user()?,
         wait.id,

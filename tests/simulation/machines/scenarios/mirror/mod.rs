@@ -5,6 +5,7 @@ mod commits;
 mod copies;
 mod disks;
 mod leases;
+mod level_all;
 mod notifications;
 mod operations;
 mod passing;
