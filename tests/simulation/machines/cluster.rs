@@ -304,10 +304,8 @@ impl Cluster {
 
     /// A number in the `INFO` of a node. Other sections tell of the real process, and differ from run to run.
     pub(crate) fn info(&self, node: MachineId, field: &str) -> Option<u64> {
-        let harness::Reply::Bulk(text) = self.call(
-            node,
-            &["INFO", "cells", "clients", "memory", "keyspace", "stats", "cluster", "replication"],
-        )?
+        let harness::Reply::Bulk(text) =
+            self.call(node, &["INFO", "cells", "clients", "keyspace", "stats", "cluster", "replication"])?
         else {
             return None;
         };
