@@ -1,4 +1,4 @@
-"""Clusters of processes on this machine, for `tests/programs/jobs` and `tests/differential`."""
+"""Clusters of processes on this machine, for the scripts of the tests."""
 
 import json
 import os
@@ -15,8 +15,8 @@ DEPTH = 500
 class Client:
     """A connection over RESP."""
 
-    def __init__(self, port, timeout=60):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=timeout)
+    def __init__(self, port, timeout=60, host="127.0.0.1"):
+        self.socket = socket.create_connection((host, port), timeout=timeout)
         self.replies = self.socket.makefile("rb", 1 << 20)
 
     def reply(self):
@@ -66,7 +66,7 @@ class Cluster:
             for node in range(self.count):
                 self.start(node, "--bootstrap-expect", str(self.count))
             ask = [("AT", "all", "GET", key) for key in range(50)]
-            wait(30, "all serve", lambda: not any(any(self.client(node).send(ask)) for node in self.nodes))
+            wait(120, "all serve", lambda: not any(any(self.client(node).send(ask)) for node in self.nodes))
         except BaseException:
             self.__exit__(True)
             raise
@@ -81,8 +81,8 @@ class Cluster:
             shutil.rmtree(self.directory)
 
     def start(self, node, *more):
-        name, peers = f"n{node + 1}", [f"127.0.0.1:{self.port + 10 + other}" for other in range(self.count)]
-        command = [program("annulus"), "node", "--id", name, "--data-dir", f"{self.directory}/{name}"]
+        name, peers = f"n{node + 1}", [self.peer_address(other) for other in range(self.count)]
+        command = [*self.launcher(node), "node", "--id", name, "--data-dir", f"{self.directory}/{name}"]
         command += ["--listen", self.address(node), "--peer-listen", peers[node], "--join", ",".join(peers)]
         with open(f"{self.directory}/{name}.log", "a", encoding="utf-8") as log:
             self.nodes[node] = subprocess.Popen([*command, *self.options, *more], stdout=log, stderr=log)
@@ -91,6 +91,13 @@ class Cluster:
         process = self.nodes.pop(node)
         process.kill()
         process.wait()
+
+    def launcher(self, node):
+        """The words that run the program on the machine of a node."""
+        return [program("annulus")]
+
+    def peer_address(self, node):
+        return f"127.0.0.1:{self.port + 10 + node}"
 
     def address(self, node):
         return f"127.0.0.1:{self.port + node}"
