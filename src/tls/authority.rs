@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ED25519, date_time_ymd,
+    IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, date_time_ymd,
 };
 use ring::hkdf::{HKDF_SHA256, Salt};
 use rustls::RootCertStore;
@@ -145,8 +145,9 @@ impl Authority {
     }
 }
 
+/// Every client of TLS 1.3 verifies P-256 (RFC 8446, section 9.1), which takes a fraction of the time of P-384.
 fn new_key() -> KeyPair {
-    KeyPair::generate().expect("the system has random numbers")
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("the system has random numbers")
 }
 
 fn parameters(validity: Option<Validity>) -> CertificateParams {
@@ -176,4 +177,14 @@ fn is_signed_by(certificate: &CertificateDer<'_>, authority: CertificateDer<'sta
         && ParsedCertificate::try_from(certificate).is_ok_and(|certificate| {
             verify_server_cert_signed_by_trust_anchor(&certificate, &trusted, &[], now, supported).is_ok()
         })
+}
+
+#[test]
+fn an_authority_with_p384_issues_keys_with_p256() {
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
+    let certificate = parameters(None).self_signed(&key).unwrap();
+    let authority = Authority::from_pem(&certificate.pem(), &key.serialize_pem()).unwrap();
+    let (issued, key) = authority.sign(&["n1".into()], Holder::Node, None).unwrap();
+    assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256);
+    assert!(is_signed_by(issued.der(), authority.certificate()));
 }
