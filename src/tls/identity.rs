@@ -7,15 +7,17 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
 use rustls::version::TLS13;
-use rustls::{ClientConfig, ClientConnection, Error, RootCertStore, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, Error, ServerConfig, ServerConnection};
 
 use super::authority::{Authority, Secret};
 use super::certificate::{Fields, dns_names};
+use super::clients::ClientSessions;
 use super::expiry::first_expiry_s;
 use super::{
-    CertificateVerifier, IdentityError, any_name, certificates_in, chain_and_key, cryptography, trusted,
+    CertificateVerifier, IdentityError, any_name, certificates_in, chain_and_key, cheap_cryptography,
+    cryptography, trusted,
 };
 
 /// The certificate of a node, and the authorities that it trusts. Clones share them, so that a renewal reaches all.
@@ -36,7 +38,7 @@ struct Credentials {
     connects: Arc<ClientConfig>,
     accepts: Arc<ServerConfig>,
     /// For clients, which may present a certificate.
-    serves: Arc<ServerConfig>,
+    serves: ClientSessions,
     /// Whether the names in certificates are checked.
     is_named: bool,
 }
@@ -98,7 +100,7 @@ impl Identity {
         let authorities = certificates_in(authorities).map_err(|_| IdentityError::NoAuthority)?;
         let client_issuers = authorities.iter().map(|authority| Fields::of(authority).subject).collect();
         let own = self.credentials();
-        let serves = server(&own.chain, &own.key, clients_of(trusted(authorities)?)?)?;
+        let serves = ClientSessions::new(&own.chain, &own.key, trusted(authorities)?)?;
         Ok(Self::new(Credentials { serves, client_issuers, ..Credentials::clone(&own) }))
     }
 
@@ -122,7 +124,8 @@ impl Identity {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Makes this identity and its clones use the certificate and the authorities of another. Existing sessions stay.
+    /// Makes this identity and its clones use the certificate and the authorities of another. Existing sessions stay,
+    /// but cannot be resumed.
     pub(crate) fn renew(&self, renewed: &Self) {
         let renewed = renewed.credentials();
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = renewed;
@@ -161,9 +164,15 @@ impl Identity {
         UnbufferedServerConnection::new(Arc::clone(&self.credentials().accepts))
     }
 
-    /// The server side of a session with a client.
+    /// The server side of a session with a client whose hello has not arrived.
     pub(crate) fn serve(&self) -> Result<UnbufferedServerConnection, Error> {
-        UnbufferedServerConnection::new(Arc::clone(&self.credentials().serves))
+        UnbufferedServerConnection::new(Arc::clone(&self.credentials().serves.general))
+    }
+
+    /// The server side of a session with the client that has sent `hello`, which the session has still to read.
+    pub(crate) fn serve_hello(&self, hello: &[u8]) -> Result<UnbufferedServerConnection, Error> {
+        let own = self.credentials();
+        UnbufferedServerConnection::new(Arc::new(own.serves.settings_for(hello, own.expires_at_s)?))
     }
 
     /// The client side of a blocking session with another node.
@@ -176,7 +185,7 @@ impl Identity {
 
     /// The server side of a blocking session with a client.
     pub(crate) fn serve_blocking(&self) -> Result<ServerConnection, Error> {
-        ServerConnection::new(Arc::clone(&self.credentials().serves))
+        ServerConnection::new(Arc::clone(&self.credentials().serves.general))
     }
 
     /// The server side of a blocking session with another node.
@@ -211,10 +220,10 @@ impl Credentials {
         authorities: Vec<CertificateDer<'static>>,
         is_named: bool,
     ) -> Result<Self, IdentityError> {
-        let provider = Arc::new(cryptography());
+        let provider = Arc::new(cheap_cryptography());
         let expires_at_s = is_named.then(|| first_expiry_s(&chain, &authorities)).flatten();
         let trusted = trusted(authorities)?;
-        let serves = server(&chain, &key, clients_of(Arc::clone(&trusted))?)?;
+        let serves = ClientSessions::new(&chain, &key, Arc::clone(&trusted))?;
         let nodes = Arc::new(CertificateVerifier::new(trusted, None, &provider));
         let accepts = server(&chain, &key, Arc::clone(&nodes) as Arc<dyn ClientCertVerifier>)?;
         let mut connects = ClientConfig::builder_with_provider(provider)
@@ -250,14 +259,8 @@ fn has_server_auth(chain: &[CertificateDer<'_>]) -> bool {
     chain.first().is_some_and(|first| Fields::of(first).has_server_auth)
 }
 
-/// Accepts clients without a certificate, and those with one of these authorities.
-fn clients_of(authorities: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, IdentityError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(authorities, Arc::new(cryptography()));
-    verifier.allow_unauthenticated().build().map_err(|_| IdentityError::NoAuthority)
-}
-
 /// The settings of sessions that this node accepts.
-fn server(
+pub(super) fn server(
     chain: &[CertificateDer<'static>],
     key: &PrivateKeyDer<'static>,
     verifier: Arc<dyn ClientCertVerifier>,

@@ -11,10 +11,14 @@ pub mod authority;
 #[cfg(feature = "node")]
 mod certificate;
 #[cfg(feature = "node")]
+mod clients;
+#[cfg(feature = "node")]
 mod expiry;
 #[cfg(feature = "node")]
 mod identity;
 mod reason;
+#[cfg(feature = "node")]
+mod tickets;
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,6 +33,7 @@ pub(crate) use reason::KEYS;
 pub use reason::reason;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -156,7 +161,17 @@ fn chain_and_key(
     reason = "it builds in seconds on any machine; what it lacks is key exchange that resists quantum computers"
 )]
 fn cryptography() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    CryptoProvider {
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        ..rustls::crypto::ring::default_provider()
+    }
+}
+
+/// The same without the slow key exchange of P-384. A server of rustls chooses that group whenever both sides have it,
+/// whatever their order, so one side must leave it out.
+#[cfg(feature = "node")]
+fn cheap_cryptography() -> CryptoProvider {
+    CryptoProvider { kx_groups: vec![X25519, SECP256R1], ..cryptography() }
 }
 
 /// TLS requires a server name. This one is not used.

@@ -1,7 +1,7 @@
 //! Clients that connect with TLS.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +11,14 @@ use annulus::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus::server::RunningNode;
 use annulus::tls::authority::{Authority, Holder, Validity};
 use annulus::tls::{Identity, TlsOptions};
+use rustix::process::Signal;
+use rustls::crypto::ring::ALL_KX_GROUPS;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use support::harness::{Reply, node, request};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
+use support::harness::{Process, Reply, node, request, wait_until};
 
 const VALIDITY: Validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1 << 33) };
 
@@ -58,10 +62,20 @@ impl Certificates {
     }
 
     fn connect(&self, node: &RunningNode, presents: Option<(String, String)>) -> Client {
+        Client::open(node.tls_address().expect("it has one"), &self.settings(presents, ALL_KX_GROUPS))
+    }
+
+    /// The settings of a client that offers these groups. They also keep its tickets.
+    fn settings(
+        &self,
+        presents: Option<(String, String)>,
+        groups: &[&'static dyn SupportedKxGroup],
+    ) -> Arc<ClientConfig> {
         let mut trusted = RootCertStore::empty();
         trusted.add(CertificateDer::from_pem_slice(self.ca.as_bytes()).unwrap()).unwrap();
         #[expect(deprecated, reason = "it is the provider that nodes use")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider =
+            Arc::new(CryptoProvider { kx_groups: groups.into(), ..rustls::crypto::ring::default_provider() });
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let config = config.unwrap().with_root_certificates(trusted);
         let config = match presents {
@@ -72,10 +86,7 @@ impl Certificates {
                 config.with_client_auth_cert(vec![certificate], key).unwrap()
             }
         };
-        let socket = TcpStream::connect(node.tls_address().expect("it has one")).unwrap();
-        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
-        Client { stream: StreamOwned::new(session, socket), received: Vec::new() }
+        Arc::new(config)
     }
 }
 
@@ -84,7 +95,51 @@ struct Client {
     received: Vec<u8>,
 }
 
+/// A process with one worker and a port with TLS, whose files are removed when it is dropped.
+struct TlsProcess {
+    process: Process,
+    address: SocketAddr,
+    directory: std::path::PathBuf,
+}
+
+impl TlsProcess {
+    fn start(certificates: &Certificates) -> Self {
+        let directory = std::env::temp_dir().join(format!("annulus-tls-{}", fastrand::u64(..)));
+        std::fs::create_dir(&directory).unwrap();
+        let ((certificate, key), ca) = (certificates.issue("localhost", Holder::Node), &certificates.ca);
+        let files =
+            [("cert", &certificate), ("key", &key), ("ca", ca), ("client-ca", ca)].map(|(name, text)| {
+                std::fs::write(directory.join(name), text).unwrap();
+                format!("--tls-{name}={}", directory.join(name).display())
+            });
+        let options = ["--workers", "1", "--tls-listen", "127.0.0.1:0"];
+        let log = std::fs::File::create(directory.join("log")).unwrap();
+        let process =
+            Process::start_logging(&[options, files.each_ref().map(String::as_str)].concat(), log.into());
+        let logged = || {
+            let log = std::fs::read_to_string(directory.join("log")).ok()?;
+            log.split_once("clients with TLS on ")?.1.split_once('\n')?.0.parse().ok()
+        };
+        wait_until("the port is logged", || logged().is_some());
+        let address = logged().unwrap();
+        Self { process, address, directory }
+    }
+}
+
+impl Drop for TlsProcess {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.directory);
+    }
+}
+
 impl Client {
+    fn open(address: SocketAddr, settings: &Arc<ClientConfig>) -> Self {
+        let socket = TcpStream::connect(address).unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let session = ClientConnection::new(Arc::clone(settings), "localhost".try_into().unwrap()).unwrap();
+        Self { stream: StreamOwned::new(session, socket), received: Vec::new() }
+    }
+
     fn reply(&mut self) -> std::io::Result<Reply> {
         let mut chunk = vec![0; 100_000];
         loop {
@@ -174,6 +229,53 @@ fn a_certificate_logs_in_as_the_user_that_it_names() {
     assert_eq!(admin.call(&["ACL", "SETUSER", "app", "off"]).unwrap(), Reply::ok());
     let mut disabled = certificates.named(&node, "app");
     assert!(disabled.call(&["GET", "a:1"]).unwrap().error().starts_with("NOAUTH"));
+}
+
+#[test]
+fn p384_is_only_for_clients_that_offer_nothing_cheaper() {
+    let certificates = Certificates::new();
+    let node = certificates.node();
+    for (offered, chosen) in [
+        (&[X25519, SECP256R1, SECP384R1][..], X25519),
+        (&[SECP384R1, X25519], X25519),
+        (&[SECP256R1, SECP384R1], SECP256R1),
+        (&[SECP384R1], SECP384R1),
+    ] {
+        let mut client = Client::open(node.tls_address().unwrap(), &certificates.settings(None, offered));
+        assert_eq!(client.call(&["AUTH", "secret"]).unwrap(), Reply::ok());
+        assert_eq!(client.stream.conn.negotiated_key_exchange_group().unwrap().name(), chosen.name());
+    }
+}
+
+#[test]
+fn a_resumed_session_has_only_the_rights_that_its_certificate_has_now() {
+    let certificates = Certificates::new();
+    let node = TlsProcess::start(&certificates);
+    let mut admin = support::harness::Client::connect(node.process.address);
+    assert_eq!(admin.call(&["ACL", "SETUSER", "app", "on", ">secret", "+@all"]), Reply::ok());
+    let [named, anonymous] = [Some(certificates.issue("app", Holder::Client)), None]
+        .map(|presents| certificates.settings(presents, &[X25519]));
+    let resume = |settings| {
+        let mut client = Client::open(node.address, settings);
+        let user = client.call(&["ACL", "WHOAMI"]).unwrap();
+        assert_eq!(client.stream.conn.handshake_kind(), Some(HandshakeKind::Resumed));
+        user
+    };
+    for settings in [&named, &anonymous] {
+        assert_eq!(
+            Client::open(node.address, settings).call(&["AUTH", "app", "secret"]).unwrap(),
+            Reply::ok()
+        );
+    }
+    assert_eq!(resume(&named), Reply::bulk("app"));
+    assert!(resume(&anonymous).error().starts_with("NOAUTH"));
+    assert_eq!(admin.call(&["ACL", "DELUSER", "app"]), Reply::Integer(1));
+    assert!(resume(&named).error().starts_with("NOAUTH"));
+    std::fs::write(node.directory.join("client-ca"), Certificates::new().ca).unwrap();
+    node.process.signal(Signal::HUP);
+    wait_until("the former authority is refused", || {
+        Client::open(node.address, &named).call(&["PING"]).is_err()
+    });
 }
 
 /// However many users there are, and were.

@@ -30,6 +30,8 @@ pub(super) struct Tls {
     identity: Identity,
     /// Whether the other end is a client, and not a node.
     serves_client: bool,
+    /// Whether the first record of a client is incomplete. The session has consumed nothing until then.
+    awaits_hello: bool,
     buffers: Buffers,
 }
 
@@ -94,13 +96,40 @@ impl Tls {
     /// The server side of a session with a client.
     pub(super) fn serve(identity: Identity) -> io::Result<Self> {
         let session = identity.serve().map_err(|error| explained(&error))?;
-        Ok(Self { serves_client: true, ..Self::new(Session::Server(session), identity)? })
+        Ok(Self { serves_client: true, awaits_hello: true, ..Self::new(Session::Server(session), identity)? })
     }
 
     fn new(session: Session, identity: Identity) -> io::Result<Self> {
-        let mut tls = Self { session, identity, serves_client: false, buffers: Buffers::default() };
+        let mut tls = Self {
+            session,
+            identity,
+            serves_client: false,
+            awaits_hello: false,
+            buffers: Buffers::default(),
+        };
         tls.advance(&mut Vec::new(), &[])?;
         Ok(tls)
+    }
+
+    pub(super) fn is_handshaking(&self) -> bool {
+        match &self.session {
+            Session::Client(session) => session.is_handshaking(),
+            Session::Server(session) => session.is_handshaking(),
+        }
+    }
+
+    /// Replaces the session by one that suits the client's hello, once its first record is complete.
+    #[cold]
+    fn choose_session(&mut self) -> io::Result<()> {
+        let hello = &self.buffers.incoming[..];
+        if let [_, _, _, high, low, payload @ ..] = hello
+            && payload.len() >= usize::from(u16::from_be_bytes([*high, *low]))
+        {
+            self.session =
+                Session::Server(self.identity.serve_hello(hello).map_err(|error| explained(&error))?);
+            self.awaits_hello = false;
+        }
+        Ok(())
     }
 
     /// The verified certificates of the other end; none before the handshake is complete.
@@ -109,7 +138,8 @@ impl Tls {
             Session::Client(session) => session.peer_certificates(),
             Session::Server(session) => session.peer_certificates(),
         };
-        certificates.unwrap_or_default()
+        // A resumed session has them after the hello, which anybody could have recorded and sent again.
+        certificates.filter(|_| !self.is_handshaking()).unwrap_or_default()
     }
 
     /// The authenticated identity of the other end.
@@ -138,6 +168,9 @@ impl Tls {
     pub(super) fn receive(&mut self, socket: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Read> {
         self.buffers.incoming.reserve(READ_BYTES);
         let read = read(socket, &mut self.buffers.incoming)?;
+        if self.awaits_hello {
+            self.choose_session()?;
+        }
         let received = self.advance(buffer, &[]);
         // In case of an error, this sends the alert.
         let sent = self.send(socket);
