@@ -60,6 +60,10 @@ pub const HALF_CLOSED_SILENCE: Duration = Duration::from_millis(500);
 pub const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Capacity of a worker's mailbox.
 pub const MAILBOX_MESSAGES: usize = 1024;
+/// Time of a turn for TLS handshakes, if the turn has little other work …
+pub const HANDSHAKES_TIME_MIN: Duration = Duration::from_millis(1);
+/// … and if it has much.
+pub const HANDSHAKES_TIME_MAX: Duration = Duration::from_millis(10);
 /// Maximum number of connections accepted in a turn.
 pub const ACCEPTED_MAX: usize = 64;
 /// Maximum number of spare buffers of each kind.

@@ -278,6 +278,33 @@ fn a_resumed_session_has_only_the_rights_that_its_certificate_has_now() {
     });
 }
 
+/// The order is judged by the node itself: the request closes all clients whose hello it has not answered before.
+#[test]
+fn a_request_overtakes_a_wave_of_handshakes_and_none_of_them_is_refused() {
+    let certificates = Certificates::new();
+    let node = TlsProcess::start(&certificates);
+    let mut admin = support::harness::Client::connect(node.process.address);
+    let settings = certificates.settings(Some(certificates.issue("default", Holder::Client)), &[SECP384R1]);
+    let mut wave_before = |command: &[&str]| {
+        let mut clients: Vec<Client> = (0..100).map(|_| Client::open(node.address, &settings)).collect();
+        wait_until("all are accepted", || admin.info("connected_clients") == 101);
+        node.process.signal(Signal::STOP);
+        for Client { stream, .. } in &mut clients {
+            stream.conn.write_tls(&mut stream.sock).unwrap();
+        }
+        admin.send(&request(command));
+        node.process.signal(Signal::CONT);
+        admin.reply();
+        clients
+    };
+    let closed = wave_before(&["CLIENT", "KILL", "TYPE", "normal"]);
+    let answered = closed.iter().filter(|client| matches!(client.stream.sock.peek(&mut [0]), Ok(1))).count();
+    assert!(answered < closed.len(), "the request has waited for all handshakes");
+    for mut client in wave_before(&["PING"]) {
+        assert_eq!(client.call(&["GET", "k"]).unwrap(), Reply::Null);
+    }
+}
+
 /// However many users there are, and were.
 #[test]
 fn a_certificate_that_names_no_user_has_no_rights() {

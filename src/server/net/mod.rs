@@ -1,5 +1,6 @@
 //! Sockets with their buffers, and the mailboxes of event loops. It does not know any requests.
 
+pub(crate) mod handshakes;
 pub(crate) mod input;
 pub(crate) mod link;
 pub(crate) mod listener;

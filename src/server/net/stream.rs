@@ -71,13 +71,13 @@ impl Stream {
     }
 
     #[inline]
-    fn tls(&self) -> Option<&Tls> {
+    pub(super) fn tls(&self) -> Option<&Tls> {
         self.layers.as_ref()?.tls.as_deref()
     }
 
     /// The TLS session with its socket.
     #[inline]
-    fn tls_mut(&mut self) -> Option<(&mut Tls, &mut TcpStream)> {
+    pub(super) fn tls_mut(&mut self) -> Option<(&mut Tls, &mut TcpStream)> {
         Some((self.layers.as_mut()?.tls.as_mut()?, &mut self.socket))
     }
 

@@ -167,7 +167,7 @@ impl Tls {
     /// Reads once from the socket, and appends the decrypted data to `buffer`.
     pub(super) fn receive(&mut self, socket: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Read> {
         self.buffers.incoming.reserve(READ_BYTES);
-        let read = read(socket, &mut self.buffers.incoming)?;
+        let read = read(socket, &mut self.buffers.incoming).inspect_err(|_| self.buffers.free_incoming())?;
         if self.awaits_hello {
             self.choose_session()?;
         }
@@ -175,10 +175,23 @@ impl Tls {
         // In case of an error, this sends the alert.
         let sent = self.send(socket);
         received.and(sent)?;
-        if self.buffers.incoming.is_empty() {
-            self.buffers.incoming = Vec::new();
-        }
+        self.buffers.free_incoming();
         Ok(if self.buffers.closed { Read { bytes: 0, is_full: false } } else { read })
+    }
+
+    /// Reads once, and keeps the decrypted data for [`Self::read`]; returns whether there may be more to read.
+    pub(super) fn step_handshake(&mut self, socket: &mut TcpStream) -> io::Result<bool> {
+        let mut unread = mem::take(&mut self.buffers.unread);
+        let read = self.receive(socket, &mut unread);
+        let has_data = !unread.is_empty();
+        self.buffers.unread = unread;
+        match read {
+            Ok(Read { bytes: 0, .. }) if !has_data => Err(ErrorKind::UnexpectedEof.into()),
+            Ok(Read { is_full, .. }) => Ok(is_full || has_data),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(has_data),
+            Err(error) if error.kind() == ErrorKind::Interrupted => Ok(true),
+            Err(error) => Err(error),
+        }
     }
 
     /// Reads into `space`, for a caller that has no buffer of its own.
@@ -250,6 +263,13 @@ impl Tls {
 }
 
 impl Buffers {
+    /// Frees the room for a read, unless it holds a part of a record.
+    fn free_incoming(&mut self) {
+        if self.incoming.is_empty() {
+            self.incoming = Vec::new();
+        }
+    }
+
     /// Moves decrypted data to `space`; returns the number of bytes.
     fn take_unread(&mut self, space: &mut [u8]) -> usize {
         let rest = &self.unread[self.read..];

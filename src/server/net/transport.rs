@@ -50,6 +50,15 @@ impl Transport {
         self.own().is_some_and(Stream::is_certified)
     }
 
+    #[inline]
+    pub(crate) fn is_handshaking(&self) -> bool {
+        self.own().is_some_and(Stream::is_handshaking)
+    }
+
+    pub(crate) fn step_handshake(&mut self) -> io::Result<bool> {
+        if let Self::Socket(stream) = self { stream.step_handshake() } else { Ok(true) }
+    }
+
     pub(crate) fn client_names(&self) -> Vec<String> {
         self.own().map_or_else(Vec::new, Stream::client_names)
     }

@@ -25,7 +25,20 @@ pub(super) enum Next {
     Continue,
     /// It waits for its socket, or for the time of an error.
     Wait,
+    /// It waits until a turn has time for a step of its TLS handshake.
+    Handshake,
     Close,
+}
+
+impl Next {
+    fn after(step: io::Result<Self>) -> Self {
+        match step.map_err(|error| error.kind()) {
+            Ok(next) => next,
+            Err(ErrorKind::WouldBlock) => Self::Wait,
+            Err(ErrorKind::Interrupted) => Self::Continue,
+            Err(_) => Self::Close,
+        }
+    }
 }
 
 /// A client of the Sentinel port.
@@ -36,6 +49,8 @@ pub(super) struct SentinelConnection {
     pub(super) session: SentinelSession,
     input: Input,
     output: Vec<u8>,
+    /// Whether it has a place in the queue of handshakes.
+    awaits_handshake: bool,
     /// When the error for a wrong password is due.
     held_until: Option<Timestamp>,
     /// When it was accepted, until it has made a request as an authenticated client.
@@ -52,6 +67,7 @@ impl SentinelConnection {
             session,
             input: Input::default(),
             output: Vec::new(),
+            awaits_handshake: false,
             held_until: None,
             stranger_since: Some(now),
             progressed_at: now,
@@ -96,7 +112,7 @@ impl SentinelConnection {
 
     /// Sends replies, and then executes some requests or reads once.
     pub(super) fn step(&mut self, facts: &Facts<'_>) -> Next {
-        if self.held_until.is_some_and(|due| facts.now < due) {
+        if self.awaits_handshake || self.held_until.is_some_and(|due| facts.now < due) {
             return Next::Wait;
         }
         self.held_until = None;
@@ -104,18 +120,23 @@ impl SentinelConnection {
             if self.session.has_quit {
                 return self.stream.shut_down().map(|()| Next::Close);
             }
+            if self.stream.is_handshaking() {
+                self.awaits_handshake = true;
+                return Ok(Next::Handshake);
+            }
             if !self.input.has_requests() {
                 return self.receive(facts.now);
             }
             self.execute(facts);
             Ok(Next::Continue)
         });
-        match stepped.map_err(|error| error.kind()) {
-            Ok(next) => next,
-            Err(ErrorKind::WouldBlock) => Next::Wait,
-            Err(ErrorKind::Interrupted) => Next::Continue,
-            Err(_) => Next::Close,
-        }
+        Next::after(stepped)
+    }
+
+    /// Takes the step that [`Next::Handshake`] has asked for.
+    pub(super) fn step_handshake(&mut self, now: Timestamp) -> Next {
+        self.awaits_handshake = false;
+        Next::after(self.receive(now))
     }
 
     /// Fails with [`ErrorKind::WouldBlock`] if the socket does not take all replies.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: it runs on a thread of its own and only reads the cluster's snapshot, so it changes nothing, and answers
 //! from the beginning of the node's start until its end, whatever the workers do. The number of its connections is
-//! bounded, and each takes one step a turn.
+//! bounded, and each takes one step a turn. Handshakes take turns in a bounded time.
 
 mod commands;
 mod connection;
@@ -10,7 +10,7 @@ mod error;
 mod service;
 mod subscriptions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,6 +29,7 @@ use crate::server::machine::clock::Clock;
 use crate::server::machine::process::spares_files_and_links;
 use crate::server::machine::sockets::{Events, Poll, TcpListener, TcpStream, Waker, real};
 use crate::server::machine::threads::{self, JoinHandle};
+use crate::server::net::handshakes::HandshakeBudget;
 use crate::server::net::stream::Stream;
 use crate::server::session::password::{NodePassword, WrongPasswords};
 use crate::server::shared::cluster::{ClusterHandle, ClusterSnapshot};
@@ -98,6 +99,7 @@ impl SentinelPort {
             last_id: 0,
             due: BTreeSet::new(),
             subscribers: BTreeSet::new(),
+            handshakes: VecDeque::new(),
             may_accept: false,
         };
         let thread = threads::spawn("sentinel", move || {
@@ -164,6 +166,8 @@ struct Sentinel {
     /// The connections that take a step in the next turn, and those with subscriptions.
     due: BTreeSet<usize>,
     subscribers: BTreeSet<usize>,
+    /// The connections that wait for a step of their TLS handshake.
+    handshakes: VecDeque<usize>,
     /// Whether clients may wait in the listener's queue.
     may_accept: bool,
 }
@@ -188,6 +192,7 @@ impl Sentinel {
             self.watch_cluster(now);
             self.accept(now);
             self.step_connections(now);
+            self.step_handshakes(HandshakeBudget::for_clients(clock.now().nanos_since(now)), now);
             if is_stopping {
                 return Ok(());
             }
@@ -196,7 +201,7 @@ impl Sentinel {
 
     /// How long the thread may wait for an event.
     fn pause(&self) -> Duration {
-        if self.may_accept || !self.due.is_empty() {
+        if self.may_accept || !self.due.is_empty() || !self.handshakes.is_empty() {
             Duration::ZERO
         } else if self.subscribers.is_empty() {
             SWEEP_INTERVAL
@@ -217,6 +222,7 @@ impl Sentinel {
     fn schedule(&mut self, id: usize, next: Next) {
         match next {
             Next::Continue => _ = self.due.insert(id),
+            Next::Handshake => self.handshakes.push_back(id),
             Next::Wait => {}
             Next::Close => {
                 self.connections.remove(&id);
@@ -286,6 +292,13 @@ impl Sentinel {
         }
         let oldest = self.connections.iter().find_map(|(id, it)| it.is_stranger().then_some(*id));
         oldest.inspect(|id| self.schedule(*id, Next::Close)).is_some()
+    }
+
+    fn step_handshakes(&mut self, mut budget: HandshakeBudget, now: Timestamp) {
+        while let Some(id) = self.handshakes.pop_front_if(|_| budget.admits_step()) {
+            let next = self.connections.get_mut(&id).map_or(Next::Close, |it| it.step_handshake(now));
+            self.schedule(id, next);
+        }
     }
 
     fn step_connections(&mut self, now: Timestamp) {

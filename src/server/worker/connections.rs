@@ -9,7 +9,7 @@
 //! discards further input until the client closes, is silent, or has had enough time.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io::Write;
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -48,6 +48,8 @@ pub(super) struct Connections {
     pub(super) active: Vec<usize>,
     /// Connections with work for the next turn.
     pub(super) queued: Vec<usize>,
+    /// Connections that wait for a step of their TLS handshake.
+    pub(super) handshakes: VecDeque<ConnectionId>,
     /// Clients of the Unix socket whose socket has become full for the first time.
     pub(super) congested: Vec<usize>,
     #[expect(
@@ -83,6 +85,7 @@ impl Connections {
             slab: Slab::new(),
             active: Vec::new(),
             queued: Vec::new(),
+            handshakes: VecDeque::new(),
             congested: Vec::new(),
             spare_outputs: Vec::new(),
             users_version: 0,

@@ -102,6 +102,9 @@ impl Intake {
         }
         let seed = engine.shared.store.seed();
         if !connection.has_requests() && connection.readable {
+            if connection.stream.is_handshaking() {
+                return connections.defer_handshake(slot);
+            }
             let count = match connection.receive(space) {
                 Received::Bytes(count) => count,
                 Received::Failed(error) => return connections.close_failed(engine, slot, &error),

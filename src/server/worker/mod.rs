@@ -22,6 +22,7 @@ mod deferred;
 mod dispatch;
 mod execute;
 mod field_sweep;
+mod handshakes;
 mod housekeeping;
 mod intake;
 mod killing;
@@ -181,6 +182,9 @@ impl Worker {
             for acceptor in &mut self.acceptors {
                 acceptor.accept(&mut self.engine, &mut self.connections, self.poll.registry());
             }
+            if !self.connections.handshakes.is_empty() {
+                self.connections.step_handshakes(&self.engine);
+            }
             if self.engine.now >= self.housekeeping.next_at {
                 self.run_housekeeping();
             }
@@ -206,7 +210,7 @@ impl Worker {
     fn idle_for(&self) -> Duration {
         let mailbox = &self.engine.shared.mailboxes[self.index];
         let unfinished = !self.connections.queued.is_empty() || !self.unfinished.is_empty();
-        let unfinished = unfinished || self.queries.has_more();
+        let unfinished = unfinished || self.queries.has_more() || !self.connections.handshakes.is_empty();
         if unfinished || self.acceptors.iter().any(|acceptor| acceptor.accepting) || !mailbox.is_empty() {
             return Duration::ZERO;
         }

@@ -64,6 +64,12 @@ impl Wire {
         self.stream.principal()
     }
 
+    /// Whether the next read is a step of a TLS handshake.
+    #[inline]
+    pub(crate) fn has_handshake_step(&self) -> bool {
+        self.stream.is_handshaking() && self.readable
+    }
+
     /// Returns the socket, if no unprocessed bytes were read from it.
     pub(crate) fn into_stream(self) -> Option<Stream> {
         (self.incoming.unused_bytes() == 0 && self.outgoing.waiting_bytes() == 0).then_some(self.stream)

@@ -156,6 +156,11 @@ impl InboundLink {
         self.since
     }
 
+    #[inline]
+    pub(crate) fn has_handshake_step(&self) -> bool {
+        !self.welcomed && self.wire.has_handshake_step()
+    }
+
     /// Charges its buffers to the `total` of all links, in place of what they took before.
     #[inline]
     pub(crate) fn charge(&mut self, total: &mut usize) {

@@ -20,6 +20,7 @@ use crate::protocol::peer::{Heartbeat, encode_heartbeat};
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::process::spares_files;
 use crate::server::machine::sockets::{Event, Registry, TcpListener};
+use crate::server::net::handshakes::HandshakeBudget;
 use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
 use crate::server::net::stream::Stream;
 use crate::server::replication::coordinating::waiting::Destination;
@@ -175,8 +176,13 @@ impl InboundLinks {
         received: &mut InboundMessages,
     ) {
         let mut queued = std::mem::take(&mut self.queued);
+        let mut handshakes = HandshakeBudget::for_nodes();
         for slot in queued.drain(..) {
             let Some(inbound_link) = self.inbound_links.get_mut(slot) else { continue };
+            if inbound_link.has_handshake_step() && !handshakes.admits_step() {
+                self.queued.push(slot);
+                continue;
+            }
             inbound_link.queued = false;
             let (before, serial, mut said) = (inbound_link.node(), inbound_link.serial, Said::default());
             let attended = inbound_link.attend(host, &mut said, &mut self.replica_requests);
