@@ -1,7 +1,7 @@
 //! The thread that checks passwords and changes users, because hashing a password takes long.
 //!
 //! Invariant: it does one thing after another, so that guessing is slow and a change is made to the users that the one
-//! before has left. Each client gets one answer. Event loops never wait for it: if its queue is full, they refuse.
+//! before has left. Each client gets one answer. Event loops never wait for it: they refuse a change if many wait.
 //! A change is on disk before it takes effect, if the node has a directory.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -19,6 +19,7 @@ use crate::command::users::error::UserError;
 use crate::command::users::password::{PasswordHash, Salt};
 use crate::command::users::{DEFAULT_USER, User};
 use crate::config::topology::USERS_MAX;
+use crate::config::users::LOGIN_ANSWERS_MAX;
 use crate::message::topology::{TopologyChange, UserChange, UserRules};
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
@@ -65,10 +66,16 @@ impl UserThread {
         Ok(())
     }
 
-    /// Sends answers until a mailbox is full.
+    /// Sends answers until a mailbox is full, or the workers have many logins to answer.
     fn send(&mut self) {
-        while let Some((worker, message)) = self.unsent.pop_front() {
+        let under_way = &self.shared.users.login_answers;
+        while under_way.load(Ordering::Relaxed) < LOGIN_ANSWERS_MAX
+            && let Some((worker, message)) = self.unsent.pop_front()
+        {
+            let logins = usize::from(matches!(message, ToWorker::LoggedIn { .. }));
+            under_way.fetch_add(logins, Ordering::Relaxed);
             if let Err(message) = self.shared.mailboxes[worker].send(message) {
+                under_way.fetch_sub(logins, Ordering::Relaxed);
                 return self.unsent.push_front((worker, message));
             }
         }

@@ -8,7 +8,8 @@ use annulus::config::{Config, Password, WorkerCount};
 use annulus::message::{Refusal, Request};
 use annulus::protocol::preamble::{Preamble, encode_preamble};
 use annulus::server::RunningNode;
-use support::harness::{Client, Reply, StopOnDrop, frame, node, request, wait_until};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use support::harness::{Client, Process, Reply, StopOnDrop, frame, node, request, wait_until};
 
 /// A client of `node` that is logged in.
 fn client(node: &RunningNode, user: &str, password: &str) -> Client {
@@ -345,6 +346,23 @@ fn many_logins_at_once_all_succeed_and_hold_up_nobody() {
     let login = request(&["AUTH", "a", "secret"]);
     clients.iter_mut().for_each(|client| client.send(&login));
     wait_until("others are served", || admin.call(&["PING"]) == Reply::Simple("PONG".into()));
+    for client in &mut clients {
+        assert_eq!(client.reply(), Reply::ok());
+    }
+}
+
+#[test]
+fn no_login_of_a_wave_from_one_address_is_refused() {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    let node = Process::start(&[]);
+    let mut admin = Client::connect(node.address);
+    done(&mut admin, "ACL SETUSER a on >first >second >third >secret");
+    let mut clients: Vec<Client> = (0..2000).map(|_| Client::connect(node.address)).collect();
+    wait_until("all are accepted", || admin.info("connected_clients") > 2000);
+    node.signal(Signal::STOP);
+    clients.iter_mut().for_each(|client| client.send(&request(&["AUTH", "a", "secret"])));
+    node.signal(Signal::CONT);
     for client in &mut clients {
         assert_eq!(client.reply(), Reply::ok());
     }

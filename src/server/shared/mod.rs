@@ -16,6 +16,7 @@ pub(crate) mod kept_settings;
 pub(crate) mod key_order;
 pub(crate) mod key_samples;
 pub(crate) mod kills;
+mod login_queue;
 pub(crate) mod messages;
 pub(crate) mod mirror;
 pub(crate) mod monitors;

@@ -6,8 +6,8 @@
 //! user, or the time of a refusal would tell which users exist.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
@@ -25,12 +25,10 @@ use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::threads::{self, Thread};
 use crate::server::net::link::{LimitedLog, client_name};
-use crate::server::session::password::{Account, PasswordKey, source};
+use crate::server::session::password::{Account, PasswordKey};
+use crate::server::shared::login_queue::LoginQueue;
 use crate::server::shared::messages::Requester;
 use crate::types::{Timestamp, WallTime};
-
-/// Maximum number of logins of all addresses that wait for the thread that hashes passwords.
-const LOGINS_WAITING_MAX: usize = 4 * WAITING_MAX;
 
 /// All users at one moment.
 pub(crate) struct Users {
@@ -169,10 +167,7 @@ pub(crate) enum UserTask {
 struct Tasks {
     is_stopped: bool,
     changes: VecDeque<UserTask>,
-    /// The logins of each address, and the addresses in the order of their turns.
-    logins: VecDeque<(IpAddr, VecDeque<UserTask>)>,
-    /// Number of all logins.
-    login_count: usize,
+    logins: LoginQueue,
 }
 
 impl Tasks {
@@ -185,21 +180,6 @@ impl Tasks {
         has_room
     }
 
-    /// Adds a login; returns `false` if too many wait.
-    fn add_login(&mut self, origin: IpAddr, login: UserTask) -> bool {
-        let place = self.logins.iter().position(|(of, _)| *of == origin);
-        let same = place.map_or(0, |place| self.logins[place].1.len());
-        if self.login_count >= LOGINS_WAITING_MAX || same >= WAITING_MAX {
-            return false;
-        }
-        match place {
-            Some(place) => self.logins[place].1.push_back(login),
-            None => self.logins.push_back((origin, [login].into())),
-        }
-        self.login_count += 1;
-        true
-    }
-
     /// Removes the next task: a change, or a login of the next address.
     fn next(&mut self) -> Option<UserTask> {
         if self.is_stopped {
@@ -208,13 +188,7 @@ impl Tasks {
         if let Some(change) = self.changes.pop_front() {
             return Some(change);
         }
-        let (origin, mut logins) = self.logins.pop_front()?;
-        let login = logins.pop_front();
-        self.login_count -= 1;
-        if !logins.is_empty() {
-            self.logins.push_back((origin, logins));
-        }
-        login
+        self.logins.pop().map(|(login, requester)| UserTask::Login(login, requester))
     }
 }
 
@@ -286,6 +260,8 @@ pub(crate) struct UserRegistry {
     pub(crate) are_stored: bool,
     pub(crate) key: PasswordKey,
     tasks: Mutex<Tasks>,
+    /// The number of answers to logins that are in the mailboxes of the workers.
+    pub(crate) login_answers: AtomicUsize,
     /// The thread that hashes passwords.
     thread: OnceLock<Thread>,
     records: Mutex<Records>,
@@ -300,6 +276,7 @@ impl UserRegistry {
             are_stored,
             key: PasswordKey::new(),
             tasks: Mutex::default(),
+            login_answers: AtomicUsize::new(0),
             thread: OnceLock::new(),
             records: Mutex::default(),
         }
@@ -347,11 +324,14 @@ impl UserRegistry {
         true
     }
 
-    /// Queues a task; returns `false` if too many wait.
+    /// Queues a task; returns `false` for a change if too many wait.
     pub(crate) fn send(&self, task: UserTask) -> bool {
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_added = match &task {
-            UserTask::Login(login, _) => tasks.add_login(source(login.peer), task),
+        let is_added = match task {
+            UserTask::Login(login, requester) => {
+                tasks.logins.push(login, requester);
+                true
+            }
             UserTask::Change(..) => tasks.add_change(task),
             UserTask::Stop => {
                 tasks.is_stopped = true;
@@ -363,21 +343,9 @@ impl UserRegistry {
         is_added
     }
 
-    /// Drops the logins of clients that have left, before they can displace others; returns their number.
+    /// Drops the logins of clients that have left, if there may be many; returns their number.
     pub(crate) fn drop_abandoned_logins(&self) -> usize {
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = tasks.login_count;
-        // The other half is for what other workers add meanwhile.
-        if before >= WAITING_MAX / 2 {
-            tasks.logins.retain_mut(|(_, logins)| {
-                logins.retain(
-                    |task| matches!(task, UserTask::Login(login, _) if login.client.strong_count() > 0),
-                );
-                !logins.is_empty()
-            });
-            tasks.login_count = tasks.logins.iter().map(|(_, logins)| logins.len()).sum();
-        }
-        before - tasks.login_count
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).logins.drop_abandoned()
     }
 
     /// Waits for the next task, but no longer than `timeout`.
@@ -536,6 +504,7 @@ impl AuditLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::users::LOGINS_SWEPT_MIN;
     use crate::message::topology::UserRules;
     use crate::server::session::ConnectionId;
 
@@ -610,26 +579,22 @@ mod tests {
         };
         // However many names and ports the guesses have.
         let guess = |number: usize| login(&number.to_string(), &format!("10.0.0.1:{}", number + 1), 1);
-        assert_eq!(
-            (0..LOGINS_WAITING_MAX).filter(|number| registry.send(guess(*number))).count(),
-            WAITING_MAX
-        );
-        assert!(!registry.send(login("default", "10.0.0.1:1", 2)), "a user that exists is treated alike");
+        assert!((0..10_000).all(|number| registry.send(guess(number))));
+        assert!(registry.send(login("default", "10.0.0.1:1", 2)), "a user that exists is treated alike");
         assert!(registry.send(login("a", "10.0.0.2:1", 3)));
         let actor = Actor { user: DEFAULT_USER.into(), peer: None };
         let change = UserCommand::Delete { names: Vec::new() };
         assert!(registry.send(UserTask::Change(change, requester(4), actor)));
         assert_eq!([next(), next(), next(), next(), next()], [4, 1, 3, 1, 1].map(Some));
         while next().is_some() {}
-        assert!(registry.send(guess(0)), "there is room again");
         // Only one of these clients is still connected.
         let (client, mut awaited) = (Arc::new(()), login("a", "10.0.0.1:1", 5));
         if let UserTask::Login(login, _) = &mut awaited {
             login.client = Arc::downgrade(&client);
         }
         assert!(registry.send(awaited) && registry.send(login("a", "10.0.0.2:1", 6)));
-        while registry.send(guess(0)) {}
-        assert_eq!(registry.drop_abandoned_logins(), WAITING_MAX);
+        assert!((1..LOGINS_SWEPT_MIN).all(|number| registry.send(guess(number))));
+        assert_eq!(registry.drop_abandoned_logins(), LOGINS_SWEPT_MIN);
         assert!(registry.send(guess(0)));
         assert_eq!([next(), next(), next()], [Some(5), Some(1), None]);
     }

@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -190,19 +191,18 @@ impl Queries {
                 if let Some(connection) = connections.slab.client_mut(client) {
                     login.client = connection.session.readiness.log_in();
                 }
-                let dialect = dialect_of(&login.reply);
-                let task = |to| UserTask::Login(login, to);
                 engine.recorder.totals.wrong_passwords += engine.shared.users.drop_abandoned_logins() as u64;
-                if !self.ask_users(engine, requester, dialect, task) {
-                    engine.recorder.totals.wrong_passwords += 1;
-                }
+                engine.shared.users.send(UserTask::Login(login, requester));
             }
             Pause::ChangeUsers(change) => {
                 let (actor, dialect) = (actor(connections), Dialect::Resp(RespVersion::Two));
                 let audited = Changes::of_users(&change, actor.clone());
-                let task = |to| UserTask::Change(change, to, actor);
-                if self.ask_users(engine, requester, dialect, task) {
+                if engine.shared.users.send(UserTask::Change(change, requester, actor)) {
                     self.changes.expect(requester, audited);
+                } else {
+                    let error = CommandError::ControlOverloaded;
+                    engine.recorder.error(ErrorKind::Overloaded, None);
+                    self.denied.push(Denied { at: engine.now, client, dialect, error });
                 }
             }
             Pause::Channels(query) => connections.channels.ask(engine, client, query),
@@ -227,23 +227,6 @@ impl Queries {
         }
     }
 
-    /// Gives a task to the thread for users; returns `false`, and refuses it, if too many wait.
-    fn ask_users(
-        &mut self,
-        engine: &mut Engine,
-        requester @ Requester { client, .. }: Requester,
-        dialect: Dialect,
-        task: impl FnOnce(Requester) -> UserTask,
-    ) -> bool {
-        let is_queued = engine.shared.users.send(task(requester));
-        if !is_queued {
-            let error = CommandError::ControlOverloaded;
-            engine.recorder.error(ErrorKind::Overloaded, None);
-            self.denied.push(Denied { at: engine.now, client, dialect, error });
-        }
-        is_queued
-    }
-
     /// Replies to a login whose password was checked.
     pub(super) fn finish_login(
         &mut self,
@@ -253,6 +236,7 @@ impl Queries {
         requester: Requester,
         outcome: Result<Arc<Account>, Timestamp>,
     ) {
+        engine.shared.users.login_answers.fetch_sub(1, Ordering::Relaxed);
         let (client, dialect) = (requester.client, dialect_of(&login.reply));
         let account = match outcome {
             Ok(account) => account,
@@ -269,7 +253,7 @@ impl Queries {
         let account = current.get(&login.user).filter(|current| Arc::ptr_eq(current, &account));
         let Some(account) = account else {
             // The user has changed since, and perhaps its passwords: they are checked again.
-            self.ask_users(engine, requester, dialect, |to| UserTask::Login(login, to));
+            engine.shared.users.send(UserTask::Login(login, requester));
             return;
         };
         connections.end_pause(engine, client, |engine, session, output| {
