@@ -403,6 +403,10 @@ pub enum SeededBug {
     MissedUserNotDeleted,
     /// Passwords that a starting node did not know yet go on barring their address.
     NewPasswordsBarAddress,
+    /// The link to a vanished process stays in use although its node has returned.
+    LinkToVanishedProcessKept,
+    /// The link to a live process is given up as soon as a second process of its node connects.
+    SecondProcessTakesLink,
     /// A key that was absent twice counts as unchanged.
     AbsencesAreAlike,
     /// The result of a large change is used although the key has changed while a helper evaluated it.

@@ -54,8 +54,11 @@ impl Lines {
     pub(super) fn adopt(&mut self, addresses: &BTreeMap<NodeNumber, SocketAddr>) {
         let logged = std::mem::replace(&mut self.logged, addresses.clone());
         self.links.retain(|node, link| {
-            let address = addresses.get(node);
-            address.is_some() && (address == logged.get(node) || address == Some(&link.current_address()))
+            let Some(&address) = addresses.get(node) else { return false };
+            let is_there = link.is_up() && link.current_address() == address;
+            // No attempt waits any longer for an address that the node has left.
+            link.address = address;
+            logged.get(node) == Some(&address) || is_there
         });
         for (&node, &address) in addresses {
             let token = Token(LINKS + usize::from(node.0));
@@ -154,6 +157,18 @@ impl Lines {
     /// Ends the pause before the next attempt: the node may be back.
     pub(super) fn try_now(&mut self, node: NodeNumber) {
         self.links.get_mut(&node).into_iter().for_each(Link::try_now);
+    }
+
+    /// Closes the link to a node, if it is up, because the process at its end is gone.
+    pub(super) fn give_up(&mut self, node: NodeNumber, now: Timestamp) {
+        if let Some(link) = self.links.get_mut(&node).filter(|link| link.is_up()) {
+            self.changes.push((node, link.lose(now, &LinkError::Superseded)));
+        }
+    }
+
+    /// Has the link to a node closed unless something arrives on it in time.
+    pub(super) fn expect_answer(&mut self, node: NodeNumber, now: Timestamp) {
+        self.links.get_mut(&node).into_iter().for_each(|link| link.expect_answer(now));
     }
 
     /// Whether a message can be sent to the node.

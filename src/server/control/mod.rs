@@ -34,6 +34,7 @@ mod removal;
 mod reports;
 mod seeds;
 mod start;
+mod successors;
 mod survivor;
 mod transfers;
 mod unowned_cells;
@@ -86,6 +87,7 @@ use removal::Removal;
 pub(crate) use reports::OldValues;
 use reports::{Reports, note_revoked};
 use seeds::{SEEDS, Seeds};
+use successors::Successors;
 use survivor::Stopped;
 use transfers::Transfers;
 use unowned_cells::UnownedCells;
@@ -105,6 +107,7 @@ pub(crate) struct Control {
     admission: Admission,
     joining_processes: JoiningProcesses,
     seeds: Seeds,
+    successors: Successors,
     clocks: Clocks,
     inspection: Inspection,
     clock_bound: ClockBound,
@@ -147,6 +150,7 @@ impl Control {
             admission: Admission::new(join_request, clock.now()),
             joining_processes: JoiningProcesses::new(clock.now()),
             seeds: Seeds::new(join),
+            successors: Successors::default(),
             clocks: Clocks::default(),
             inspection: Inspection::default(),
             clock_bound,
@@ -194,6 +198,7 @@ impl Control {
             if now >= self.core.log.next_timeout() {
                 self.core.act(|log, out| log.handle_timeout(now, out))?;
             }
+            self.successors.attend(&mut self.core, now);
             self.gossip.attend(&mut self.core, now)?;
             self.reach.attend(&mut self.core, now);
             self.joining_processes.attend(now, self.poll.registry(), &self.core);
@@ -276,6 +281,7 @@ impl Control {
                     let (lines, registry) = (&mut self.core.lines, self.poll.registry());
                     let own = lines.addresses();
                     if lines.inbound_links.welcome(now, &cluster, registry, stream, &theirs, &own) {
+                        self.successors.handle_caller(lines, &theirs, &addresses);
                         addresses.into_iter().for_each(|address| lines.learn(address));
                         // A node that can connect to this one can probably be reached too.
                         lines.try_now(theirs.node);

@@ -93,6 +93,8 @@ pub(crate) enum LinkError {
     NoHandshake,
     #[error("it did not answer for {} s", SILENCE_MAX.as_secs())]
     Silent,
+    #[error("its process is gone, and another process of the node has connected")]
+    Superseded,
     #[error("a message was not received completely in time, or the answers were not read")]
     Slow,
     #[error(
@@ -178,6 +180,13 @@ impl Link {
     #[inline]
     pub(crate) fn is_silent_for(&self, now: Timestamp, longest: Duration) -> bool {
         matches!(&self.state, State::Up { liveness, .. } if liveness.is_silent_for(now, longest))
+    }
+
+    /// Counts the other end's silence from now on, until something arrives.
+    pub(crate) fn expect_answer(&mut self, now: Timestamp) {
+        if let State::Up { liveness, .. } = &mut self.state {
+            liveness.expect(now);
+        }
     }
 
     /// Leaves a pause of this thread out of the other end's silence.

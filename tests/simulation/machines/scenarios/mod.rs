@@ -1,5 +1,6 @@
 //! What happens to simulated clusters of whole nodes, and what must hold then.
 
+mod addresses;
 mod all_keys;
 mod blocking;
 mod cache;
