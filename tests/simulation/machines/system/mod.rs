@@ -45,6 +45,8 @@ pub(crate) struct Machine {
     pub(crate) preemption_odds: u32,
     /// The work between two readings of its clock takes so much longer. A script reads it every 1,000 instructions.
     pub(crate) work_time: Duration,
+    /// A thread works so long on each byte that it reads from a socket or writes to one, and keeps its locks meanwhile.
+    pub(crate) byte_time: Duration,
     pub(crate) clock_error_ms: i64,
     /// From this time on, its clocks run faster by so many thousandths. It is set only once.
     pub(crate) drift: (Duration, i64),
@@ -166,6 +168,11 @@ impl System {
         }
     }
 
+    fn work_on(&self, bytes: usize) {
+        let byte_time = self.state.borrow().machines[self.machine()].byte_time;
+        self.sleep(byte_time * bytes as u32);
+    }
+
     fn with_disk<R>(&self, act: impl FnOnce(&mut Disk) -> R) -> R {
         act(&mut self.state.borrow_mut().machines[self.machine()].disk)
     }
@@ -271,11 +278,13 @@ impl Kernel for System {
     fn read(&self, socket: Handle, room: usize, take: &mut dyn FnMut(&[u8])) -> io::Result<usize> {
         self.preempt();
         self.call_socket(socket, |network, _| network.read(socket, room, take))
+            .inspect(|bytes| self.work_on(*bytes))
     }
 
     fn write(&self, socket: Handle, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         self.preempt();
         self.call_socket(socket, |network, around| network.write(socket, parts, around))
+            .inspect(|bytes| self.work_on(*bytes))
     }
 
     fn shut_down(&self, socket: Handle) {

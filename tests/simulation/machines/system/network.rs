@@ -21,6 +21,9 @@ const UNCONFIRMED_MAX: Duration = Duration::from_secs(25);
 /// The length of [`Way::opening`].
 const OPENING_BYTES: usize = 64;
 
+/// On a way with a bandwidth, so many bytes arrive at a time.
+const PACKET_BYTES: usize = 16 << 10;
+
 /// The address of a port of a machine.
 pub(crate) fn address_of(machine: MachineId, port: u16) -> SocketAddr {
     ([192, 0, 2, machine as u8 + 1], port).into()
@@ -132,6 +135,11 @@ pub(crate) struct Network {
     pub(crate) delay_max: [Duration; OUTSIDE + 1],
     /// What a segment between two nodes takes besides.
     pub(crate) distance: Duration,
+    /// The bandwidth of the way from a node to each other node; 0 for no limit. The connections of a way share one
+    /// queue, which only `window_bytes` bounds.
+    pub(crate) bytes_per_second: [u64; OUTSIDE + 1],
+    /// When the queue of each way is empty.
+    queued_until: [[Duration; OUTSIDE + 1]; OUTSIDE + 1],
     /// A hash of the beginning of everything that was sent, and of its time.
     pub(crate) digest: u64,
     pub(crate) filter: Option<Filter>,
@@ -151,6 +159,8 @@ impl Network {
             cuts: Default::default(),
             delay_max: [Duration::from_micros(300); OUTSIDE + 1],
             distance: Duration::ZERO,
+            bytes_per_second: Default::default(),
+            queued_until: Default::default(),
             digest: 0,
             filter: None,
             gate: None,
@@ -355,7 +365,13 @@ impl Network {
         // Now and then a message arrives in two parts.
         let rest = bytes.split_off(if fastrand::u8(..16) == 0 { fastrand::usize(1..=count) } else { count });
         for bytes in [bytes, rest].into_iter().filter(|bytes| !bytes.is_empty()) {
-            self.send(socket, Segment::Bytes(bytes), around);
+            if self.bytes_per_second[self.sockets[socket].machine] == 0 {
+                self.send(socket, Segment::Bytes(bytes), around);
+            } else {
+                bytes
+                    .chunks(PACKET_BYTES)
+                    .for_each(|it| self.send(socket, Segment::Bytes(it.into()), around));
+            }
         }
         Ok(count)
     }
@@ -450,7 +466,14 @@ impl Network {
         let own = &mut self.sockets[socket];
         let delay_ns = fastrand::u64(20_000..=self.delay_max[own.machine].as_nanos() as u64);
         let is_far = own.machine != OUTSIDE && own.address.is_some_and(|to| machine_of(to) != OUTSIDE);
-        let due = around.agenda.now + Duration::from_nanos(delay_ns) + self.distance * u32::from(is_far);
+        let (mut leaves_at, rate) = (around.agenda.now, self.bytes_per_second[own.machine]);
+        if let (Segment::Bytes(bytes), Some(to)) = (&segment, own.address.filter(|_| is_far && rate > 0)) {
+            let queued_until = &mut self.queued_until[own.machine][machine_of(to)];
+            leaves_at = leaves_at.max(*queued_until)
+                + Duration::from_nanos(bytes.len() as u64 * 1_000_000_000 / rate);
+            *queued_until = leaves_at;
+        }
+        let due = leaves_at + Duration::from_nanos(delay_ns) + self.distance * u32::from(is_far);
         if own.sent.is_empty() {
             around.agenda.plan(due, Due::Segments(socket));
         }
