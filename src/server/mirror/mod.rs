@@ -10,6 +10,7 @@
 //! ```
 
 mod callers;
+mod dialing;
 mod feed;
 mod following;
 mod history;
