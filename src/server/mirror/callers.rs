@@ -4,6 +4,7 @@
 //! pass a client on.
 
 use std::io;
+use std::time::Duration;
 
 use mio::{Interest, Token};
 use slab::Slab;
@@ -28,6 +29,9 @@ pub(super) const LISTENERS: usize = 1 << 32;
 /// The first byte of a TLS connection (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 
+/// After so much work on handshakes, the streams get their turn.
+const TURN_MAX: Duration = Duration::from_millis(10);
+
 /// The name of the other end in log lines.
 const PEER: &str = "another node";
 
@@ -42,6 +46,8 @@ pub(super) struct Callers {
     /// Whether the kernel may have connections to accept.
     accepting: bool,
     waiting: Slab<(Wire, Timestamp)>,
+    /// The slot before which the last turn has ended, if its time was over.
+    resumes_at: Option<usize>,
     limited_log: LimitedLog,
 }
 
@@ -50,7 +56,13 @@ impl Callers {
         for listener in &mut listeners {
             registry.register(listener, Token(LISTENERS), Interest::READABLE)?;
         }
-        Ok(Self { listeners, accepting: true, waiting: Slab::new(), limited_log: LimitedLog::default() })
+        Ok(Self {
+            listeners,
+            accepting: true,
+            waiting: Slab::new(),
+            resumes_at: None,
+            limited_log: LimitedLog::default(),
+        })
     }
 
     pub(super) fn note(&mut self, event: &Event) {
@@ -64,6 +76,11 @@ impl Callers {
         self.accepting || !self.waiting.is_empty()
     }
 
+    /// Whether it must be attended to again without an event.
+    pub(super) const fn is_behind(&self) -> bool {
+        self.resumes_at.is_some()
+    }
+
     /// Passes control links to the control thread, and returns the other connections that have become usable.
     pub(super) fn attend(&mut self, now: Timestamp, registry: &Registry, host: &Host) -> Vec<Welcomed> {
         let cluster = &*host.cluster;
@@ -71,8 +88,14 @@ impl Callers {
             (0..self.listeners.len()).for_each(|index| self.accept(index, now, registry, cluster));
         }
         let mut welcomed = Vec::new();
-        for slot in 0..if self.waiting.is_empty() { 0 } else { self.waiting.capacity() } {
+        let first = self.resumes_at.take().unwrap_or(0);
+        let slots = if self.waiting.is_empty() { 0 } else { self.waiting.capacity() };
+        for slot in (first..slots).chain(0..first) {
             let Some((wire, since)) = self.waiting.get_mut(slot) else { continue };
+            if slot != first && host.clock.now() > now.after(TURN_MAX) {
+                self.resumes_at = Some(slot);
+                break;
+            }
             let peer = wire.peer();
             let outcome = match introduction(wire, host) {
                 Ok(None) if now <= since.after(HANDSHAKE_TIMEOUT) => continue,

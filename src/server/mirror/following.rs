@@ -69,7 +69,7 @@ impl Following {
         });
         match &self.stream {
             None => self.dialing.due_at.min(doubts_at),
-            Some((end, _)) if end.is_readable() && !is_disk_behind(host) => now,
+            Some((end, _)) if end.owes_flush() || end.is_readable() && !is_disk_behind(host) => now,
             Some(_) => doubts_at,
         }
     }

@@ -79,9 +79,16 @@ impl Leading {
 
     /// When it must be attended to without an event.
     pub(super) fn due_at(&self, now: Timestamp) -> Timestamp {
+        if self.owes_flush() {
+            return now;
+        }
         let opens_at = self.begun_at.map_or(self.chosen_at.after(LEASE_WAIT), |_| Timestamp(u64::MAX));
         let feeds = self.feeds.iter().filter_map(Feed::pause).map(|pause| now.after(pause));
         feeds.chain(self.pacing.flush_at()).fold(opens_at.min(self.beat.sent.after(BEAT_INTERVAL)), Ord::min)
+    }
+
+    fn owes_flush(&self) -> bool {
+        self.feeds.iter().any(|feed| feed.end.owes_flush())
     }
 
     /// Whether no majority has answered for so long that clients should look elsewhere.
@@ -249,6 +256,9 @@ impl Leading {
     pub(super) fn send(&mut self, host: &Host, history: &mut History) {
         let audience = if self.pacing.flush_at().is_some() { Audience::Prompt } else { Audience::All };
         self.send_to(host, history, audience);
+        if self.owes_flush() {
+            host.mirror().wake();
+        }
     }
 
     fn send_to(&mut self, host: &Host, history: &mut History, audience: Audience) {
@@ -263,7 +273,9 @@ impl Leading {
             self.pacing.note_made(history.position().number, now);
         }
         let is_for_all = audience == Audience::All || host.mirror().awaits_all();
-        self.each_feed(|feed| if is_for_all || feed.is_prompt { feed.send(history) } else { Ok(()) });
+        self.each_feed(|feed| {
+            if is_for_all || feed.is_prompt || feed.end.owes_flush() { feed.send(history) } else { Ok(()) }
+        });
         if has_cut {
             host.wake_saver();
             self.commit(host, history);

@@ -1,7 +1,7 @@
 //! One end of the stream between a primary and a follower: a socket, and the messages in its buffers.
 //!
 //! Invariant: messages leave in the order in which they were queued, and a long one is not copied for that. A read
-//! takes a bounded number of bytes, and the buffer grows only with bytes that have arrived.
+//! and a flush take a bounded number of bytes, and the buffer grows only in proportion to bytes that have arrived.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
@@ -20,6 +20,15 @@ const READ_BYTES: usize = 256 << 10;
 /// Maximum number of messages in one write.
 const SLICES_MAX: usize = 64;
 
+/// Maximum number of bytes in one write. TLS encrypts all that it is given, whatever the socket takes.
+const WRITE_BYTES_MAX: usize = 256 << 10;
+
+/// A flush ends after so many bytes, so that a fast follower does not keep the others waiting.
+const FLUSH_BYTES_MAX: usize = 2 << 20;
+
+/// The factor by which the buffer grows for a long message.
+const GROWTH: usize = 8;
+
 pub(super) struct StreamEnd {
     stream: Stream,
     token: Token,
@@ -33,6 +42,8 @@ pub(super) struct StreamEnd {
     queued_bytes: usize,
     /// Whether the socket has refused bytes, so that an event will follow.
     is_congested: bool,
+    /// Whether the last flush has ended at its bound, so that no event will follow.
+    owes_flush: bool,
 }
 
 impl StreamEnd {
@@ -48,6 +59,7 @@ impl StreamEnd {
             output: VecDeque::new(),
             queued_bytes: 0,
             is_congested: false,
+            owes_flush: false,
         })
     }
 
@@ -62,6 +74,10 @@ impl StreamEnd {
 
     pub(super) const fn is_readable(&self) -> bool {
         self.readable
+    }
+
+    pub(super) const fn owes_flush(&self) -> bool {
+        self.owes_flush
     }
 
     pub(super) const fn queued_bytes(&self) -> usize {
@@ -84,7 +100,11 @@ impl StreamEnd {
         if self.input.len() < READ_BYTES {
             self.input.shrink_to(4 * READ_BYTES);
         }
-        self.input.reserve(READ_BYTES);
+        let arrived = self.input.len();
+        if self.input.capacity() - arrived < READ_BYTES {
+            self.input
+                .reserve_exact(next_capacity(arrived, streamed_bytes(&self.input).unwrap_or(0)) - arrived);
+        }
         match self.stream.receive(&mut self.input) {
             Ok(Read { bytes: 0, .. }) => Err(ErrorKind::UnexpectedEof.into()),
             Ok(Read { is_full, .. }) => {
@@ -116,15 +136,16 @@ impl StreamEnd {
         self.queue_frame(encode_streamed(head, parts).into());
     }
 
-    /// Writes until nothing is left or the socket is full.
+    /// Writes until nothing is left, the socket is full, or a further flush [is owed](Self::owes_flush).
     ///
     /// # Errors
     /// An I/O error.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        while !self.output.is_empty() && !self.is_congested {
+        let left_bytes = self.queued_bytes.saturating_sub(FLUSH_BYTES_MAX);
+        while self.queued_bytes > left_bytes && !self.is_congested {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-            slices.iter_mut().zip(&self.output).for_each(|(slice, frame)| *slice = IoSlice::new(frame));
-            match self.stream.write_vectored(&slices[..self.output.len().min(SLICES_MAX)]) {
+            let count = fill_slices(&mut slices, &self.output);
+            match self.stream.write_vectored(&slices[..count]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(written) => self.advance(written),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_congested = true,
@@ -132,6 +153,7 @@ impl StreamEnd {
                 Err(error) => return Err(error),
             }
         }
+        self.owes_flush = self.queued_bytes > 0 && !self.is_congested;
         if self.stream.unsent_bytes() > 0 { self.stream.flush() } else { Ok(()) }
     }
 
@@ -142,4 +164,44 @@ impl StreamEnd {
         }
         self.output.front_mut().into_iter().for_each(|frame| frame.advance(written));
     }
+}
+
+/// Puts the bytes of the next write into `slices`; returns how many of them it has used.
+fn fill_slices<'o>(slices: &mut [IoSlice<'o>], output: &'o VecDeque<Bytes>) -> usize {
+    let (mut count, mut room) = (0, WRITE_BYTES_MAX);
+    while room > 0 && count < slices.len().min(output.len()) {
+        let part = &output[count][..output[count].len().min(room)];
+        slices[count] = IoSlice::new(part);
+        (count, room) = (count + 1, room - part.len());
+    }
+    count
+}
+
+/// The size of a buffer for a message of which some bytes have `arrived`. The sizes are counted down from the
+/// `declared` length, so that the last move is a small part of the message, and no room is left over.
+fn next_capacity(arrived: usize, declared: usize) -> usize {
+    let (least, mut bytes) = (arrived.max(READ_BYTES), declared);
+    while bytes / GROWTH > least {
+        bytes /= GROWTH;
+    }
+    bytes.max(least) + READ_BYTES
+}
+
+#[test]
+fn a_write_takes_a_bounded_part_of_a_long_message() {
+    let output = [10, 4 * WRITE_BYTES_MAX, 10].map(|bytes| Bytes::from(vec![0; bytes])).into();
+    let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+    assert_eq!(fill_slices(&mut slices, &output), 2);
+    assert_eq!([slices[0].len(), slices[1].len()], [10, WRITE_BYTES_MAX - 10]);
+}
+
+#[test]
+fn little_of_a_long_message_is_moved_and_its_declared_length_is_not_allocated() {
+    let (declared, mut arrived, mut moved) = (500 << 20, 8, 0);
+    while arrived < declared {
+        moved += arrived;
+        arrived = next_capacity(arrived, declared) - READ_BYTES + 1;
+    }
+    assert!(moved < declared / 6 && arrived == declared + 1, "{moved} {arrived}");
+    assert!(next_capacity(8, usize::MAX) <= (GROWTH + 2) * READ_BYTES);
 }

@@ -90,10 +90,12 @@ impl Mirroring {
                 result => result?,
             }
             host.mirror().take_woken();
-            let mut member = threads::lock(&self.member);
-            for event in &events {
-                if event.token().0 >= LISTENERS { callers.note(event) } else { member.note(event) }
-            }
+            let events_of = |of_callers| {
+                (&events).into_iter().filter(move |it| (it.token().0 >= LISTENERS) == of_callers)
+            };
+            events_of(true).for_each(|event| callers.note(event));
+            let mut feeds = Vec::new();
+            // Workers can send their groups during handshakes.
             if callers.has_work() {
                 let now = host.clock.now();
                 for Welcomed { stream, theirs } in callers.attend(now, poll.registry(), host) {
@@ -101,13 +103,20 @@ impl Mirroring {
                     if matches!(theirs.purpose, Purpose::Pass | Purpose::Trunk) {
                         placing::give_to_worker(&host.shared, stream, &theirs);
                     } else if let Ok(end) = StreamEnd::new(stream, poll.registry(), token) {
-                        member.add(Feed::new(&theirs, end, now));
+                        feeds.push(Feed::new(&theirs, end, now));
                     }
                 }
             }
+            let mut member = threads::lock(&self.member);
+            events_of(false).for_each(|event| member.note(event));
+            feeds.into_iter().for_each(|feed| member.add(feed));
             let due_at = member.attend(host, poll.registry());
             drop(member);
-            idle = Duration::from_nanos(due_at.nanos_since(host.clock.now()));
+            idle = Duration::from_nanos(if callers.is_behind() {
+                0
+            } else {
+                due_at.nanos_since(host.clock.now())
+            });
         }
         Ok(())
     }
