@@ -30,7 +30,7 @@ use super::target::Target;
 use super::values::in_words;
 use crate::cluster::placement::Placement;
 use crate::message::description::{Cluster, ClusterNode};
-use crate::message::settings::{ARGUMENT_HELP, CLUSTER_ROWS, ClusterRow};
+use crate::message::settings::{ARGUMENT_HELP, ClusterRow};
 
 use changes::RingOptions;
 use operator::Operator;
@@ -312,12 +312,17 @@ impl ClusterCommand {
 }
 
 fn print_settings(target: &Target) -> Result<ExitCode, CliError> {
-    let Cluster { settings, mirror, .. } = describe(target)?;
-    let rows = CLUSTER_ROWS.iter().filter(|it| mirror.is_none() || it.row.name != "replication-factor");
-    let line = |ClusterRow { row, get, .. }: &ClusterRow| {
-        format!("{} {}", row.name, in_words(get(&settings), row.unit))
-    };
-    print(target.json, &settings, || rows.map(line).collect::<Vec<_>>().join("\n"))
+    let cluster = describe(target)?;
+    let (mut json, mut lines) = (serde_json::json!(cluster.settings), Vec::new());
+    for (it @ ClusterRow { row, .. }, number) in target.settings_of(&cluster) {
+        if it.described_in(&cluster.settings).is_none() {
+            json[row.name.replace('-', "_")] = number.into();
+        }
+        if cluster.mirror.is_none() || row.name != "replication-factor" {
+            lines.push(format!("{} {}", row.name, in_words(number, row.unit)));
+        }
+    }
+    print(target.json, &json, || lines.join("\n"))
 }
 
 /// Takes nodes out of the cluster with the subcommand `verb`.

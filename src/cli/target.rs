@@ -16,6 +16,8 @@ use crate::client::{Client, ClientOptions, ClusterClient, CommandClient, Error};
 use crate::command::users::DEFAULT_USER;
 use crate::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
 use crate::message::address::Address;
+use crate::message::description::Cluster;
+use crate::message::settings::{CLUSTER_ROWS, ClusterRow};
 use crate::protocol::FrameLimits;
 use crate::tls::TlsOptions;
 pub(super) use address::GivenAddress;
@@ -107,6 +109,16 @@ fn common<T: PartialEq>(what: &str, mut values: impl Iterator<Item = T>) -> Resu
 }
 
 impl Target {
+    /// The settings of the target's cluster. One that its description lacks is left out unless CONFIG GET tells it.
+    pub(super) fn settings_of(&self, cluster: &Cluster) -> Vec<(&'static ClusterRow, i64)> {
+        let ask = |name: &str| {
+            self.commands().ok()?.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.item(1).parse()
+        };
+        let rows = CLUSTER_ROWS.iter().filter(|it| cluster.mirror.is_some() || !it.is_for_mirrors_only());
+        rows.filter_map(|it| Some((it, it.described_in(&cluster.settings).or_else(|| ask(it.redis_name))?)))
+            .collect()
+    }
+
     /// The options of the client. Its limits allow the longest value that any node can have.
     pub(super) fn options(&self) -> Result<ClientOptions, CliError> {
         let targets = self.targets()?;

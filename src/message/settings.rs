@@ -3,6 +3,7 @@
 //! Invariant: flags, CONFIG, `annulus cluster settings`, the description of a cluster and the encoding of a topology
 //! follow from these rows, and a topology has no value outside their bounds.
 
+mod described;
 mod redis_mode;
 pub(crate) mod row;
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::notification::EventClasses;
 use crate::types::{Durability, Level};
+pub use described::ClusterSettings;
 pub use redis_mode::RedisMode;
 use row::{MILLISECONDS, Number, SettingRow, Unit};
 
@@ -39,7 +41,7 @@ pub(crate) struct ClusterRow {
     pub(crate) subject: &'static str,
     pub(crate) flag: &'static str,
     pub(crate) redis_name: &'static str,
-    pub(crate) get: fn(&ClusterSettings) -> i64,
+    pub(crate) get: fn(&Settings) -> i64,
     pub(crate) set: fn(i64) -> Setting,
 }
 
@@ -54,13 +56,6 @@ macro_rules! cluster_settings {
         pub struct Settings {
             /// Number of nodes at which the cluster opens, that is, begins to serve requests. It never changes.
             pub bootstrap_expect: u16,
-            $($(#[$doc])+ pub $field: $type,)+
-        }
-
-        /// Settings that all nodes share.
-        #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-        #[serde(default = "ClusterSettings::of_earlier_release")]
-        pub struct ClusterSettings {
             $($(#[$doc])+ pub $field: $type,)+
         }
 
@@ -87,11 +82,6 @@ macro_rules! cluster_settings {
                 match setting {
                     $(Setting::$variant($field) => Self { $field, ..*self },)+
                 }
-            }
-
-            /// The settings as clients see them.
-            pub(crate) const fn described(&self) -> ClusterSettings {
-                ClusterSettings { $($field: self.$field),+ }
             }
 
             /// Encodes the settings that this version of the protocol adds.
@@ -173,6 +163,12 @@ cluster_settings! {
         help: "Keyspace notifications to publish, in the letters of Valkey, such as KEA; in a cluster it applies \
                when that is created",
     }
+    /// A follower of a mirror that hears nothing of its primary for so many milliseconds asks for another one.
+    primary_timeout_ms: u32, PrimaryTimeoutMs {
+        name: "primary-timeout-ms", unit: MILLISECONDS, bounds: 250..=60_000, default: 500,
+        since: 24, subject: "the timeout of a primary", flag_before: Some("zone"),
+        help: "Milliseconds of silence after which a mirror replaces its primary; applies when a cluster is created",
+    }
 }
 
 /// The only row that a standalone node has too. CONFIG knows it by this name on every node.
@@ -190,21 +186,20 @@ pub enum Setting {
     DefaultLevel(Level),
     RedisMode(RedisMode),
     NotifyKeyspaceEvents(EventClasses),
+    PrimaryTimeoutMs(u32),
 }
 
 /// What `annulus cluster settings --help` says about the rows.
 pub(crate) const ARGUMENT_HELP: &str = "The setting to change: replication-factor, durability, default-level, \
-    redis-mode, notify-keyspace-events, value-max, drift-max-ms or operation-timeout-ms";
+    redis-mode, notify-keyspace-events, value-max, drift-max-ms, operation-timeout-ms or primary-timeout-ms";
 
 impl ClusterRow {
+    /// Whether a ring has no use for the setting.
+    pub(crate) fn is_for_mirrors_only(&self) -> bool {
+        self.row.name == "primary-timeout-ms"
+    }
+
     pub(crate) fn named(name: &str) -> Option<&'static Self> {
         CLUSTER_ROWS.iter().find(|it| it.row.name == name)
-    }
-}
-
-impl ClusterSettings {
-    /// A setting that the description of an earlier release lacks has its default.
-    fn of_earlier_release() -> Self {
-        Settings::new(0).described()
     }
 }

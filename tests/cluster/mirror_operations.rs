@@ -330,6 +330,8 @@ fn the_directory_of_one_member_is_restored_or_becomes_a_new_mirror() {
 #[test]
 fn the_settings_of_the_cluster_hold_in_a_mirror() {
     let cluster = mirror(3, &[]);
+    exits(&cluster, 0, "settings primary-timeout-ms 2s --wait", 0);
+    assert!(exits(&cluster, 0, "settings", 0).contains("primary-timeout-ms 2"));
     exits(&cluster, 0, "settings value-max 1KiB --wait", 0);
     exits(&cluster, 0, "settings durability interval --wait --timeout 30", 0);
     for node in 0..3 {

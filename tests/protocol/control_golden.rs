@@ -54,6 +54,7 @@ fn topology() -> Topology {
         replication_factor: 3,
         bootstrap_expect: 1,
         drift_max_ms: 500,
+        primary_timeout_ms: 500,
         operation_timeout_ms: 1000,
         value_bytes_max: 16 << 20,
         durability: annulus::types::Durability::None,

@@ -10,7 +10,7 @@ use crate::cli::target::Target;
 use crate::client::{CommandReply, Operations};
 use crate::message::description::Cluster;
 use crate::message::notification::EventClasses;
-use crate::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
+use crate::message::settings::NOTIFY_KEYSPACE_EVENTS;
 
 /// The values by their names.
 pub(super) type SavedSettings = BTreeMap<String, String>;
@@ -18,8 +18,8 @@ pub(super) type SavedSettings = BTreeMap<String, String>;
 /// The settings of a cluster, or those that a standalone node tells this user.
 pub(super) fn read(target: &Target, cluster: Option<&Cluster>) -> SavedSettings {
     if let Some(cluster) = cluster {
-        let value = |it: &crate::message::settings::ClusterRow| it.row.unit.text((it.get)(&cluster.settings));
-        return CLUSTER_ROWS.iter().map(|it| (it.row.name.into(), value(it))).collect();
+        let settings = target.settings_of(cluster).into_iter();
+        return settings.map(|(it, number)| (it.row.name.into(), it.row.unit.text(number))).collect();
     }
     let ask = |name: &str| {
         target.commands().ok()?.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.item(1).parse()

@@ -165,9 +165,8 @@ impl Topology {
         let of = |value: fn(&Node) -> u64| self.nodes.values().map(value).collect::<BTreeSet<_>>();
         let names: BTreeSet<_> = self.nodes.values().map(|node| &node.name).collect();
         let zones: BTreeSet<_> = self.zones.iter().collect();
-        let settings = self.settings.described();
         let checks = [
-            ("settings", CLUSTER_ROWS.iter().all(|it| it.row.bounds.contains(&(it.get)(&settings)))),
+            ("settings", CLUSTER_ROWS.iter().all(|it| it.row.bounds.contains(&(it.get)(&self.settings)))),
             ("settings", (1..=REPLICAS_MAX).contains(&usize::from(self.replicas_per_key))),
             ("settings", (1..=NODES_MAX).contains(&self.settings.bootstrap_expect)),
             ("numbers", self.nodes.len() <= usize::from(NODES_MAX) && self.next_node.0 > 0),

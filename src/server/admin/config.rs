@@ -397,7 +397,8 @@ fn settings(engine: &Engine, wanted: &dyn Fn(&str) -> bool) -> Vec<(&'static str
             settings.push(("maxmemory-dead", shared.store.dead_bytes_max().unwrap_or(0).to_string()));
         }
         let (agreed, first) = (settings_in_effect(&cluster.snapshot().topology), settings.len());
-        settings.extend(CLUSTER_ROWS.iter().map(|it| (it.redis_name, it.row.unit.text((it.get)(&agreed)))));
+        let rows = CLUSTER_ROWS.iter().filter(|it| shared.mirror.is_some() || !it.is_for_mirrors_only());
+        settings.extend(rows.map(|it| (it.redis_name, it.row.unit.text((it.get)(&agreed)))));
         settings[first..].sort();
     }
     settings.retain(|(name, _)| wanted(name));

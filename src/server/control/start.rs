@@ -278,8 +278,7 @@ fn never_opened(metadata: &Metadata) -> bool {
 fn warn_of_ignored(config: &ClusterConfig, cluster: &Settings) {
     for setting in &config.chosen {
         let (ClusterRow { row, get, .. }, chosen) = setting.parts();
-        let (name, chosen, holds) =
-            (row.name, row.unit.text(chosen), row.unit.text(get(&cluster.described())));
+        let (name, chosen, holds) = (row.name, row.unit.text(chosen), row.unit.text(get(cluster)));
         if chosen != holds {
             tracing::warn!(
                 "ignored --{name}: the cluster's value holds (this node's={chosen}, the cluster's={holds}); change it \

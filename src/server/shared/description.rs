@@ -12,9 +12,9 @@ use crate::cluster::membership::Liveness;
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::DESCRIBED_SETS_MAX;
 use crate::message::description::{
-    Cluster, ClusterNode, ClusterSettings, LossDescription, RebalanceDescription, ReplicaSetDescription,
-    RoundsDescription,
+    Cluster, ClusterNode, LossDescription, RebalanceDescription, ReplicaSetDescription, RoundsDescription,
 };
+use crate::message::settings::Settings;
 use crate::message::topology::{RedisMode, Topology};
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
@@ -27,10 +27,10 @@ pub(crate) fn own_state(shared: &Shared, cluster: &ClusterHandle) -> &'static st
 }
 
 /// The settings of a cluster. A mirror is one server for Redis clients, whatever mode its topology has.
-pub(crate) fn settings_in_effect(topology: &Topology) -> ClusterSettings {
-    let settings = topology.settings.described();
+pub(crate) fn settings_in_effect(topology: &Topology) -> Settings {
+    let settings = &topology.settings;
     let redis_mode = if topology.mirror.is_some() { RedisMode::Standalone } else { settings.redis_mode };
-    ClusterSettings { redis_mode, ..settings }
+    Settings { redis_mode, ..*settings }
 }
 
 /// The description of the cluster at `now`.
@@ -91,7 +91,7 @@ pub(crate) fn describe(shared: &Shared, cluster: &ClusterHandle, now: Timestamp)
             .as_ref()
             .map(|loss| LossDescription { epoch: loss.epoch.0, permille: loss.permille }),
         replicas: topology.mirror.as_ref().map_or(topology.replicas_per_key, |it| it.members.len() as u8),
-        settings: settings_in_effect(topology),
+        settings: settings_in_effect(topology).described(),
         rebalance,
         paused: topology.paused,
         nodes: nodes.collect(),

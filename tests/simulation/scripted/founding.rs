@@ -39,6 +39,7 @@ pub(crate) fn founded(
         replication_factor,
         bootstrap_expect: owners as u16,
         drift_max_ms: 500,
+        primary_timeout_ms: 500,
         operation_timeout_ms,
         value_bytes_max: 16 << 20,
         durability: Durability::None,

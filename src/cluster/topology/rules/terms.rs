@@ -189,7 +189,9 @@ impl Topology {
     /// Refuses the changes that belong to the other layout.
     pub(super) fn judge_layout(&self, command: &TopologyChange) -> Result<(), Denial> {
         let fits = match command {
-            TopologyChange::Mirror(_) => self.mirror.is_some(),
+            TopologyChange::Mirror(_)
+            | TopologyChange::Set(Setting::PrimaryTimeoutMs(_))
+            | TopologyChange::SetForced(Setting::PrimaryTimeoutMs(_)) => self.mirror.is_some(),
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting)
                 if let Setting::ReplicationFactor(_)
                 | Setting::DefaultLevel(Level::One | Level::All)
