@@ -94,6 +94,13 @@ groups:
         annotations:
           summary: "A follower of {{ $labels.job }} does not keep up with the primary."
           action: "`annulus cluster status` names it. Look at its machine and its network."
+      - alert: AnnulusDiskHangs
+        expr: max by (job) (annulus_health_problem{problem="disk_hanging"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of a member of {{ $labels.job }} saves nothing."
+          action: "`annulus cluster status` names the member. Repair its disk, or replace the node."
       - alert: AnnulusMembersEven
         expr: max by (job) (annulus_health_problem{problem="members_even"}) == 1
         for: 1h

@@ -465,6 +465,30 @@ pub enum SeededBug {
     ReadWithoutLease,
     /// A lease counts from the answer to a heartbeat.
     LeaseFromAnswer,
+    /// A member answers the heartbeats of a term after it has reported in the next one.
+    AnswersAfterReport,
+    /// Only the heartbeats in the streams renew a lease.
+    LeaseOnlyFromStreams,
+    /// A member that says that it is busy counts as silent.
+    BusyIsSilent,
+    /// It counts as alive for ever.
+    BusyWithoutEnd,
+    /// Every heartbeat excuses a stream that stands still.
+    HeartbeatHidesStream,
+    /// A member blames others for the time in which it has not listened.
+    OwnDelayIsSilence,
+    /// A follower says nothing until a long message is complete.
+    AdvanceUntold,
+    /// A follower that gets a copy is no part of the majority that keeps a primary's clients waiting.
+    CopyIsSilence,
+    /// A follower stays with a primary that asks to be replaced.
+    ResignationIgnored,
+    /// A member that has failed as the primary reports at once.
+    FailedPrimaryReportsFirst,
+    /// A disk that saves nothing counts as healthy.
+    HangingDiskIgnored,
+    /// A follower whose own disk hangs doubts the primary that has resigned because of that.
+    UnfitFollowerDoubts,
     /// A new primary does not wait for the lease of the last one.
     LeaseNotWaitedOut,
     /// A member that is not whole counts for groups.

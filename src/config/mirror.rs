@@ -23,11 +23,23 @@ pub const NEAR_ROUND_TRIP: Duration = Duration::from_micros(150);
 /// … for which a group may wait this long.
 pub const PACED_DELAY_MAX: Duration = Duration::from_millis(1);
 
-/// A follower that hears nothing of its primary for so long asks for another one.
-pub const PRIMARY_SILENCE_MAX: Duration = Duration::from_millis(500);
+/// A member that has begun no turn for so long is busy, or was not running.
+pub const TURN_GAP_MAX: Duration = BEAT_INTERVAL.saturating_mul(2);
+
+/// A stream may stand still for so long while its other end says that it is busy. Then that end counts as stuck.
+pub const BUSY_MAX: Duration = Duration::from_secs(20);
+
+/// A disk hangs if it has saved nothing of what waits for so long, …
+pub const DISK_SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// … plus the time that its write takes at this rate.
+pub const DISK_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
+
+/// A member that would be a bad primary reports so much later, so that the others can choose without it.
+pub const REPORT_DELAY: Duration = Duration::from_millis(500);
 
 /// A node that has no contact with a majority or with its primary for so long closes the connections of its clients,
-/// so that they try other nodes.
+/// so that they try other nodes. A long `primary-timeout-ms` extends this time.
 pub const ISOLATION_MAX: Duration = Duration::from_secs(3);
 
 /// A primary hands over if one of its workers has stood still for so much longer than a program may run.

@@ -44,6 +44,8 @@ pub enum Purpose {
     Pass,
     /// The connecting node passes the clients of one of its workers on to the primary of a mirror.
     Trunk,
+    /// The connecting node answers the heartbeats of the other one, which is the primary of a mirror.
+    Heartbeats,
     /// Accepts the link.
     Welcome,
     /// Refuses the link and closes it.
@@ -90,6 +92,7 @@ mod purpose {
     pub(super) const FOLLOW: u8 = 9;
     pub(super) const PASS: u8 = 10;
     pub(super) const TRUNK: u8 = 11;
+    pub(super) const HEARTBEATS: u8 = 12;
 }
 
 /// Encodes an introduction without an extension.
@@ -105,6 +108,7 @@ pub fn encode_handshake(handshake: &Handshake) -> [u8; HANDSHAKE_BYTES] {
         Purpose::Follow => purpose::FOLLOW,
         Purpose::Pass => purpose::PASS,
         Purpose::Trunk => purpose::TRUNK,
+        Purpose::Heartbeats => purpose::HEARTBEATS,
         Purpose::Welcome => purpose::WELCOME,
         Purpose::Refused(LinkRefusal::Version) => purpose::VERSION,
         Purpose::Refused(LinkRefusal::Cluster) => purpose::CLUSTER,
@@ -158,6 +162,7 @@ pub fn decode_handshake(bytes: &[u8; HANDSHAKE_BYTES]) -> Result<Handshake, Prot
         purpose::FOLLOW => Purpose::Follow,
         purpose::PASS => Purpose::Pass,
         purpose::TRUNK => Purpose::Trunk,
+        purpose::HEARTBEATS => Purpose::Heartbeats,
         purpose::WELCOME => Purpose::Welcome,
         purpose::VERSION => Purpose::Refused(LinkRefusal::Version),
         purpose::CLUSTER => Purpose::Refused(LinkRefusal::Cluster),
@@ -196,6 +201,7 @@ mod tests {
             Purpose::Follow,
             Purpose::Pass,
             Purpose::Trunk,
+            Purpose::Heartbeats,
             Purpose::Welcome,
         ];
         let purposes = said.into_iter().chain(refusals.map(Purpose::Refused));

@@ -22,6 +22,7 @@ cfg_if::public! { if #[cfg(feature = "internals")] {
     mod frame;
     #[cfg(feature = "node")] mod gossip;
     #[cfg(feature = "node")] mod handshake;
+    #[cfg(feature = "node")] mod heartbeat;
     #[cfg(feature = "node")] mod metadata;
     #[cfg(feature = "node")] mod mirror;
     #[cfg(feature = "node")] mod page;

@@ -112,8 +112,9 @@ pub struct RunningNode {
     /// The workers, and the thread of the users.
     threads: Vec<JoinHandle<io::Result<()>>>,
     control: Option<JoinHandle<io::Result<Option<FinalBound>>>>,
-    /// The member of a mirror, and its thread. That ends after the workers, whose last replies wait for it.
-    mirror: Option<(Arc<Mirroring>, JoinHandle<io::Result<()>>)>,
+    /// The member of a mirror, and its threads. They end after the workers, whose last replies wait for them.
+    mirror: Option<Arc<Mirroring>>,
+    mirror_threads: Vec<JoinHandle<io::Result<()>>>,
     /// The thread that saves changes. It ends after the others.
     saver: Option<JoinHandle<io::Result<()>>>,
 }
@@ -144,8 +145,17 @@ impl RunningNode {
         let agreed = shared.cluster.as_ref().map(|it| it.snapshot().topology.settings.notify_keyspace_events);
         shared.set_notifications(agreed.unwrap_or(config.notify_keyspace_events));
         let (time, threads) = (Clock::start(), Vec::with_capacity(count + 1));
-        let mut node =
-            Self { shared, tls_address, http, sentinel, threads, control: None, mirror: None, saver: None };
+        let mut node = Self {
+            shared,
+            tls_address,
+            http,
+            sentinel,
+            threads,
+            control: None,
+            mirror: None,
+            mirror_threads: Vec::new(),
+            saver: None,
+        };
         node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
         node.load_values(config, has_replicas, time, &clients)?;
@@ -194,9 +204,12 @@ impl RunningNode {
 
     fn begin_mirror(&mut self, time: Clock, poll: Poll, listeners: Vec<TcpListener>) -> io::Result<()> {
         let Some(cluster) = self.shared.cluster.clone() else { return Ok(()) };
-        let mirroring = Arc::new(Mirroring::new(Arc::clone(&self.shared), cluster, time));
-        let member = Arc::clone(&mirroring);
-        self.mirror = Some((mirroring, self.thread("mirror", move || member.run(poll, listeners))?));
+        let heartbeats = Poll::new()?;
+        let waker = Waker::new(heartbeats.registry(), mirror::WAKER)?;
+        let member = Arc::new(Mirroring::new(Arc::clone(&self.shared), cluster, time, waker));
+        let same = Arc::clone(self.mirror.insert(Arc::clone(&member)));
+        self.mirror_threads.push(self.thread("mirror", move || member.run(poll, listeners))?);
+        self.mirror_threads.push(self.thread("heartbeats", move || same.run_heartbeats(heartbeats))?);
         Ok(())
     }
 
@@ -213,7 +226,7 @@ impl RunningNode {
         let writer = WriterId::new(WriterId::STANDALONE, index as u32).expect("config.rs bounds the workers");
         let replication = peers.and_then(|listener| self.replication(config, listener, index as u32));
         let engine = Engine::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
-        let mirroring = self.mirror.as_ref().map(|(mirroring, _)| Arc::clone(mirroring));
+        let mirroring = self.mirror.clone();
         let spin = config.spin;
         self.spawn(&format!("worker-{index}"), move || {
             Worker::new(index, poll, ports, engine, replication, spin).sending_with(mirroring).run()
@@ -347,15 +360,12 @@ impl RunningNode {
     fn join(&mut self) -> io::Result<()> {
         let workers: Vec<_> = self.threads.drain(..).map(outcome).collect();
         let bound = self.control.take().map_or(Ok(None), outcome);
-        let streamed = self.mirror.take().map_or(Ok(()), |(mirroring, thread)| {
-            mirroring.end();
-            outcome(thread)
-        });
+        self.mirror.take().into_iter().for_each(|mirroring| mirroring.end());
+        let streamed: Vec<_> = self.mirror_threads.drain(..).map(outcome).collect();
         self.shared.saving.end();
         self.saver.take().map_or(Ok(()), outcome)?;
         let bound = bound?;
-        streamed?;
-        workers.into_iter().collect::<io::Result<()>>()?;
+        streamed.into_iter().chain(workers).collect::<io::Result<()>>()?;
         bound.into_iter().for_each(FinalBound::lower);
         Ok(())
     }

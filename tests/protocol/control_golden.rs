@@ -414,6 +414,7 @@ fn handshakes() {
         (Purpose::Control, "06"),
         (Purpose::Join, "07"),
         (Purpose::Follow, "09"),
+        (Purpose::Heartbeats, "0C"),
         (Purpose::Pass, "0A"),
         (Purpose::Trunk, "0B"),
     ] {

@@ -1,11 +1,28 @@
-//! What the members of a mirror decide: where two histories part, what a majority holds, and when to send.
+//! What the members of a mirror decide: where two histories part, what a majority holds, when to send, how long a lease
+//! lasts, and who is healthy.
 //!
 //! Invariant: nothing here does I/O. The terms are rules of the topology, and `server::mirror` acts.
 
 mod backlog;
+mod contact;
+mod disk_watch;
+mod health;
+mod heartbeats;
+mod lease;
 mod pacing;
 mod tally;
 
 pub use backlog::GroupBacklog;
+pub use contact::{Contact, Signs, Timeouts};
+pub use disk_watch::DiskWatch;
+pub use health::{FollowerNews, PrimaryHealth};
+pub use heartbeats::Heartbeats;
+pub use lease::{Grants, Lease};
 pub use pacing::Pacing;
 pub use tally::Tally;
+
+/// The time so many milliseconds after the start.
+#[cfg(test)]
+const fn at(ms: u64) -> crate::types::Timestamp {
+    crate::types::Timestamp(ms * 1_000_000)
+}

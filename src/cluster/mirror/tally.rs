@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::mirror::{LEASE, MEMBERS_MAX};
+use crate::config::mirror::MEMBERS_MAX;
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::topology::Standing;
 use crate::protocol::mirror::{Beat, FollowerState};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Timestamp, WallTime};
+use crate::types::NodeNumber;
 
 /// The tally of one term.
 pub struct Tally {
@@ -17,6 +18,7 @@ pub struct Tally {
     members: BTreeSet<NodeNumber>,
     /// The first group of the term.
     first: u64,
+    committed: Option<u64>,
     /// The last state in which each follower was whole.
     states: BTreeMap<NodeNumber, FollowerState>,
 }
@@ -25,7 +27,7 @@ impl Tally {
     /// The tally of the primary `own`, whose term begins with the group `first`.
     #[must_use]
     pub const fn new(own: NodeNumber, members: BTreeSet<NodeNumber>, first: u64) -> Self {
-        Self { own, members, first, states: BTreeMap::new() }
+        Self { own, members, first, committed: None, states: BTreeMap::new() }
     }
 
     /// The first group of the term.
@@ -45,23 +47,22 @@ impl Tally {
         self.members.clone_from(members);
     }
 
-    /// Records the state of a follower.
-    pub fn note(&mut self, node: NodeNumber, state: FollowerState) {
+    /// Records the state of a follower, unless it names a group after the primary's `last`. Returns the heartbeat that
+    /// it answers, if that is news and counts.
+    pub fn note(&mut self, node: NodeNumber, state: FollowerState, last: u64) -> Option<Beat> {
         let counts = state.standing == Standing::Whole;
         seeded_bug!(WitnessCounts => let counts = true);
-        if counts {
-            self.states.insert(node, state);
+        if !counts || state.held > last {
+            return None;
         }
+        self.states.insert(node, state).is_none_or(|before| before.beat != state.beat).then_some(state.beat)
     }
 
     /// The value of each member, the highest first.
     fn sorted(&self, own: u64, of: impl Fn(&FollowerState) -> u64) -> [u64; MEMBERS_MAX] {
-        let mut values = [0; MEMBERS_MAX];
-        for (value, member) in values.iter_mut().zip(&self.members) {
-            *value = if *member == self.own { own } else { self.states.get(member).map_or(0, &of) };
-        }
-        values.sort_unstable_by(|one, other| other.cmp(one));
-        values
+        highest_first(&self.members, |member| {
+            if member == self.own { own } else { self.states.get(&member).map_or(0, &of) }
+        })
     }
 
     /// The highest value that a majority has reached.
@@ -69,9 +70,24 @@ impl Tally {
         self.sorted(own, of)[self.members.len() / 2]
     }
 
-    /// The last committed group, if the primary holds the groups up to `own`; `None` until the term has opened.
+    /// The last committed group; `None` until the term has opened.
     #[must_use]
-    pub fn committed(&self, own: u64) -> Option<u64> {
+    pub const fn committed(&self) -> Option<u64> {
+        self.committed
+    }
+
+    /// Commits what a majority holds, and returns the last committed group, which never falls. The primary has made
+    /// the groups up to `last`, and holds those up to `own`.
+    pub fn commit(&mut self, own: u64, last: u64) -> Option<u64> {
+        self.committed = self.committed.max(self.held_in_term(own));
+        assert_invariants(first_violation!([
+            (self.committed <= Some(last), "a primary commits only groups that it has made"),
+            (self.committed.is_none_or(|it| it >= self.first), "the first commit is one of the present term"),
+        ]));
+        self.committed
+    }
+
+    fn held_in_term(&self, own: u64) -> Option<u64> {
         seeded_bug!(CommittedByPrimaryAlone => return Some(own).filter(|own| *own >= self.first));
         let held = self.of_majority(own, |state| state.held);
         seeded_bug!(EarlierGroupsCommit => return Some(held).filter(|held| *held + 1 >= self.first && *held > 0));
@@ -101,24 +117,22 @@ impl Tally {
     pub fn memory_bytes_max(&self) -> Option<u64> {
         self.members.iter().filter_map(|member| self.states.get(member)?.memory_bytes_max).min()
     }
+}
 
-    /// The latest heartbeat that a majority has answered. The primary has answered `own`.
-    #[must_use]
-    pub fn confirmed(&self, own: Beat) -> Beat {
-        let sent = Timestamp(self.of_majority(own.sent.0, |state| state.beat.sent.0));
-        Beat { sent, time: WallTime(self.of_majority(own.time.0, |state| state.beat.time.0)) }
-    }
-
-    /// When the lease of that heartbeat ends, and the latest time of the store that it covers.
-    #[must_use]
-    pub fn lease(&self, own: Beat) -> (Timestamp, WallTime) {
-        let Beat { sent, time } = self.confirmed(own);
-        if sent == Timestamp::default() { (sent, time) } else { (sent.after(LEASE), time.after(LEASE)) }
-    }
+/// The value of each member, the highest first.
+pub(super) fn highest_first(
+    members: &BTreeSet<NodeNumber>,
+    of: impl Fn(NodeNumber) -> u64,
+) -> [u64; MEMBERS_MAX] {
+    let mut values = [0; MEMBERS_MAX];
+    values.iter_mut().zip(members).for_each(|(value, member)| *value = of(*member));
+    values.sort_unstable_by(|one, other| other.cmp(one));
+    values
 }
 
 #[test]
 fn a_majority_of_whole_members_commits_once_it_holds_a_group_of_the_term() {
+    use crate::types::{Timestamp, WallTime};
     let mut tally = Tally::new(NodeNumber(1), (1..=3).map(NodeNumber).collect(), 10);
     let beat = |at| Beat { sent: Timestamp(at), time: WallTime(at) };
     let state = |standing, held| FollowerState {
@@ -129,12 +143,15 @@ fn a_majority_of_whole_members_commits_once_it_holds_a_group_of_the_term() {
         is_full: false,
         memory_bytes_max: Some(held),
     };
-    tally.note(NodeNumber(2), state(Standing::Whole, 9));
-    tally.note(NodeNumber(3), state(Standing::Forgetful, 12));
-    tally.note(NodeNumber(4), state(Standing::Whole, 12));
-    assert_eq!((tally.committed(12), tally.confirmed(beat(20))), (None, beat(9)));
-    tally.note(NodeNumber(3), state(Standing::Whole, 12));
-    assert_eq!([12, 11, 0].map(|own| tally.committed(own)), [Some(12), Some(11), None]);
+    assert_eq!(
+        [9, 9, 13].map(|held| tally.note(NodeNumber(2), state(Standing::Whole, held), 12)),
+        [Some(beat(9)), None, None]
+    );
+    assert_eq!(tally.note(NodeNumber(3), state(Standing::Forgetful, 12), 12), None);
+    tally.note(NodeNumber(4), state(Standing::Whole, 12), 12);
+    assert_eq!(tally.commit(12, 12), None);
+    tally.note(NodeNumber(3), state(Standing::Whole, 12), 12);
+    assert_eq!([0, 11, 12, 11].map(|own| tally.commit(own, 12)), [None, Some(11), Some(12), Some(12)]);
     assert_eq!((tally.held_by_all(12), tally.memory_bytes_max()), (9, Some(9)));
-    assert_eq!(tally.lease(beat(20)), (Timestamp(12).after(LEASE), WallTime(262)));
+    assert!(crate::invariant::violated(|| _ = tally.commit(11, 11)).contains("has made"));
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{UNREACHABLE, percent};
+use super::{STALLED, UNREACHABLE, percent};
 use crate::config::metrics::{
     AT_LIMIT_SHARE, CLOCK_OFFSET_MS_MAX, LOSS_SHOWN_FOR, NEAR_LIMIT_SHARE, SNAPSHOT_ROOM_FACTOR,
 };
@@ -110,7 +110,7 @@ const DIFFERING: ProblemKind = warning(
 /// A problem of single nodes: its kind, its text before their names, and whether a report shows it.
 type NodeCheck = (ProblemKind, &'static str, fn(&NodeReport) -> bool);
 
-const NODE_CHECKS: [NodeCheck; 9] = [
+const NODE_CHECKS: [NodeCheck; 10] = [
     (
         critical("disk_full", "Writes are refused: free space, or enlarge the disk."),
         "The disk is full",
@@ -130,6 +130,14 @@ const NODE_CHECKS: [NodeCheck; 9] = [
         critical("connections_full", "Further clients are refused: raise --connections-max."),
         "The connections are used up",
         |report| is_at_limit(report.connections),
+    ),
+    (
+        warning(
+            "disk_hanging",
+            "Such a member counts toward no majority: repair its disk, or replace the node.",
+        ),
+        "The disk hangs",
+        |report| report.state == STALLED,
     ),
     (
         warning("disk_near_limit", "Writes are refused when the disk is full: free space, or enlarge it."),

@@ -23,6 +23,9 @@ use crate::types::NodeNumber;
 /// The state of a node that did not answer.
 pub const UNREACHABLE: &str = "unreachable";
 
+/// The state of a mirror's member whose disk hangs.
+pub const STALLED: &str = "stalled";
+
 impl Survey {
     /// The state to show for a node. It is `active` only if the log says so and the node has just confirmed it.
     #[must_use]

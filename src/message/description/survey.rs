@@ -30,7 +30,7 @@ pub struct Survey {
 /// The state of one node. Its layout is part of version 14 of the protocol between nodes.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// Its state in its own topology log, or `starting` or `stopping`.
+    /// Its state in its own topology log, or `starting` or `stopping`; in a mirror `stalled` while its disk hangs.
     pub state: String,
     /// Its incarnation in that log.
     pub incarnation: u32,

@@ -166,7 +166,12 @@ fn introduction(wire: &mut Wire, host: &Host) -> Result<Option<(Handshake, Vec<u
         Ok(theirs) if theirs.purpose == Purpose::Pass && host.mirror().role().0 != WorkerRole::Serves => {
             Err(LinkRefusal::OtherProcess)
         }
-        Ok(theirs) if matches!(theirs.purpose, Purpose::Follow | Purpose::Pass | Purpose::Trunk) => {
+        Ok(theirs)
+            if matches!(
+                theirs.purpose,
+                Purpose::Follow | Purpose::Heartbeats | Purpose::Pass | Purpose::Trunk
+            ) =>
+        {
             cluster.accept(&theirs, &wire.principal()).map(|()| theirs)
         }
         Ok(_) => return Err(LinkError::Misplaced),

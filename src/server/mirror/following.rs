@@ -3,13 +3,19 @@
 //! Invariant: the stream belongs to one term, and ends when this node learns of a later one. Everything that was read
 //! is applied before the turn ends, so the position never runs ahead of the store.
 
+use std::sync::Weak;
+
 use mio::Token;
 
-use crate::config::mirror::{BEAT_INTERVAL, PRIMARY_SILENCE_MAX, UNWRITTEN_BYTES_MAX};
+use crate::cluster::mirror::{Contact, Timeouts};
+use crate::config::mirror::{BEAT_INTERVAL, UNWRITTEN_BYTES_MAX};
+use crate::message::topology::{ProtocolVersions, Standing, Topology};
 use crate::protocol::handshake::Purpose;
 use crate::protocol::mirror::{Beat, ToPrimary};
+use crate::seeded_bug::seeded_bug;
 use crate::server::machine::sockets::{Event, Registry};
 use crate::server::mirror::dialing::Dialing;
+use crate::server::mirror::heartbeats::{self, Peer};
 use crate::server::mirror::history::{History, Replacement};
 use crate::server::mirror::host::Host;
 use crate::server::mirror::link::StreamEnd;
@@ -19,8 +25,9 @@ use crate::server::shared::mirror::PrimaryAddress;
 use crate::server::shared::mirror::handover::LeftFiles;
 use crate::types::Timestamp;
 
-/// The token of the connection to the primary.
+/// The tokens of the stream, and of the link for heartbeats during its handshake.
 const TO_PRIMARY: Token = Token(1);
+const FOR_HEARTBEATS: Token = Token(2);
 
 pub(super) struct Following {
     pub(super) term: u64,
@@ -29,26 +36,61 @@ pub(super) struct Following {
     is_after_loss: bool,
     dialing: Dialing,
     stream: Option<(StreamEnd, Receiver)>,
-    /// When the primary was last heard, or was first looked for.
-    pub(super) heard_at: Timestamp,
-    /// When this node last attended to the stream.
-    attended_at: Timestamp,
+    /// When the primary was last sent this node's state.
+    told_at: Timestamp,
+    /// The way to a link for heartbeats, unless the primary's release has none, and the life of that link.
+    heartbeats: Option<(Dialing, Weak<()>)>,
+    contact: Contact,
+    /// Since when this node is whole, with a disk that works.
+    fit_since: Option<Timestamp>,
+    /// Whether this node grants the primary's request to be replaced.
+    accepts_resignation: bool,
+    pub(super) timeouts: Timeouts,
 }
 
 impl Following {
-    pub(super) const fn new(term: u64, primary: PrimaryAddress, is_after_loss: bool, now: Timestamp) -> Self {
-        let dialing = Dialing::new(primary, Purpose::Follow, TO_PRIMARY);
-        Self { term, primary, is_after_loss, dialing, stream: None, heard_at: now, attended_at: now }
+    pub(super) fn new(
+        host: &Host,
+        term: u64,
+        primary: PrimaryAddress,
+        topology: &Topology,
+        is_after_loss: bool,
+        now: Timestamp,
+    ) -> Self {
+        host.heartbeats().follow(term, primary.node);
+        let has_link = topology.nodes[&primary.node].protocol.contain(ProtocolVersions::V24);
+        Self {
+            term,
+            primary,
+            is_after_loss,
+            dialing: Dialing::new(primary, Purpose::Follow, TO_PRIMARY),
+            stream: None,
+            told_at: now,
+            heartbeats: has_link
+                .then(|| (Dialing::new(primary, Purpose::Heartbeats, FOR_HEARTBEATS), Weak::new())),
+            contact: Contact::new(now),
+            fit_since: None,
+            accepts_resignation: false,
+            timeouts: Timeouts::new(topology.settings.primary_timeout_ms),
+        }
     }
 
     pub(super) fn note(&mut self, event: &Event) {
         self.dialing.note(event);
+        self.heartbeats.iter_mut().for_each(|(dialing, _)| dialing.note(event));
         self.stream.iter_mut().for_each(|(end, _)| end.note(event));
     }
 
-    /// Whether the primary seems to be gone.
+    /// Whether the primary seems to be gone, or should be.
     pub(super) fn doubts(&self, now: Timestamp) -> bool {
-        self.dialing.is_refused || now > self.heard_at.after(PRIMARY_SILENCE_MAX)
+        self.dialing.is_refused
+            || self.accepts_resignation
+            || now >= self.contact.silent_at(self.timeouts.doubt)
+    }
+
+    /// Whether the primary has been silent for so long that clients should look elsewhere.
+    pub(super) fn is_isolated(&self, now: Timestamp) -> bool {
+        now >= self.contact.silent_at(self.timeouts.isolation)
     }
 
     /// Whether it has caught up with the primary.
@@ -62,11 +104,8 @@ impl Following {
 
     /// When it must be attended to without an event.
     pub(super) fn due_at(&self, host: &Host, now: Timestamp) -> Timestamp {
-        let doubts_at = Timestamp(if self.doubts(now) {
-            u64::MAX
-        } else {
-            self.heard_at.after(PRIMARY_SILENCE_MAX).0 + 1
-        });
+        let doubts_at =
+            if self.doubts(now) { Timestamp(u64::MAX) } else { self.contact.silent_at(self.timeouts.doubt) };
         match &self.stream {
             None => self.dialing.due_at.min(doubts_at),
             Some((end, _)) if end.owes_flush() || end.is_readable() && !is_disk_behind(host) => now,
@@ -75,9 +114,15 @@ impl Following {
     }
 
     pub(super) fn attend(&mut self, host: &Host, history: &mut History, registry: &Registry, now: Timestamp) {
-        // While this node was not running, the whole machine may have stood still, and the primary with it.
-        let late_ns = now.nanos_since(std::mem::replace(&mut self.attended_at, now).after(2 * BEAT_INTERVAL));
-        self.heard_at = Timestamp(self.heard_at.0 + late_ns).min(now);
+        let signs = host.heartbeats().signs(self.primary.node);
+        self.contact.attend(signs, now);
+        // A member that would be of no use to the next primary does not help to depose this one.
+        let is_fit = history.standing() == Standing::Whole && !host.disk_hangs();
+        seeded_bug!(UnfitFollowerDoubts => let is_fit = true);
+        self.fit_since = is_fit.then(|| self.fit_since.unwrap_or(now));
+        self.accepts_resignation =
+            self.fit_since.is_some_and(|since| signs.has_resigned(since, self.timeouts, now));
+        self.link_heartbeats(host, registry, now);
         let attended = match self.stream {
             None => self.connect(host, history, registry, now),
             Some(_) => self.follow(host, history, now),
@@ -85,6 +130,18 @@ impl Following {
         if let Err(error) = attended {
             tracing::warn!(peer = %self.primary.peers, %error, "lost the stream from the primary");
             self.close(host, history);
+        }
+    }
+
+    /// Opens the link for heartbeats, if it is missing and the primary is within reach.
+    fn link_heartbeats(&mut self, host: &Host, registry: &Registry, now: Timestamp) {
+        if let Some((dialing, life)) = &mut self.heartbeats
+            && life.strong_count() == 0
+            && self.stream.is_some()
+            && let Some(stream) = dialing.attend(host, registry, now)
+        {
+            let PrimaryAddress { node, process_id, .. } = self.primary;
+            *life = heartbeats::hand_over(host, stream, Peer { node, process_id, leads: Some(self.term) });
         }
     }
 
@@ -114,9 +171,11 @@ impl Following {
     fn follow(&mut self, host: &Host, history: &mut History, now: Timestamp) -> Result<(), LinkError> {
         let Some((end, receiver)) = &mut self.stream else { return Ok(()) };
         // The silence of a primary that is not listened to says nothing.
-        if is_disk_behind(host) || end.receive()? {
-            (self.heard_at, self.dialing.is_refused) = (now, false);
-        } else if now > self.heard_at.after(4 * PRIMARY_SILENCE_MAX) && receiver.told.is_some() {
+        let advances = is_disk_behind(host) || end.receive()?;
+        if advances {
+            self.contact.note_advance(now);
+            self.dialing.is_refused = false;
+        } else if now >= self.contact.silent_at(self.timeouts.reconnection) && receiver.told.is_some() {
             return Err(LinkError::Silent);
         }
         let left_files = if self.is_after_loss { LeftFiles::KeepAside } else { LeftFiles::Replace };
@@ -131,7 +190,11 @@ impl Following {
         history.trim(host, u64::MAX);
         answers.into_iter().for_each(|answer| end.queue_frame(answer));
         let state = receiver.state(host, history);
-        if receiver.beat != Beat::default() && receiver.told.replace(state) != Some(state) {
+        // The same state again tells the primary that a long message is arriving, or is being saved.
+        let repeats = advances && !host.disk_hangs() && now >= self.told_at.after(BEAT_INTERVAL);
+        seeded_bug!(AdvanceUntold => let repeats = false);
+        if receiver.beat != Beat::default() && (receiver.told.replace(state) != Some(state) || repeats) {
+            self.told_at = now;
             end.queue(&ToPrimary::State(state), &[]);
         }
         Ok(end.flush()?)

@@ -1,21 +1,30 @@
 //! What a member of a mirror uses of its node.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use crate::cluster::mirror::{Grants, Heartbeats};
 use crate::config::Durability;
+use crate::protocol::heartbeat::MirrorHeartbeat;
+use crate::protocol::mirror::Beat;
 use crate::server::machine::clock::Clock;
+use crate::server::machine::threads;
+use crate::server::mirror::heartbeats::ToHeartbeats;
+use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::mirror::MirrorHandle;
 use crate::store::Journal;
-use crate::types::WallTime;
+use crate::types::{NodeNumber, Timestamp, WallTime};
 
 /// The node in which a member acts.
 pub(super) struct Host {
     pub(super) shared: Arc<Shared>,
     pub(super) cluster: Arc<ClusterHandle>,
     pub(super) clock: Clock,
+    /// No thread waits or calls the system while it has this lock.
+    pub(super) heartbeats: Mutex<Heartbeats>,
+    pub(super) to_heartbeats: Mailbox<ToHeartbeats>,
 }
 
 impl Host {
@@ -41,6 +50,51 @@ impl Host {
 
     pub(super) fn advance_time(&self) -> WallTime {
         self.shared.advance_time(self.clock)
+    }
+
+    pub(super) fn heartbeats(&self) -> MutexGuard<'_, Heartbeats> {
+        threads::lock(&self.heartbeats)
+    }
+
+    /// Changes the heartbeats, and gives the workers the resulting lease before another thread can end the term.
+    pub(super) fn change_lease<R>(&self, change: impl FnOnce(&mut Heartbeats) -> R) -> R {
+        let mut heartbeats = self.heartbeats();
+        let result = change(&mut heartbeats);
+        self.mirror().set_lease(heartbeats.lease());
+        result
+    }
+
+    pub(super) fn change_grants(&self, change: impl FnOnce(&mut Grants)) {
+        self.change_lease(|heartbeats| heartbeats.grants().map(change));
+    }
+
+    /// On a primary, a heartbeat that is about to be sent.
+    pub(super) fn next_heartbeat(&self) -> Option<MirrorHeartbeat> {
+        self.change_lease(|heartbeats| {
+            heartbeats.grants()?;
+            let beat = Beat { sent: self.clock.now(), time: self.advance_time() };
+            self.cluster.want_clock_bound(beat.time);
+            heartbeats.next_heartbeat(beat, self.clock.uptime())
+        })
+    }
+
+    /// On a follower, the answer to a heartbeat. Any later report covers the time of that heartbeat.
+    pub(super) fn answer_heartbeat(
+        &self,
+        from: NodeNumber,
+        heartbeat: &MirrorHeartbeat,
+        now: Timestamp,
+    ) -> Option<MirrorHeartbeat> {
+        let mut heartbeats = self.heartbeats();
+        let answer = heartbeats.handle_heartbeat(from, heartbeat, now)?;
+        if let Some(beat) = answer.beat {
+            self.cluster.want_clock_bound(self.shared.store.advance_time(beat.time));
+        }
+        Some(answer)
+    }
+
+    pub(super) fn disk_hangs(&self) -> bool {
+        self.mirror().disk_hangs.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_readable(&self, is_readable: bool) {

@@ -4,13 +4,12 @@
 //! of a later term. Only a commit of this term releases replies. The bytes that are not committed are bounded.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::mirror::{Pacing, Tally};
+use crate::cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
 use crate::config::mirror::{
-    BEAT_INTERVAL, BEHIND_BYTES_MAX, COPY_DELAY, DIGEST_INTERVAL, ISOLATION_MAX, LEASE, LEASE_WAIT,
-    PRIMARY_SILENCE_MAX, QUEUED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
+    BEAT_INTERVAL, BEHIND_BYTES_MAX, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, QUEUED_BYTES_MAX,
+    UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
 };
 use crate::message::topology::{Mirror, Standing};
 use crate::protocol::mirror::{Beat, FollowerState, ToFollower};
@@ -19,7 +18,7 @@ use crate::server::mirror::feed::Feed;
 use crate::server::mirror::history::History;
 use crate::server::mirror::host::Host;
 use crate::server::net::link::LinkError;
-use crate::server::shared::mirror::{FollowerStatus, Lease};
+use crate::server::shared::mirror::{FollowerStatus, WorkerRole};
 use crate::types::{NodeNumber, Timestamp};
 
 /// The followers that are sent their groups.
@@ -37,20 +36,25 @@ pub(super) struct Leading {
     begun_at: Option<Timestamp>,
     tally: Tally,
     pacing: Pacing,
-    /// The last committed group; `None` until the term has opened.
-    pub(super) committed: Option<u64>,
+    pub(super) health: PrimaryHealth,
+    pub(super) timeouts: Timeouts,
     pub(super) feeds: Vec<Feed>,
     /// When it learnt that an operator wants another primary.
     pub(super) switch_asked_at: Option<Timestamp>,
     beat: Beat,
-    /// When the leases of the latest heartbeats end, by the monotonic clock and by the uptime.
-    lease_ends: VecDeque<(Timestamp, Timestamp)>,
     digest_at: Timestamp,
     next_shard: usize,
 }
 
 impl Leading {
-    pub(super) fn new(host: &Host, history: &mut History, mirror: &Mirror, now: Timestamp) -> Self {
+    pub(super) fn new(
+        host: &Host,
+        history: &mut History,
+        mirror: &Mirror,
+        timeouts: Timeouts,
+        now: Timestamp,
+    ) -> Self {
+        host.heartbeats().lead(mirror.term, Grants::new(host.cluster.own.node, mirror.members.clone()));
         history.remember(host);
         history.followed.end(&host.shared.store);
         host.mirror().handover.set_primary(true, host.journal());
@@ -60,20 +64,21 @@ impl Leading {
             begun_at: None,
             tally: Tally::new(host.cluster.own.node, mirror.members.clone(), history.position().number + 1),
             pacing: Pacing::default(),
-            committed: None,
+            health: PrimaryHealth::new(host.cluster.own.node),
+            timeouts,
             feeds: Vec::new(),
             switch_asked_at: None,
             beat: Beat::default(),
-            lease_ends: VecDeque::new(),
             digest_at: now.after(DIGEST_INTERVAL),
             next_shard: fastrand::usize(..1 << 16),
         }
     }
 
     /// Takes the stream of a follower, in place of an earlier one.
-    pub(super) fn add(&mut self, mut feed: Feed) {
+    pub(super) fn add(&mut self, host: &Host, mut feed: Feed) {
         self.feeds.retain(|other| other.node != feed.node);
-        feed.end.queue(&ToFollower::Beat(self.beat), &[]);
+        // An earlier process of the follower may have answered a later heartbeat, whose time this one must cover.
+        feed.end.queue(&ToFollower::Beat(Beat { time: host.shared.store.time(), ..self.beat }), &[]);
         self.feeds.push(feed);
     }
 
@@ -91,18 +96,19 @@ impl Leading {
         self.feeds.iter().any(|feed| feed.end.owes_flush())
     }
 
-    /// Whether no majority has answered for so long that clients should look elsewhere.
-    pub(super) fn is_isolated(&self, now: Timestamp) -> bool {
-        now > self.tally.confirmed(self.beat).sent.max(self.chosen_at).after(ISOLATION_MAX)
+    /// Whether the first group of the term is committed.
+    pub(super) const fn is_open(&self) -> bool {
+        self.tally.committed().is_some()
     }
 
-    /// The states of the followers that are whole and were heard just now.
+    /// The states of the followers that are whole, keep up with their streams, and have no hanging disk.
     pub(super) fn fit_followers(&self, now: Timestamp) -> impl Iterator<Item = (NodeNumber, FollowerState)> {
         let states = self.feeds.iter().filter_map(|feed| Some((feed.node, feed.state?)));
-        states.filter(move |(_, state)| {
+        states.filter(move |(node, state)| {
             state.standing == Standing::Whole
                 && state.held > 0
-                && now <= state.beat.sent.after(PRIMARY_SILENCE_MAX)
+                && now <= state.beat.sent.after(self.timeouts.doubt)
+                && !self.health.is_unfit(*node)
         })
     }
 
@@ -132,33 +138,28 @@ impl Leading {
         }
         self.switch_asked_at = mirror.switch_over.and(self.switch_asked_at.or(Some(now)));
         // A follower gives up its store only for a term that has opened without it, or cannot open otherwise.
-        let may_replace =
-            self.committed.is_some() || self.begun_at.is_some_and(|at| now >= at.after(COPY_DELAY));
+        let may_replace = self.is_open() || self.begun_at.is_some_and(|at| now >= at.after(COPY_DELAY));
+        let silence_max = 20 * self.timeouts.isolation;
         self.each_feed(|feed| {
             feed.receive(now)?;
-            if now > feed.heard_at.after(20 * ISOLATION_MAX) { Err(LinkError::Silent) } else { Ok(()) }
+            if now > feed.heard_at.after(silence_max) { Err(LinkError::Silent) } else { Ok(()) }
         });
         for feed in &self.feeds {
-            let state = feed.state.filter(|state| state.held <= history.position().number);
-            seeded_bug!(LeaseFromAnswer => let state = state.map(|it| FollowerState {
-                beat: Beat { sent: feed.heard_at, ..self.beat }, ..it }));
-            state.into_iter().for_each(|state| self.tally.note(feed.node, state));
+            let last = history.position().number;
+            if let Some(beat) = feed.state.and_then(|state| self.tally.note(feed.node, state, last)) {
+                host.change_grants(|grants| grants.note_answer(feed.node, beat));
+            }
         }
-        if now >= self.beat.sent.after(BEAT_INTERVAL) {
-            self.send_beat(host, mirror, now);
+        let beats = now >= self.beat.sent.after(BEAT_INTERVAL);
+        if beats {
+            self.send_beat(host, mirror);
+        }
+        if beats || self.health.resigns {
+            self.judge_health(host, history, mirror, now);
         }
         self.heed_disks(host, mirror, now);
         self.commit(host, history);
         self.count_members_in_step(host, now);
-        if self.committed.is_some() {
-            let (until, time) = self.tally.lease(self.beat);
-            let beat = self.lease_ends.iter().find(|(end, _)| *end <= until);
-            host.mirror().set_lease(beat.map_or(Lease::default(), |&(_, until_uptime)| Lease {
-                until,
-                until_uptime,
-                time,
-            }));
-        }
         if history.position().term < self.term {
             self.send_to(host, history, Audience::All);
         }
@@ -175,7 +176,7 @@ impl Leading {
 
     /// Tells the workers how many members can take a write at the level `all`.
     fn count_members_in_step(&self, host: &Host, now: Timestamp) {
-        seeded_bug!(FollowersCountedAtBeats => if now != self.beat.sent { return });
+        seeded_bug!(FollowersCountedAtBeats => if now > self.beat.sent { return });
         let members = self.tally.members();
         let fit = self.fit_followers(now).filter(|(node, _)| members.contains(node)).count();
         host.mirror().set_members_in_step(fit + 1, members.len());
@@ -209,10 +210,31 @@ impl Leading {
         }
     }
 
-    fn send_beat(&mut self, host: &Host, mirror: &Mirror, now: Timestamp) {
-        self.beat = Beat { sent: now, time: host.advance_time() };
-        self.lease_ends.retain(|(end, _)| *end > now);
-        self.lease_ends.push_front((now.after(LEASE), host.clock.uptime().after(LEASE)));
+    fn judge_health(&mut self, host: &Host, history: &mut History, mirror: &Mirror, now: Timestamp) {
+        let news_of = |node| FollowerNews {
+            stream: self
+                .feeds
+                .iter()
+                .find(|feed| feed.node == node)
+                .and_then(|it| Some((it.state?, it.heard_at))),
+            signs: host.heartbeats().signs(node),
+        };
+        let (had_resigned, hangs_after) =
+            (self.health.resigns, host.disk_hangs().then(|| history.held(host)));
+        self.health.judge(&mirror.members, news_of, hangs_after, self.timeouts, now);
+        match (had_resigned, self.health.resigns) {
+            (false, true) => {
+                tracing::warn!("this primary makes no progress, and asks its followers to replace it")
+            }
+            (true, false) => tracing::info!("this primary makes progress again"),
+            _ => {}
+        }
+    }
+
+    /// Puts a heartbeat into the streams. It shows whether they advance, and followers of protocol 23 get no other.
+    fn send_beat(&mut self, host: &Host, mirror: &Mirror) {
+        host.change_grants(|grants| grants.set_members(&mirror.members));
+        self.beat = host.next_heartbeat().and_then(|it| it.beat).expect("this member leads");
         // Heartbeats do not pile up behind a socket that takes nothing.
         for feed in self.feeds.iter_mut().filter(|feed| feed.end.queued_bytes() < 4 * QUEUED_BYTES_MAX) {
             feed.end.queue(&ToFollower::Beat(self.beat), &[]);
@@ -243,13 +265,17 @@ impl Leading {
 
     fn may_cut(&self, host: &Host, history: &History) -> bool {
         // The groups of earlier terms do not count, because only a further group commits them.
-        let uncommitted_bytes = history.backlog.bytes_after(self.committed.unwrap_or(self.tally.first() - 1));
+        let uncommitted_bytes =
+            history.backlog.bytes_after(self.tally.committed().unwrap_or(self.tally.first() - 1));
         seeded_bug!(UncommittedUnbounded => let uncommitted_bytes = 0);
         // The next commit may need a follower that counts only when it has the open group.
         let is_needed = || self.feeds.iter().any(|feed| feed.needs_open_group(history));
+        // A primary whose disk hangs must open its term and answer what it has run, so that it can hand over.
+        let is_bounded =
+            || history.position().term < self.term || host.mirror().role().0 == WorkerRole::Drains;
         self.begun_at.is_some()
             && (uncommitted_bytes < UNCOMMITTED_BYTES_MAX as u64 || is_needed())
-            && host.mirror().handover.queued_bytes() < UNWRITTEN_BYTES_MAX
+            && (host.mirror().handover.queued_bytes() < UNWRITTEN_BYTES_MAX || is_bounded())
     }
 
     /// Makes a group of what was recorded, and sends it. Workers call this too, when they end a turn.
@@ -283,13 +309,15 @@ impl Leading {
     }
 
     fn commit(&mut self, host: &Host, history: &mut History) {
-        let held = history.held(host);
-        let Some(committed) = self.tally.committed(held) else { return };
+        let (held, before) = (history.held(host), self.tally.committed());
+        let Some(committed) = self.tally.commit(held, history.position().number) else { return };
+        if before.is_none() {
+            host.change_grants(Grants::open);
+        }
         // Every group of the journal is one of the mirror's.
         let own_number = |number: u64| (history.last_cut + number).saturating_sub(history.position().number);
         let is_news = host.mirror().set_held_by_all(own_number(self.tally.held_by_all(held)));
-        if Some(committed) > self.committed {
-            self.committed = Some(committed);
+        if Some(committed) > before {
             self.pacing.note_committed(committed, host.clock.now());
             host.journal().set_saved(own_number(committed));
             host.shared.saving.answer(&host.shared.mailboxes);

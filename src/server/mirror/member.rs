@@ -1,9 +1,9 @@
 //! A member of a mirror: it takes the part that the topology log gives it, and tells that log what it needs to know.
 //!
-//! Invariants: a member that learns of a later term takes and makes no further group of an earlier one, and its lease
-//! is void, before it reports. A former primary applies no group of another one while its workers can still change the
-//! store, or hold replies. What they have changed after the seal becomes a group that no other node has: the first of
-//! the next term if this process is chosen again, and otherwise one that is undone.
+//! Invariants: a member that learns of a later term takes and makes no further group of an earlier one, answers none
+//! of its heartbeats and has no lease, before it reports. A former primary applies no group of another one while its
+//! workers can still change the store, or hold replies. What they have changed after the seal becomes a group that no
+//! other node has: the first of the next term if this process is chosen again, and otherwise one that is undone.
 //!
 //! ```text
 //!              ┌────────► Leading ── seal ──► Sealed ── another primary ──► Deposed ──┐
@@ -14,7 +14,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::config::mirror::{BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, FREEING_TIME, ISOLATION_MAX};
+use crate::cluster::mirror::{DiskWatch, Heartbeats, Timeouts};
+use crate::config::mirror::{
+    BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, FREEING_TIME, ISOLATION_MAX, REPORT_DELAY,
+};
 use crate::message::topology::{MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession};
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::sockets::{Event, Registry};
@@ -27,7 +30,7 @@ use crate::server::mirror::succession::{Abdication, change_of_members, end_of_sw
 use crate::server::shared::cluster::ClusterSnapshot;
 use crate::server::shared::messages::ToControl;
 use crate::server::shared::mirror::handover::LeftFiles;
-use crate::server::shared::mirror::{Lease, MemberStatus, PrimaryAddress, WorkerRole};
+use crate::server::shared::mirror::{MemberStatus, PrimaryAddress, WorkerRole};
 use crate::types::Timestamp;
 
 enum Part {
@@ -55,6 +58,9 @@ pub(super) struct Member {
     report: Option<MemberReport>,
     /// Whether it has logged that its report waits for its clock.
     has_logged_wait: bool,
+    /// Whether it had resigned when its last term as the primary ended, and no term has opened since.
+    has_failed: bool,
+    disk: DiskWatch,
     status_at: Timestamp,
     /// The most bytes that the backlog and the streams have lately taken, and when.
     most_held: (u64, Timestamp),
@@ -70,6 +76,8 @@ impl Member {
             role: WorkerRole::Waits,
             report: None,
             has_logged_wait: false,
+            has_failed: false,
+            disk: DiskWatch::new(host.clock.now()),
             status_at: Timestamp::default(),
             most_held: Default::default(),
         }
@@ -112,14 +120,17 @@ impl Member {
         self.history.attend_files(host);
         self.adopt_term(host, mirror, now);
         self.take_part(host, &snapshot, mirror, process, now);
-        self.greet_arrivals(&snapshot, now);
+        self.greet_arrivals(host, &snapshot, now);
+        let timeouts = Timeouts::new(snapshot.topology.settings.primary_timeout_ms);
         let due_at = match &mut self.part {
             Part::Leading(leading, abdication) => {
+                leading.timeouts = timeouts;
                 leading.attend(host, &mut self.history, mirror, now);
                 *abdication = Abdication::wanted(*abdication, host, leading, mirror, now);
                 leading.due_at(now)
             }
             Part::Following(following) => {
+                following.timeouts = timeouts;
                 following.attend(host, &mut self.history, registry, now);
                 if following.is_in_step() {
                     host.mirror().earlier_time_ms.store(0, Ordering::Relaxed);
@@ -138,7 +149,7 @@ impl Member {
                 host.shared.saving.answer(&host.shared.mailboxes);
             }
         }
-        self.set_role(host, self.wanted_role(now));
+        self.set_role(host, self.wanted_role(timeouts, now));
         let wish = self.wish(host, mirror, process, now);
         if let (Some(MirrorChange::Seal { .. }), Part::Leading(_, Some(abdication))) = (wish, &mut self.part)
         {
@@ -177,15 +188,18 @@ impl Member {
             seeded_bug!(OldTermFollowed => if matches!(&self.part, Part::Following(it) if it.is_in_step()) { return });
             self.end_term(host);
         }
+        self.has_failed &= !mirror.primary.is_some_and(|reign| reign.is_open);
         if mirror.primary.is_none() && now >= self.term.1.after(CHOICE_WAIT_MAX) {
             self.history.return_to_files(host);
         }
     }
 
     fn end_term(&mut self, host: &Host) {
-        host.mirror().set_lease(Lease::default());
+        host.change_lease(Heartbeats::end_term);
         match &mut self.part {
-            Part::Leading(leading, _) => self.part = Part::Sealed(leading.term),
+            Part::Leading(leading, _) => {
+                (self.has_failed, self.part) = (leading.health.resigns, Part::Sealed(leading.term))
+            }
             Part::Following(following) => {
                 following.close(host, &mut self.history);
                 self.part = Part::Idle;
@@ -237,18 +251,22 @@ impl Member {
                 self.history.mend(host, LeftFiles::KeepAside);
                 self.history.witness = None;
             }
-            self.part = Part::Leading(Box::new(Leading::new(host, &mut self.history, mirror, now)), None);
+            let timeouts = Timeouts::new(snapshot.topology.settings.primary_timeout_ms);
+            let leading = Leading::new(host, &mut self.history, mirror, timeouts, now);
+            self.part = Part::Leading(Box::new(leading), None);
         } else {
             tracing::info!(term = mirror.term, primary = node.name.text(), "following the primary");
             let address =
                 PrimaryAddress { node: chosen.node, process_id: node.process_id, peers: node.peer_address };
             let is_after_loss = mirror.lost_in > self.history.reported_position().term;
-            self.part = Part::Following(Box::new(Following::new(mirror.term, address, is_after_loss, now)));
+            let following =
+                Following::new(host, mirror.term, address, &snapshot.topology, is_after_loss, now);
+            self.part = Part::Following(Box::new(following));
         }
     }
 
     /// Gives the primary the streams of its term, and ends those that no term will take.
-    fn greet_arrivals(&mut self, snapshot: &ClusterSnapshot, now: Timestamp) {
+    fn greet_arrivals(&mut self, host: &Host, snapshot: &ClusterSnapshot, now: Timestamp) {
         let is_present = |feed: &Feed| {
             snapshot.topology.nodes.get(&feed.node).is_some_and(|node| node.process_id == feed.process_id)
         };
@@ -256,7 +274,7 @@ impl Member {
             let is_alive = feed.receive(now).is_ok() && now < feed.heard_at.after(ISOLATION_MAX);
             match (&mut self.part, feed.term()) {
                 _ if !is_alive || !is_present(&feed) => {}
-                (Part::Leading(leading, _), Some(term)) if term == leading.term => leading.add(feed),
+                (Part::Leading(leading, _), Some(term)) if term == leading.term => leading.add(host, feed),
                 (_, Some(term)) if term < self.term.0 => {}
                 _ => self.arrivals.push(feed),
             }
@@ -266,16 +284,16 @@ impl Member {
         }
     }
 
-    fn wanted_role(&self, now: Timestamp) -> WorkerRole {
-        let is_long = |since: Timestamp| now > since.after(ISOLATION_MAX);
+    fn wanted_role(&self, timeouts: Timeouts, now: Timestamp) -> WorkerRole {
+        let is_long = |since: Timestamp| now > since.after(timeouts.isolation);
         match &self.part {
-            Part::Leading(leading, _) if leading.is_isolated(now) => WorkerRole::Waits,
+            Part::Leading(leading, _) if leading.health.is_isolated => WorkerRole::Waits,
             Part::Leading(_, Some(_)) if self.role != WorkerRole::Waits => WorkerRole::Drains,
-            Part::Leading(leading, None) if leading.committed.is_some() => WorkerRole::Serves,
+            Part::Leading(leading, None) if leading.is_open() => WorkerRole::Serves,
             // A process that is chosen again goes on, and closes no connection.
             Part::Leading(..) if self.role == WorkerRole::Serves => self.role,
             Part::Sealed(_) | Part::Idle if !is_long(self.term.1) => self.role,
-            Part::Following(following) if !is_long(following.heard_at) => {
+            Part::Following(following) if !following.is_isolated(now) => {
                 WorkerRole::Passes(following.primary)
             }
             _ => WorkerRole::Waits,
@@ -310,7 +328,12 @@ impl Member {
         let has_lasted = |duration| is_member && now >= since.after(duration);
         let seal = |toggles| Some(MirrorChange::Seal { term, succession: Succession::default(), toggles });
         let is_settled = self.history.stage() != Some(Replacement::Loading);
-        if mirror.awaits_report(process) && is_settled && !self.waits_for_clock(host) {
+        // A seal by doubts has no wishes, and would choose the last primary again if that were among the first.
+        let is_free_choice = mirror.primary.is_none() && mirror.succession == Succession::default();
+        let stands_back =
+            is_free_choice && (self.has_failed || host.disk_hangs()) && !has_lasted(REPORT_DELAY);
+        seeded_bug!(FailedPrimaryReportsFirst => let stands_back = false);
+        if mirror.awaits_report(process) && is_settled && !stands_back && !self.waits_for_clock(host) {
             let (position, standing) = (self.history.reported_position(), self.history.standing());
             self.report.take_if(|report| (report.position, report.standing) != (position, standing));
             let report =
@@ -325,7 +348,7 @@ impl Member {
         }
         let may_undo = mirror.changing.is_some() && has_lasted(CHANGE_WAIT_MAX);
         match &self.part {
-            Part::Leading(leading, _) if leading.committed.is_none() => {
+            Part::Leading(leading, _) if !leading.is_open() => {
                 seal(mirror.changing).filter(|_| may_undo && !leading.feeds.iter().any(Feed::is_copying))
             }
             Part::Leading(..) if mirror.primary.is_some_and(|it| !it.is_open) => {
@@ -362,6 +385,21 @@ impl Member {
         waits
     }
 
+    /// Judges the disk, and gives the thread `heartbeats` what it says of this member.
+    fn publish_health(&mut self, host: &Host, now: Timestamp) {
+        let (saved, writing) = host.mirror().handover.progress();
+        // A full disk has rules of its own.
+        let hangs = self.disk.judge(saved, writing.filter(|_| !host.journal().is_full()), now);
+        match (host.mirror().disk_hangs.swap(hangs, Ordering::Relaxed), hangs) {
+            (false, true) => tracing::error!("the disk hangs: it has not saved the changes that wait for it"),
+            (true, false) => tracing::info!("the disk saves changes again"),
+            _ => {}
+        }
+        let is_unfit =
+            if let Part::Leading(leading, _) = &self.part { leading.health.resigns } else { hangs };
+        host.heartbeats().note_turn(now, self.history.standing() == Standing::Whole, is_unfit);
+    }
+
     /// Tells the other threads what operators and stopping need.
     fn publish(&mut self, host: &Host, wants_to_stop: bool, now: Timestamp) {
         let (standing, position) = (self.history.standing(), self.history.position());
@@ -382,6 +420,7 @@ impl Member {
         }
         if now >= self.status_at {
             self.status_at = now.after(BEAT_INTERVAL / 2);
+            self.publish_health(host, now);
             let followers = match &self.part {
                 Part::Leading(leading, _) => leading.followers(&self.history, now),
                 _ => Vec::new(),

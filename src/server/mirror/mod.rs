@@ -2,6 +2,7 @@
 //!
 //! Invariant: one thread at a time acts for the member. That is this one, except that a worker which ends a turn makes
 //! and sends the group itself if the member is free, so that a request wakes one thread less. No worker waits for it.
+//! That work may take long, so `heartbeats` has a thread of its own.
 //!
 //! ```text
 //! workers ─► journal ─► groups ─┬─► saver
@@ -13,6 +14,7 @@ mod callers;
 mod dialing;
 mod feed;
 mod following;
+mod heartbeats;
 mod history;
 mod host;
 mod leading;
@@ -31,13 +33,15 @@ use mio::Token;
 
 use crate::protocol::handshake::Purpose;
 use crate::server::machine::clock::Clock;
-use crate::server::machine::sockets::{Events, Poll, TcpListener};
+use crate::server::machine::sockets::{Events, Poll, TcpListener, Waker};
 use crate::server::machine::threads;
+use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 
 use callers::{Callers, LISTENERS, Welcomed};
 use feed::Feed;
+use heartbeats::{Peer, ToHeartbeats};
 use host::Host;
 use link::StreamEnd;
 use member::Member;
@@ -46,6 +50,9 @@ pub(crate) const WAKER: Token = Token(0);
 
 /// The first token of the streams to followers, which are numbered by node.
 const FEEDS: usize = 1 << 16;
+
+/// How many new links can wait for the thread `heartbeats`.
+const NEW_LINKS_MAX: usize = 16;
 
 /// A member, as its thread and the workers share it.
 pub(crate) struct Mirroring {
@@ -56,9 +63,10 @@ pub(crate) struct Mirroring {
 }
 
 impl Mirroring {
-    /// The member of a node that has loaded its values.
-    pub(crate) fn new(shared: Arc<Shared>, cluster: Arc<ClusterHandle>, clock: Clock) -> Self {
-        let host = Host { shared, cluster, clock };
+    /// The member of a node that has loaded its values. The `waker` is that of the thread `heartbeats`.
+    pub(crate) fn new(shared: Arc<Shared>, cluster: Arc<ClusterHandle>, clock: Clock, waker: Waker) -> Self {
+        let to_heartbeats = Mailbox::new(NEW_LINKS_MAX, waker);
+        let host = Host { shared, cluster, clock, heartbeats: Mutex::default(), to_heartbeats };
         Self { member: Mutex::new(Member::new(&host)), host, ends: AtomicBool::new(false) }
     }
 
@@ -70,13 +78,22 @@ impl Mirroring {
         }
     }
 
-    /// Has the thread end. The workers must have ended.
+    /// Has both threads end. The workers must have ended.
     pub(crate) fn end(&self) {
         self.ends.store(true, Ordering::SeqCst);
         self.host.mirror().wake();
+        let _ = self.host.to_heartbeats.send(ToHeartbeats::Wake);
     }
 
-    /// Runs the thread, which also accepts all connections of other nodes.
+    /// Runs the thread `heartbeats`.
+    ///
+    /// # Errors
+    /// An error of polling.
+    pub(crate) fn run_heartbeats(&self, poll: Poll) -> io::Result<()> {
+        heartbeats::run(&self.host, poll, &self.ends)
+    }
+
+    /// Runs the thread `mirror`, which also accepts all connections of other nodes.
     ///
     /// # Errors
     /// An error of polling.
@@ -102,6 +119,9 @@ impl Mirroring {
                     let token = Token(FEEDS + usize::from(theirs.node.0));
                     if matches!(theirs.purpose, Purpose::Pass | Purpose::Trunk) {
                         placing::give_to_worker(&host.shared, stream, &theirs);
+                    } else if theirs.purpose == Purpose::Heartbeats {
+                        let peer = Peer { node: theirs.node, process_id: theirs.process_id, leads: None };
+                        heartbeats::hand_over(host, stream, peer);
                     } else if let Ok(end) = StreamEnd::new(stream, poll.registry(), token) {
                         feeds.push(Feed::new(&theirs, end, now));
                     }

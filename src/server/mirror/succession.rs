@@ -52,8 +52,8 @@ impl Abdication {
         let stuck_after = host.shared.settings.program_time_max().saturating_add(WORKER_STUCK_MIN);
         let is_stuck = Duration::from_nanos(now.nanos_since(host.mirror().oldest_turn())) > stuck_after;
         let must_go = leaves || is_stuck || host.cluster.is_told_to_stop.load(Ordering::Relaxed);
-        let is_sick = host.journal().is_full();
-        if !must_go && !is_sick && mirror.switch_over.is_none() || leading.committed.is_none() {
+        let is_sick = host.journal().is_full() || leading.health.is_overtaken;
+        if !must_go && !is_sick && mirror.switch_over.is_none() || !leading.is_open() {
             return None;
         }
         let is_named =

@@ -1,7 +1,7 @@
 //! The state of a mirror that all threads of a node share.
 //!
-//! Invariant: only the thread `mirror` changes the role and the lease. It applies groups of another primary only when
-//! every worker has adopted a role in which it changes nothing.
+//! Invariant: only the thread `mirror` changes the role. It applies groups of another primary only when every worker
+//! has adopted a role in which it changes nothing. The lease changes only under the lock of the heartbeats.
 
 pub(crate) mod handover;
 
@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::cluster::mirror::Lease;
 use crate::message::topology::{GroupPosition, MirrorChange, Standing};
 use crate::server::machine::clock::Clock;
 use crate::server::net::mailbox::Mailbox;
@@ -38,16 +39,6 @@ pub(crate) struct PrimaryAddress {
     pub(crate) process_id: ProcessId,
     /// Its address for other nodes.
     pub(crate) peers: SocketAddr,
-}
-
-/// How long a primary may answer reads by itself. The default has ended.
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Lease {
-    /// Its end by the monotonic clock, and by the one that goes on while the machine is suspended.
-    pub(crate) until: Timestamp,
-    pub(crate) until_uptime: Timestamp,
-    /// The latest time of the store that it covers.
-    pub(crate) time: WallTime,
 }
 
 /// What a primary knows of a connected follower.
@@ -92,6 +83,8 @@ pub(crate) struct MirrorHandle {
     pub(crate) applied_ms: AtomicU64,
     /// Whether a majority saves the groups of this primary.
     pub(crate) is_durable: AtomicBool,
+    /// Whether this member's disk has long saved nothing of what waits for it.
+    pub(crate) disk_hangs: AtomicBool,
     /// Whether a node that is told to stop has nothing more to hand over.
     pub(crate) may_stop: AtomicBool,
     /// The steps of the cluster's time since the process started.
@@ -136,6 +129,7 @@ impl MirrorHandle {
             is_readable: AtomicBool::new(false),
             applied_ms: AtomicU64::new(0),
             is_durable: AtomicBool::new(false),
+            disk_hangs: AtomicBool::new(false),
             may_stop: AtomicBool::new(false),
             clock_stepped_ms: AtomicI64::new(0),
             earlier_time_ms: AtomicU64::new(0),

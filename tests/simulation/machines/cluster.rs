@@ -176,6 +176,11 @@ impl Cluster {
         self.system.hold_listener(address_of(node, CLIENT_PORT), Duration::from_millis(ms));
     }
 
+    /// Lets the thread `mirror` of a member stand still, as during long work.
+    pub(crate) fn hold_streams(&self, node: MachineId, ms: u64) {
+        self.system.hold_listener(address_of(node, PEER_PORT), Duration::from_millis(ms));
+    }
+
     /// Changes the machine of a node.
     pub(crate) fn machine(&self, node: MachineId, change: impl FnOnce(&mut Machine)) {
         change(&mut self.system.state.borrow_mut().machines[node]);

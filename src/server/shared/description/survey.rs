@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::cluster::survey::STALLED;
 use crate::cluster::survey::health::Health;
 use crate::config::Durability;
 use crate::config::metrics::COLLECTION_TIMEOUT;
@@ -115,6 +116,9 @@ pub(crate) fn own_report(shared: &Shared, now: Timestamp) -> NodeReport {
     };
     if let Some(cluster) = &shared.cluster {
         add_membership(&mut report, shared, cluster, now);
+    }
+    if shared.mirror.as_ref().is_some_and(|mirror| mirror.disk_hangs.load(Ordering::Relaxed)) {
+        report.state = STALLED.into();
     }
     if shared.is_told_to_stop() {
         report.state = "stopping".into();

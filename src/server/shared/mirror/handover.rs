@@ -39,6 +39,8 @@ struct State {
     saved: u64,
     queue: VecDeque<(u64, Records)>,
     queued_bytes: usize,
+    /// The bytes that the saver has taken and not saved yet.
+    taken_bytes: u64,
     /// The position of the files that were loaded, until it is taken.
     loaded: Option<GroupPosition>,
 }
@@ -92,6 +94,12 @@ impl Handover {
     pub(crate) fn held(&self) -> u64 {
         let state = self.lock();
         if state.is_taking { state.saved } else { state.last }
+    }
+
+    /// The last group that is saved and, if later ones wait, the bytes of those that the saver has taken.
+    pub(crate) fn progress(&self) -> (u64, Option<u64>) {
+        let state = self.lock();
+        (state.saved, (state.is_taking && state.saved < state.last).then_some(state.taken_bytes))
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
@@ -171,10 +179,12 @@ impl Handover {
         let mut state = self.lock();
         let (number, records) = state.queue.pop_front()?;
         state.queued_bytes -= records.bytes();
+        state.taken_bytes += records.bytes() as u64;
         Some((number, records))
     }
 
     pub(crate) fn set_saved(&self, group: u64) {
-        self.lock().saved = group;
+        let mut state = self.lock();
+        (state.saved, state.taken_bytes) = (group, 0);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::clients::sleep_into_work;
 use crate::machines::cluster::{Cluster, Verdict, name};
-use crate::machines::faults::{Fault, Faults};
+use crate::machines::faults::{Fault, Faults, cut, cuts_off};
 use crate::machines::operator::order;
 use crate::machines::system::MachineId;
 
@@ -20,6 +20,12 @@ pub(super) enum Hit {
     SwitchOver,
     /// Any one thread of a node stands still.
     ThreadStall,
+    /// The links of a node carry few bytes, and the work on each takes long.
+    SlowBytes,
+    /// A node reaches only one other node.
+    PartialPartition,
+    /// The commit log of a node hangs for so long that the node notices.
+    DiskHang,
 }
 
 impl fmt::Display for Hit {
@@ -39,7 +45,13 @@ impl Hit {
         let frequent =
             [Fault::Kill, Fault::Kill, Fault::PowerLoss, Fault::Isolation, Fault::Pause, Fault::Cut];
         let own = [Self::SwitchOver, Self::ThreadStall].repeat(3);
-        common.copied().chain(frequent).map(Self::Common).chain(own).collect()
+        common
+            .copied()
+            .chain(frequent)
+            .map(Self::Common)
+            .chain(own)
+            .chain([Self::SlowBytes, Self::PartialPartition, Self::DiskHang])
+            .collect()
     }
 }
 
@@ -55,6 +67,33 @@ pub(super) struct Hits {
 pub(super) fn primary(cluster: &Cluster) -> Option<MachineId> {
     let named = cluster.describe(cluster.any_member())?.mirror?.primary?;
     cluster.members().into_iter().find(|node| name(*node) == named)
+}
+
+/// Keeps a node from making progress for some seconds.
+fn hinder(cluster: &Cluster, hit: Hit, node: MachineId) {
+    let lasts_ms = fastrand::u64(500..4_000) + if hit == Hit::DiskHang { 5_000 } else { 0 };
+    tracing::info!("{hit} hits n{node} for {lasts_ms} ms");
+    let set_speed = |bytes_per_second, byte_ns| {
+        cluster.system.state.borrow_mut().network.bytes_per_second[node] = bytes_per_second;
+        cluster.machine(node, |it| it.byte_time = Duration::from_nanos(byte_ns));
+    };
+    match hit {
+        Hit::SlowBytes => {
+            set_speed(1 << fastrand::u32(14..20), 1 << fastrand::u32(8..16));
+            cluster.sleep_ms(lasts_ms);
+            set_speed(0, 0);
+        }
+        Hit::PartialPartition => {
+            let reached = cluster.any_member();
+            cut(cluster, lasts_ms, |from, to| cuts_off(node)(from, to) && from != reached && to != reached);
+        }
+        _ => {
+            let until = cluster.system.elapsed() + Duration::from_millis(lasts_ms);
+            cluster.machine(node, |it| (it.disk.stalled_until, it.disk.stalled_name) = (until, "log"));
+            cluster.sleep_ms(lasts_ms);
+            cluster.machine(node, |it| it.disk.stalled_name = "");
+        }
+    }
 }
 
 impl Hits {
@@ -75,6 +114,10 @@ impl Hits {
                 tracing::info!("{hit} hits n{node} for {lasts_ms} ms");
                 cluster.system.hold_any_thread(node, Duration::from_millis(lasts_ms));
                 cluster.sleep_ms(lasts_ms);
+                Ok(true)
+            }
+            Hit::SlowBytes | Hit::PartialPartition | Hit::DiskHang => {
+                hinder(cluster, hit, node);
                 Ok(true)
             }
             Hit::Common(fault) if self.allows(cluster, fault) => {

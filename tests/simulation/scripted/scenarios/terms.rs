@@ -1,7 +1,7 @@
 //! Terms of a mirror that follow each other within one lease, or whose members' clocks differ. Whole nodes seal too
 //! slowly for that, and steer their clocks, so these scenarios write the topology log themselves.
 
-use annulus::cluster::mirror::Tally;
+use annulus::cluster::mirror::{Grants, Lease, Tally};
 use annulus::config::mirror::LEASE_WAIT;
 use annulus::message::topology::{
     GroupPosition, MemberReport, Mirror, MirrorChange, Standing, Succession, Topology, TopologyChange,
@@ -63,21 +63,30 @@ impl Log {
     }
 }
 
-/// The tally of the first primary, when the node 2 holds its second group and has answered its last heartbeat.
+/// The tally of the first primary, when the node 2 holds its second group.
 fn first_tally(log: &Log) -> Tally {
     let mut tally = Tally::new(NodeNumber(1), log.mirror().members.clone(), 1);
     let (standing, memory_bytes_max) = (Standing::Whole, None);
     let state =
         FollowerState { standing, held: 2, beat: BEAT, saves: false, is_full: false, memory_bytes_max };
-    tally.note(NodeNumber(2), state);
+    tally.note(NodeNumber(2), state, 2);
     tally
+}
+
+/// The lease of the first primary, when the node 2 has answered its last heartbeat.
+fn first_lease(log: &Log) -> Lease {
+    let mut grants = Grants::new(NodeNumber(1), log.mirror().members.clone());
+    grants.open();
+    grants.begin(BEAT, BEAT.sent);
+    grants.note_answer(NodeNumber(2), BEAT);
+    grants.lease()
 }
 
 #[test]
 fn a_primary_that_has_not_opened_its_term_releases_no_lease() {
     let writes_during_the_lease = || {
         let mut log = Log::new();
-        let (lease_until, _) = first_tally(&log).lease(BEAT);
+        let lease_until = first_lease(&log).until;
         for heir in [2, 3] {
             log.seal(Some(heir), None);
             log.report(&[2, 3], 2);
@@ -94,7 +103,7 @@ fn a_primary_that_has_not_opened_its_term_releases_no_lease() {
 fn a_new_primary_begins_after_every_time_that_the_last_one_may_have_told() {
     let time_goes_back = || {
         let mut log = Log::new();
-        let (_, told) = first_tally(&log).lease(BEAT);
+        let told = first_lease(&log).time;
         log.seal(None, None);
         log.report(&[2, 3], 2);
         assert_eq!(log.primary(), Some(2));
@@ -108,7 +117,7 @@ fn a_new_primary_begins_after_every_time_that_the_last_one_may_have_told() {
 fn two_new_members_choose_no_primary_with_one_that_lacks_a_committed_group() {
     let loses_the_group = || {
         let mut log = Log::new();
-        assert_eq!(first_tally(&log).committed(2), Some(2));
+        assert_eq!(first_tally(&log).commit(2, 2), Some(2));
         [4, 5].into_iter().for_each(|node| log.seal(None, Some(node)));
         log.report(&[3, 4, 5], 1);
         log.report(&[2], 2);

@@ -87,7 +87,10 @@ fn a_new_primary_takes_no_write_while_the_last_one_has_its_lease() {
         write(cluster, successor(cluster, &[heir])?)?;
         reads_nothing_old(cluster, primary)
     };
-    Scenario(mirror(Durability::None), write_at_once).holds().finds(SeededBug::LeaseNotWaitedOut, STALE);
+    Scenario(mirror(Durability::None), write_at_once)
+        .holds()
+        .finds(SeededBug::LeaseNotWaitedOut, STALE)
+        .finds(SeededBug::AnswersAfterReport, STALE);
 }
 
 #[test]

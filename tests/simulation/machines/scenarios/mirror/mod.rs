@@ -1,5 +1,6 @@
 //! What happens to a mirror. Each scenario brings about the order of events for which one of its rules exists.
 
+mod availability;
 mod choices;
 mod commits;
 mod copies;

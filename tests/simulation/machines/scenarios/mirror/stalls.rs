@@ -23,7 +23,9 @@ pub(super) enum Stalled {
     All,
     /// Gossip and the topology log.
     Control,
+    /// The streams, and the links for heartbeats beside them.
     Streams,
+    StreamsAlone,
     /// The bytes of clients that a follower passes on.
     Passages,
     /// In a stream that begins after the first stall, the next page of a copy, …
@@ -119,6 +121,10 @@ impl Rules {
         }
         let handshake = way.opening.first_chunk().and_then(|bytes| decode_handshake(bytes).ok());
         let kind = match handshake.map(|it| it.purpose) {
+            Some(Purpose::Heartbeats) => {
+                return (!stalled.contains(&Stalled::Streams)).then_some(bytes.len());
+            }
+            Some(Purpose::Follow) if stalled.contains(&Stalled::StreamsAlone) => return None,
             Some(Purpose::Follow) => Stalled::Streams,
             Some(Purpose::Pass | Purpose::Trunk) => Stalled::Passages,
             _ => Stalled::Control,

@@ -1,0 +1,53 @@
+//! Decides whether a member's disk hangs.
+//!
+//! Invariant: a disk that saves anything in time is healthy, however far it is behind. A long write gets more time, and
+//! so does the next one, which may have to sync it.
+
+use std::time::Duration;
+
+use super::{Contact, Signs};
+use crate::config::mirror::{DISK_BYTES_PER_SECOND_MIN, DISK_SILENCE_MAX};
+use crate::seeded_bug::seeded_bug;
+use crate::types::Timestamp;
+
+/// The progress of one disk.
+pub struct DiskWatch {
+    contact: Contact,
+    saved: u64,
+    /// The bytes of the present write, and of the one before.
+    bytes: [u64; 2],
+}
+
+impl DiskWatch {
+    /// A disk for which nothing waits.
+    #[must_use]
+    pub const fn new(now: Timestamp) -> Self {
+        Self { contact: Contact::new(now), saved: 0, bytes: [0; 2] }
+    }
+
+    /// Returns whether the disk hangs. It has `saved` that group. If later ones wait, it is `writing` so many bytes.
+    pub fn judge(&mut self, saved: u64, writing: Option<u64>, now: Timestamp) -> bool {
+        seeded_bug!(HangingDiskIgnored => return false);
+        self.contact.attend(Signs::default(), now);
+        let has_advanced = std::mem::replace(&mut self.saved, saved) != saved;
+        if has_advanced || writing.is_none() {
+            self.contact.note_advance(now);
+        }
+        self.bytes = [writing.unwrap_or(0), self.bytes[usize::from(!has_advanced)]];
+        let allowance = Duration::from_secs((self.bytes[0] + self.bytes[1]) / DISK_BYTES_PER_SECOND_MIN);
+        now >= self.contact.silent_at(DISK_SILENCE_MAX + allowance)
+    }
+}
+
+#[test]
+fn a_disk_hangs_if_it_saves_nothing_in_the_time_that_its_writes_may_take() {
+    let hangs_at = |disk: fn(u64) -> (u64, Option<u64>)| {
+        let mut watch = DiskWatch::new(super::at(0));
+        (0..60_000).step_by(50).find(|ms| watch.judge(disk(*ms).0, disk(*ms).1, super::at(*ms)))
+    };
+    assert_eq!(hangs_at(|_| (0, None)), None);
+    assert_eq!(hangs_at(|ms| (ms / 4_000, Some(1))), None);
+    assert_eq!(hangs_at(|_| (0, Some(1))), Some(5_000));
+    assert_eq!(hangs_at(|_| (0, Some(80 << 20))), Some(15_000));
+    assert_eq!(hangs_at(|ms| if ms < 1_000 { (0, Some(80 << 20)) } else { (1, Some(1)) }), Some(16_000));
+}
