@@ -469,6 +469,12 @@ pub enum SeededBug {
     AnswersAfterReport,
     /// Only the heartbeats in the streams renew a lease.
     LeaseOnlyFromStreams,
+    /// A read without a lease waits for a group, although a later heartbeat was answered.
+    ReadAwaitsGroup,
+    /// The answers to a heartbeat release a read that has run after its sending.
+    EarlierHeartbeatProves,
+    /// They release a reply that depends on a change which is not committed.
+    HeartbeatCommits,
     /// A member that says that it is busy counts as silent.
     BusyIsSilent,
     /// It counts as alive for ever.

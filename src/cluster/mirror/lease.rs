@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::tally::highest_first;
-use crate::config::mirror::LEASE;
+use crate::config::mirror::{ISOLATION_MAX, LEASE};
 use crate::invariant::{assert_invariants, first_violation};
 use crate::protocol::mirror::Beat;
 use crate::seeded_bug::seeded_bug;
@@ -28,7 +28,7 @@ pub struct Grants {
     own: NodeNumber,
     members: BTreeSet<NodeNumber>,
     is_open: bool,
-    /// The heartbeats whose lease may not have ended, the latest first, each with the uptime at its sending.
+    /// The heartbeats whose answers may still come, the latest first, each with the uptime at its sending.
     sent: VecDeque<(Beat, Timestamp)>,
     /// When the latest heartbeat that each node has answered was sent.
     answered: BTreeMap<NodeNumber, Timestamp>,
@@ -59,7 +59,7 @@ impl Grants {
             "heartbeats begin in the order of their times"
         )]));
         if last.sent < beat.sent {
-            self.sent.retain(|(earlier, _)| earlier.sent.after(LEASE) > beat.sent);
+            self.sent.retain(|(earlier, _)| earlier.sent.after(ISOLATION_MAX) > beat.sent);
             self.sent.push_front((beat, uptime));
             self.answered.insert(self.own, beat.sent);
         }
@@ -79,7 +79,7 @@ impl Grants {
         }
     }
 
-    /// The lease that these answers grant.
+    /// The lease that these answers grant. It may have ended already.
     #[must_use]
     pub fn lease(&self) -> Lease {
         let answers = highest_first(&self.members, |member| self.answered.get(&member).map_or(0, |at| at.0));
@@ -108,7 +108,7 @@ fn the_lease_of_an_open_term_counts_from_the_latest_heartbeat_that_most_members_
     assert_eq!(grants.lease(), Lease::default());
     grants.open();
     assert_eq!(grants.lease(), Lease { until: at(270), until_uptime: at(1_270), time: WallTime(270) });
-    grants.begin(beat(270), at(1_270));
+    grants.begin(beat(3_020), at(4_020));
     assert_eq!(grants.lease(), Lease::default());
     assert!(crate::invariant::violated(|| _ = grants.begin(beat(1), at(1))).contains("order"));
 }

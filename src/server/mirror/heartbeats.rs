@@ -120,7 +120,11 @@ impl Link {
             (self.heard_at, self.has_spoken) = (now, true);
             match leads {
                 Some(_) => answer = host.answer_heartbeat(node, &message, now),
-                None => host.change_lease(|it| it.handle_answer(node, &message, now)),
+                None => {
+                    host.change_lease(|it| it.handle_answer(node, &message, now));
+                    // Replies may wait for this answer.
+                    host.shared.saving.answer(&host.shared.mailboxes);
+                }
             }
         }
         let message = if leads.is_some() { answer } else { heartbeat.filter(|_| self.has_spoken) };

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::cluster::mirror::Lease;
+use crate::config::mirror::LEASE;
 use crate::message::topology::{GroupPosition, MirrorChange, Standing};
 use crate::server::machine::clock::Clock;
 use crate::server::net::mailbox::Mailbox;
@@ -235,6 +236,12 @@ impl MirrorHandle {
         clock.now().0 < self.lease_until_ns.load(Ordering::SeqCst)
             && clock.uptime().0 < self.lease_uptime_ns.load(Ordering::SeqCst)
             && time.0 <= self.lease_time_ms.load(Ordering::SeqCst)
+    }
+
+    /// When the heartbeat of the last lease was sent. No other node was the primary before, even if the answers came
+    /// too late for that lease to be of use.
+    pub(crate) fn confirmed_at(&self) -> Timestamp {
+        Timestamp(self.lease_until_ns.load(Ordering::SeqCst).saturating_sub(LEASE.as_nanos() as u64))
     }
 
     pub(crate) fn set_lease(&self, Lease { until, until_uptime, time }: Lease) {

@@ -2,8 +2,10 @@
 //! at the level `all` the other members.
 //!
 //! Invariant: the lease is checked after the requests have run. Without one, or at `linearizable`, the replies wait for
-//! a group that is made later, whose commit is a majority's answer to a message that was sent after them.
+//! a group that is made later, whose commit is a majority's answer to a message that was sent after them. That
+//! group may be behind a large one, so replies that lack only the lease also leave after a later heartbeat's answers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::passing::WAIT_MIN;
@@ -28,6 +30,10 @@ pub(super) struct Confirming {
     /// The last group that this worker has asked to be sent.
     pub(super) sent: u64,
     pub(super) for_all: Vec<ForAll>,
+    /// By their slots, the connections whose held replies lack only a lease, and a time after their last request.
+    pub(super) for_lease: BTreeMap<usize, (ConnectionId, Timestamp)>,
+    /// Whether that is true of the requests that were just confirmed.
+    pub(super) lacks_only_lease: bool,
 }
 
 impl Confirming {
@@ -46,7 +52,12 @@ impl Confirming {
             store.journal().begin_group();
             let (client, until) = (ConnectionId { slot, session: session.id }, engine.now.after(WAIT_MIN));
             self.for_all.push(ForAll { client, group: store.journal().last(), until });
-        } else if levels.contains(&Some(Level::Linearizable)) || !has_lease() {
+        } else if levels.contains(&Some(Level::Linearizable)) {
+            store.journal().begin_group();
+        } else if !has_lease() {
+            self.lacks_only_lease = store.journal().awaited().is_none() && !session.awaits_sync;
+            seeded_bug!(HeartbeatCommits => self.lacks_only_lease = true);
+            seeded_bug!(ReadAwaitsGroup => self.lacks_only_lease = false);
             store.journal().begin_group();
         }
     }

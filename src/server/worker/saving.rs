@@ -22,6 +22,7 @@ use crate::server::session::readiness::Readiness;
 use crate::server::shared::slow_log::{disk_note, followers_note, shown};
 use crate::server::shared::until_saved::UntilSaved;
 use crate::server::worker::batch::{Kind, Request};
+use crate::server::worker::confirming::Confirming;
 use crate::server::worker::connection::{BySession, Connection};
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
@@ -77,6 +78,7 @@ fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
 /// Has the replies of a connection wait for what this thread has changed or seen; returns the new entry, if any.
 fn hold<'q>(
     queue: &'q mut UntilSaved<HeldTurn>,
+    confirming: &mut Confirming,
     engine: &Engine,
     Connection { session, unsaved, .. }: &mut Connection,
     slot: usize,
@@ -87,11 +89,15 @@ fn hold<'q>(
         // A long command makes further changes.
         session.awaits_sync = session.readiness.waits();
     }
+    let lacks_only_lease = std::mem::take(&mut confirming.lacks_only_lease);
+    let (awaited, client) = (journal.take_awaited()?, ConnectionId { slot, session: session.id });
+    let was_listed = !confirming.for_lease.is_empty() && confirming.for_lease.remove(&slot).is_some();
+    if lacks_only_lease && (was_listed || *unsaved == 0) {
+        confirming.for_lease.insert(slot, (client, engine.time.now()));
+    }
     // Earlier replies may still wait for all members of a mirror, although their group is committed.
-    *unsaved = queue.next_group(journal.take_awaited()?).max(*unsaved);
-    Some(
-        queue.push(*unsaved, HeldTurn { client: ConnectionId { slot, session: session.id }, requests: None }),
-    )
+    *unsaved = queue.next_group(awaited).max(*unsaved);
+    Some(queue.push(*unsaved, HeldTurn { client, requests: None }))
 }
 
 impl Connections {
@@ -109,7 +115,7 @@ impl Connections {
         let logged = engine.slow_log.take_new(self.slab[ran.slot].peer);
         self.confirming.confirm(engine, &mut self.slab[ran.slot].session, ran.slot);
         let HeldReplies { queue, counted, keys } = &mut self.held;
-        let Some(held) = hold(queue, engine, &mut self.slab[ran.slot], ran.slot) else {
+        let Some(held) = hold(queue, &mut self.confirming, engine, &mut self.slab[ran.slot], ran.slot) else {
             return engine.recorder.note_sent();
         };
         let others = counted.len();
@@ -133,7 +139,7 @@ impl Connections {
     #[inline]
     pub(super) fn hold(&mut self, engine: &Engine, slot: usize) {
         if engine.shared.store.journal().is_on() {
-            hold(&mut self.held.queue, engine, &mut self.slab[slot], slot);
+            hold(&mut self.held.queue, &mut self.confirming, engine, &mut self.slab[slot], slot);
         }
     }
 
@@ -211,8 +217,13 @@ impl Connections {
 
     /// Sends the replies of a connection whose groups are saved, in one write.
     pub(super) fn release_output(&mut self, engine: &mut Engine, client: ConnectionId) {
-        let Some(connection) = self.slab.client_mut(client).filter(|it| it.unsaved > 0) else { return };
         let saved = self.confirming.released(client, engine.shared.store.journal().saved());
+        self.release_until(engine, client, saved);
+    }
+
+    /// Sends those that wait for groups up to `saved`.
+    pub(super) fn release_until(&mut self, engine: &mut Engine, client: ConnectionId, saved: u64) {
+        let Some(connection) = self.slab.client_mut(client).filter(|it| it.unsaved > 0) else { return };
         connection.output.iter_mut().for_each(|output| output.release(saved));
         if connection.unsaved <= saved {
             connection.unsaved = 0;

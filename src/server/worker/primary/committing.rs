@@ -1,7 +1,8 @@
-//! Has the groups sent that a worker's replies wait for, and ends the waits for all members.
+//! Has the groups sent that a worker's replies wait for, and ends the waits for all members and for a lease.
 //!
 //! Invariant: a worker asks to be woken before it looks at what is committed, so it misses no commit.
 
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::shared::messages::ToWorker;
 use crate::server::worker::confirming::{Confirming, ForAll};
@@ -27,6 +28,22 @@ impl Connections {
             let _ = engine.shared.mailboxes[self.index].send(ToWorker::Saved);
         }
         self.release_for_all(engine);
+        if !self.confirming.for_lease.is_empty() {
+            self.release_for_lease(engine);
+        }
+    }
+
+    #[cold]
+    fn release_for_lease(&mut self, engine: &mut Engine) {
+        let Some(mirror) = &engine.shared.mirror else { return };
+        let (has_lease, confirmed_at) =
+            (mirror.has_lease(engine.time, engine.shared.store.time()), mirror.confirmed_at());
+        seeded_bug!(EarlierHeartbeatProves => let has_lease = confirmed_at.0 > 0);
+        let proved =
+            self.confirming.for_lease.extract_if(.., |_, (_, ran_at)| has_lease || *ran_at < confirmed_at);
+        for (_, (client, _)) in proved.collect::<Vec<_>>() {
+            self.release_until(engine, client, u64::MAX);
+        }
     }
 
     fn release_for_all(&mut self, engine: &mut Engine) {

@@ -90,6 +90,33 @@ fn a_large_change_on_slow_links_delays_only_its_own_client() {
         .finds(SeededBug::AdvanceUntold, DISTURBED);
 }
 
+/// The queue of the network is so long that each lease has ended when it is granted.
+fn fill_the_queue_of_the_network(cluster: &Rc<Cluster>) -> Verdict {
+    let nodes @ [primary, ..] = roles(cluster)?;
+    narrow_links(cluster, primary, 80 << 10);
+    undisturbed(cluster, &nodes, || {
+        let client = post_large_change(cluster, primary)?;
+        cluster.sleep_ms(1_000);
+        let mut reader = post(cluster, primary, &["GET", "other"])?;
+        reader.set_patience_ms(700);
+        ensure(reader.reply().ok() == Some(Reply::Null), READ_WAITS)?;
+        for command in [["GET", "other"], ["STRLEN", "long"], ["GET", "other"]] {
+            reader.post(&[&command]).map_err(|error| error.to_string())?;
+            cluster.sleep_ms(10);
+        }
+        ensure(reader.reply().and_then(|_| reader.reply()).is_err(), "a change is told before its commit")?;
+        is_answered(client)
+    })
+}
+
+#[test]
+fn a_read_without_a_lease_waits_for_a_heartbeat_and_not_for_a_large_change() {
+    Scenario(mirror(Durability::None), fill_the_queue_of_the_network)
+        .holds()
+        .finds(SeededBug::ReadAwaitsGroup, READ_WAITS)
+        .finds(SeededBug::HeartbeatCommits, "before its commit");
+}
+
 #[test]
 fn long_work_under_the_lock_of_the_member_deposes_no_primary() {
     let change = |cluster: &Rc<Cluster>| {

@@ -39,6 +39,7 @@ fn a_lease_counts_from_the_sending_of_a_heartbeat() {
     Scenario(mirror(Durability::None), answer_heartbeats_late)
         .holds()
         .finds(SeededBug::ReadWithoutLease, STALE)
+        .finds(SeededBug::EarlierHeartbeatProves, STALE)
         .finds(SeededBug::LeaseFromAnswer, STALE);
 }
 
