@@ -1,15 +1,14 @@
 //! The recent groups of a member, as the messages that carry them.
 //!
-//! Invariant: the groups have consecutive numbers, and their terms never fall. One process makes all groups of a term,
-//! so two members that have the same position have the same groups up to it.
+//! Invariant: it has one message for each position of its run.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use crate::cluster::mirror::GroupRun;
 use crate::message::topology::GroupPosition;
 use crate::protocol::mirror::KeptGroups;
-use crate::seeded_bug::seeded_bug;
 
 /// The memory of a group beyond its message.
 const GROUP_OVERHEAD_BYTES: u64 = 160;
@@ -17,34 +16,30 @@ const GROUP_OVERHEAD_BYTES: u64 = 160;
 /// The groups.
 #[derive(Default)]
 pub struct GroupBacklog {
-    /// The position before the first group.
-    base: GroupPosition,
+    run: GroupRun,
     /// Each message, with the bytes of all groups up to it.
     groups: VecDeque<(Bytes, u64)>,
     /// The bytes of all groups up to the base.
     base_bytes: u64,
-    /// The last position of each term from the base on, the latest last.
-    ends: VecDeque<GroupPosition>,
 }
 
 impl GroupBacklog {
     /// The backlog of a store at this position.
     #[must_use]
     pub fn at(base: GroupPosition) -> Self {
-        Self { base, ends: [base].into(), ..Self::default() }
+        Self { run: GroupRun::at(base), ..Self::default() }
     }
 
     /// The position of the last group.
     #[must_use]
     pub fn position(&self) -> GroupPosition {
-        self.ends.back().copied().unwrap_or(self.base)
+        self.run.position()
     }
 
-    /// Whether a group at this position may be the next one.
+    /// The positions of the groups.
     #[must_use]
-    pub fn is_continued_by(&self, next: GroupPosition) -> bool {
-        let last = self.position();
-        Some(next.number) == last.number.checked_add(1) && next.term >= last.term
+    pub const fn run(&self) -> &GroupRun {
+        &self.run
     }
 
     /// Adds the next group.
@@ -52,9 +47,7 @@ impl GroupBacklog {
     /// # Panics
     /// If it does not continue the others.
     pub fn push(&mut self, position: GroupPosition, frame: Bytes) {
-        assert!(self.is_continued_by(position), "groups have consecutive numbers");
-        self.ends.pop_back_if(|end| end.term == position.term);
-        self.ends.push_back(position);
+        self.run.push(position);
         let bytes = self.bytes_up_to(position.number - 1) + frame.len() as u64 + GROUP_OVERHEAD_BYTES;
         self.groups.push_back((frame, bytes));
     }
@@ -62,18 +55,12 @@ impl GroupBacklog {
     /// The message of a group, if it is kept.
     #[must_use]
     pub fn frame(&self, number: u64) -> Option<&Bytes> {
-        let index = usize::try_from(number.checked_sub(self.base.number + 1)?).ok()?;
+        let index = usize::try_from(number.checked_sub(self.run.base().number + 1)?).ok()?;
         self.groups.get(index).map(|(frame, _)| frame)
     }
 
-    /// Whether all groups after this one are kept.
-    #[must_use]
-    pub const fn reaches_back_to(&self, number: u64) -> bool {
-        number >= self.base.number
-    }
-
     fn bytes_up_to(&self, number: u64) -> u64 {
-        let count = usize::try_from(number.saturating_sub(self.base.number)).unwrap_or(usize::MAX);
+        let count = usize::try_from(number.saturating_sub(self.run.base().number)).unwrap_or(usize::MAX);
         count.min(self.groups.len()).checked_sub(1).map_or(self.base_bytes, |last| self.groups[last].1)
     }
 
@@ -85,47 +72,25 @@ impl GroupBacklog {
 
     /// Drops the oldest groups, at most up to `until`, while all take more than `bytes_max`.
     pub fn trim(&mut self, bytes_max: u64, until: u64) {
-        while self.base.number < until
+        while self.run.base().number < until
             && self.bytes_after(0) > bytes_max
             && let Some((_, bytes)) = self.groups.pop_front()
         {
-            self.ends.pop_front_if(|end| end.number <= self.base.number);
-            self.base = GroupPosition { term: self.ends[0].term, number: self.base.number + 1 };
+            self.run.drop_first();
             self.base_bytes = bytes;
         }
     }
 
     /// Drops the groups after a position that it has.
     pub fn truncate(&mut self, position: GroupPosition) {
-        self.groups.truncate(usize::try_from(position.number - self.base.number).unwrap_or(usize::MAX));
-        self.ends.retain(|end| end.term < position.term);
-        self.ends.push_back(position);
+        self.groups.truncate(usize::try_from(position.number - self.run.base().number).unwrap_or(usize::MAX));
+        self.run.truncate(position);
     }
 
-    /// Whether it has this position, and all later groups.
-    #[must_use]
-    pub fn has(&self, position: GroupPosition) -> bool {
-        let end = self.ends.iter().find(|end| end.number >= position.number);
-        self.reaches_back_to(position.number) && end.is_some_and(|end| end.term == position.term)
-    }
-
-    /// What a follower tells its primary. Stores without a position may differ, so none continues another.
+    /// What a follower tells its primary.
     #[must_use]
     pub fn kept(&self) -> KeptGroups {
-        let ends = self.ends.iter().rev().filter(|end| end.term > 0);
-        KeptGroups { after: self.base.number, ends: ends.copied().collect() }
-    }
-
-    /// The last position that another member has too, if both keep all their groups after it.
-    #[must_use]
-    pub fn common(&self, theirs: &KeptGroups) -> Option<GroupPosition> {
-        seeded_bug!(TermOfPositionIgnored => if let Some(last) = theirs.ends.first()
-            && self.reaches_back_to(last.number) && last.number <= self.position().number { return Some(*last) });
-        let shared = |other: &GroupPosition| {
-            self.ends.iter().find(|own| own.term == other.term).map(|own| *own.min(other))
-        };
-        let common = theirs.ends.iter().filter(|end| end.term > 0).find_map(shared)?;
-        (self.has(common) && common.number >= theirs.after).then_some(common)
+        self.run.kept()
     }
 }
 
@@ -156,10 +121,14 @@ mod tests {
             (&[2], None),
             (&[], None),
         ] {
-            assert_eq!(primary.common(&of(terms).kept()), common, "{terms:?}");
+            assert_eq!(primary.run().common(&of(terms).kept()), common, "{terms:?}");
         }
         let restarted = GroupBacklog::at(at(1, 3));
-        assert_eq!(primary.common(&restarted.kept()), None, "it cannot name the keys of its third group");
+        assert_eq!(
+            primary.run().common(&restarted.kept()),
+            None,
+            "it cannot name the keys of its third group"
+        );
     }
 
     #[test]
@@ -167,12 +136,15 @@ mod tests {
         let mut backlog = of(&[1, 1, 3, 3, 4]);
         backlog.trim(0, 2);
         assert_eq!((backlog.bytes_after(0), backlog.frame(2), backlog.frame(3).is_some()), (600, None, true));
-        assert_eq!([&[1][..], &[1, 1]].map(|it| backlog.common(&of(it).kept())), [None, Some(at(1, 2))]);
+        assert_eq!(
+            [&[1][..], &[1, 1]].map(|it| backlog.run().common(&of(it).kept())),
+            [None, Some(at(1, 2))]
+        );
         backlog.trim(400, 5);
         assert_eq!(backlog.kept(), KeptGroups { after: 3, ends: vec![at(4, 5), at(3, 4)] });
         backlog.truncate(at(3, 3));
         assert_eq!((backlog.position(), backlog.bytes_after(0)), (at(3, 3), 0));
         backlog.push(at(5, 4), Bytes::new());
-        assert!(backlog.has(at(3, 3)) && backlog.has(at(5, 4)) && !backlog.has(at(3, 4)));
+        assert!(backlog.run().has(at(3, 3)) && backlog.run().has(at(5, 4)) && !backlog.run().has(at(3, 4)));
     }
 }

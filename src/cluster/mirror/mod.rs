@@ -10,6 +10,7 @@ mod health;
 mod heartbeats;
 mod lease;
 mod pacing;
+mod run;
 mod tally;
 
 pub use backlog::GroupBacklog;
@@ -19,6 +20,7 @@ pub use health::{FollowerNews, PrimaryHealth};
 pub use heartbeats::Heartbeats;
 pub use lease::{Grants, Lease};
 pub use pacing::Pacing;
+pub use run::GroupRun;
 pub use tally::Tally;
 
 /// The time so many milliseconds after the start.

@@ -122,7 +122,7 @@ impl Feed {
     pub(super) fn repair(&mut self, host: &Host, history: &History, may_replace: bool) {
         let last = history.position();
         match &self.step {
-            Step::Decides(_, kept) => match history.backlog.common(kept) {
+            Step::Decides(_, kept) => match history.backlog.run().common(kept) {
                 Some(common) if kept.ends.first() == Some(&common) => {
                     self.end.queue(&ToFollower::Resume { until: last.number }, &[]);
                     (self.step, self.sent) = (Step::Streams, Some(common.number));
@@ -184,7 +184,7 @@ impl Feed {
     pub(super) fn send(&mut self, history: &History) -> Result<(), LinkError> {
         let streams = matches!(self.step, Step::Copies(_) | Step::Streams);
         let Some(sent) = self.sent.as_mut().filter(|_| streams) else { return Ok(self.end.flush()?) };
-        if !history.backlog.reaches_back_to(*sent) {
+        if !history.backlog.run().reaches_back_to(*sent) {
             return Err(LinkError::Slow);
         }
         loop {

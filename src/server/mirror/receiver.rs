@@ -131,7 +131,7 @@ impl Receiver {
                 }
             }
             (ToFollower::Resume { until }, Phase::Begun) => self.phase = Phase::CatchesUp(until),
-            (ToFollower::Rewind { common }, Phase::Begun) if history.backlog.has(common) => {
+            (ToFollower::Rewind { common }, Phase::Begun) if history.backlog.run().has(common) => {
                 answers.push(encode_keys(own_keys(history, common).as_deref()));
                 self.phase = Phase::Rewinds(common);
             }
@@ -181,7 +181,7 @@ impl Receiver {
         let Some((Record::Position { position, time }, _)) = Record::decode(records) else {
             return Err(Trouble::Misplaced);
         };
-        if position.term > term || !history.backlog.is_continued_by(position) {
+        if position.term > term || !history.backlog.run().is_continued_by(position) {
             return Err(Trouble::Misplaced);
         }
         host.shared.store.advance_time(time);
