@@ -507,6 +507,12 @@ pub enum SeededBug {
     WholeBeforeCaughtUp,
     /// A former primary keeps the cells of its uncommitted groups.
     OwnGroupsKept,
+    /// No group passes a long page of a copy.
+    PageSentWhole,
+    /// A follower drops the changes of a page's keys that pass between its pieces.
+    PassingChangesDropped,
+    /// A flush that has passed a page removes the keys of other pages a second time.
+    PassingFlushRepeated,
     /// A copy is complete without the group that was open after its last page.
     CopyEndsWithLastPage,
     /// A follower applies records of keys whose page of a copy has not come.

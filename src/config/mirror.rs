@@ -81,8 +81,14 @@ pub const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
 /// A stream gets further groups and pages only while fewer bytes than these wait for its socket.
 pub const QUEUED_BYTES_MAX: usize = 512 << 10;
 
+/// A follower gets a copy if the cells that replace its own changes have more bytes than these, beside the longest.
+pub const CELLS_BYTES_MAX: usize = 256 << 20;
+
 /// The approximate size of a page of a copy.
 pub const COPY_PAGE_BYTES: usize = 256 << 10;
+
+/// A longer page travels in pieces of this size, and the message of a longer group shares its records.
+pub const PIECE_BYTES: usize = 1 << 20;
 
 /// How often a primary has its followers compare the next shard.
 pub const DIGEST_INTERVAL: Duration = Duration::from_millis(200);

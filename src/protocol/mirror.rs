@@ -7,6 +7,9 @@
 //! length 8 | head, in postcard | records
 //! ```
 
+use std::borrow::Cow;
+
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +70,12 @@ pub enum ToFollower {
         span: (u64, u64),
         /// The digest.
         digest: u64,
+    },
+    /// The next bytes of a long page, whose last bytes come as a [`Page`](Self::Page). The page takes its place among
+    /// the groups with its first piece. Since version 24.
+    Piece {
+        /// The first token after the page; `None` for the last page.
+        next: Option<u64>,
     },
 }
 
@@ -129,6 +138,50 @@ pub fn encode_streamed(head: &impl Serialize, parts: &[&[u8]]) -> Vec<u8> {
     frame
 }
 
+/// An encoded message in parts, so that it can share long values with their cells.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct StreamedParts {
+    first: Bytes,
+    others: Box<[Bytes]>,
+}
+
+impl From<Vec<u8>> for StreamedParts {
+    fn from(frame: Vec<u8>) -> Self {
+        Self { first: frame.into(), others: Box::default() }
+    }
+}
+
+impl StreamedParts {
+    /// Encodes a message without copying its records.
+    #[must_use]
+    pub fn sharing(head: &ToFollower, records: Vec<Bytes>) -> Self {
+        let mut first = encode_streamed(head, &[]);
+        let length = first.len() - LENGTH_BYTES + records.iter().map(Bytes::len).sum::<usize>();
+        first[..LENGTH_BYTES].copy_from_slice(&(length as u64).to_le_bytes());
+        Self { first: first.into(), others: records.into() }
+    }
+
+    /// The parts, in their order.
+    pub fn parts(&self) -> impl Iterator<Item = &Bytes> {
+        std::iter::once(&self.first).chain(&self.others)
+    }
+
+    /// The length of the message.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.parts().map(Bytes::len).sum()
+    }
+
+    /// The message in one slice.
+    #[must_use]
+    pub fn joined(&self) -> Cow<'_, [u8]> {
+        if self.others.is_empty() {
+            return Cow::Borrowed(&self.first);
+        }
+        self.parts().map(|part| &part[..]).collect::<Vec<_>>().concat().into()
+    }
+}
+
 /// The length of the first message of `bytes`; `None` if that is not known yet.
 #[must_use]
 pub fn streamed_bytes(bytes: &[u8]) -> Option<usize> {
@@ -149,4 +202,12 @@ fn a_message_has_the_documented_bytes_and_a_part_of_its_head_is_none() {
     assert_eq!((streamed_bytes(&frame[..7]), streamed_bytes(&frame[..8])), (None, Some(frame.len())));
     assert_eq!(decode_streamed(&frame), Some((ToFollower::Page { next: Some(300), until: 7 }, &b"abc"[..])));
     (0..13).for_each(|end| assert_eq!(decode_streamed::<ToFollower>(&frame[..end]), None, "{end}"));
+}
+
+#[test]
+fn a_message_that_shares_its_records_has_the_same_bytes() {
+    let (head, value) = (ToFollower::Piece { next: None }, Bytes::from(vec![7; 300]));
+    let shared = StreamedParts::sharing(&head, vec![Bytes::from_static(b"ab"), value.clone()]);
+    assert_eq!(shared.joined(), encode_streamed(&head, &[b"ab", &value]));
+    assert_eq!(shared.parts().last().map(|part| part.as_ptr()), Some(value.as_ptr()));
 }

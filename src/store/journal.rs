@@ -96,7 +96,7 @@ impl Records {
     /// Whether there are none.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.short.is_empty()
+        self.bytes() == 0
     }
 
     /// The first generation of files that can hold them.
@@ -123,6 +123,19 @@ impl Records {
             parts.extend([short.split_to(at - mem::replace(&mut taken, at)), value]);
         }
         parts.into_iter().chain([short]).filter(|part| !part.is_empty())
+    }
+
+    /// Returns those parts, and shares them from now on. It copies a bounded number of bytes.
+    pub fn share(&mut self) -> Vec<Bytes> {
+        self.long_bytes = self.bytes();
+        // A few bytes must not keep a large buffer alive.
+        let is_few = self.short.len() < KEPT_BYTES_MAX;
+        let short = if is_few { self.short.clone() } else { mem::take(&mut self.short) };
+        self.short.clear();
+        let parts: Vec<Bytes> =
+            Self { short, long: mem::take(&mut self.long), ..Self::default() }.into_parts().collect();
+        self.long.extend(parts.iter().map(|part| (0, part.clone())));
+        parts
     }
 
     /// Appends the parts that they consist of to `parts`.

@@ -27,7 +27,7 @@ use crate::store::memory::{Exchange, hollow_bytes};
 use crate::store::peer_cell::rank;
 use crate::store::unresolved::is_unresolved;
 use crate::store::{Garbage, Store};
-use crate::types::{KeyHash, Stamp, Token, Version};
+use crate::types::{KeyHash, Stamp, Token, TokenSpan, Version};
 
 /// What a follower's loader remembers from one batch of groups to the next.
 #[derive(Default)]
@@ -45,6 +45,8 @@ enum Purpose {
     Starting { memory_bytes_max: Option<u64> },
     /// It follows a primary. The keys from this token on are still to come, and flushes leave this garbage.
     Following { missing_from: Option<Token>, garbage: Vec<Garbage> },
+    /// It applies the groups that have passed a page of a copy, to the keys of that page only.
+    CompletingPage(TokenSpan),
 }
 
 /// A store that is being loaded.
@@ -110,6 +112,7 @@ impl<'s> Loader<'s> {
                 seeded_bug!(MissingKeysApplied => return Some(hash));
                 missing_from.is_none_or(|missing| hash.token() < missing)
             }
+            Purpose::CompletingPage(span) => (span.first..=span.last).contains(&hash.token()),
         };
         is_own.then_some(hash)
     }
@@ -117,7 +120,7 @@ impl<'s> Loader<'s> {
     fn limit_afterwards(&self) -> Option<u64> {
         match self.purpose {
             Purpose::Starting { memory_bytes_max } => memory_bytes_max,
-            Purpose::Following { .. } => self.store.memory_bytes_max(),
+            Purpose::Following { .. } | Purpose::CompletingPage(_) => self.store.memory_bytes_max(),
         }
     }
 
@@ -236,7 +239,12 @@ impl<'s> Loader<'s> {
             self.store.table.note_issued(self.latest);
             return garbage.push(self.store.flush(spaces));
         }
-        for shard in (self.part.0..self.store.table.shards()).step_by(self.part.1) {
+        let table = &self.store.table;
+        let shards = match self.purpose {
+            Purpose::CompletingPage(span) => table.shard_of(span.first)..table.shard_of(span.last) + 1,
+            _ => self.part.0..table.shards(),
+        };
+        for shard in shards.step_by(self.part.1) {
             if self.store.table.lacks(shard, None, spaces) {
                 continue;
             }

@@ -4,11 +4,9 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-
 use crate::cluster::mirror::GroupRun;
 use crate::message::topology::GroupPosition;
-use crate::protocol::mirror::KeptGroups;
+use crate::protocol::mirror::{KeptGroups, StreamedParts};
 
 /// The memory of a group beyond its message.
 const GROUP_OVERHEAD_BYTES: u64 = 160;
@@ -18,7 +16,7 @@ const GROUP_OVERHEAD_BYTES: u64 = 160;
 pub struct GroupBacklog {
     run: GroupRun,
     /// Each message, with the bytes of all groups up to it.
-    groups: VecDeque<(Bytes, u64)>,
+    groups: VecDeque<(StreamedParts, u64)>,
     /// The bytes of all groups up to the base.
     base_bytes: u64,
 }
@@ -46,15 +44,15 @@ impl GroupBacklog {
     ///
     /// # Panics
     /// If it does not continue the others.
-    pub fn push(&mut self, position: GroupPosition, frame: Bytes) {
+    pub fn push(&mut self, position: GroupPosition, frame: StreamedParts) {
         self.run.push(position);
-        let bytes = self.bytes_up_to(position.number - 1) + frame.len() as u64 + GROUP_OVERHEAD_BYTES;
+        let bytes = self.bytes_up_to(position.number - 1) + frame.bytes() as u64 + GROUP_OVERHEAD_BYTES;
         self.groups.push_back((frame, bytes));
     }
 
     /// The message of a group, if it is kept.
     #[must_use]
-    pub fn frame(&self, number: u64) -> Option<&Bytes> {
+    pub fn frame(&self, number: u64) -> Option<&StreamedParts> {
         let index = usize::try_from(number.checked_sub(self.run.base().number + 1)?).ok()?;
         self.groups.get(index).map(|(frame, _)| frame)
     }
@@ -144,7 +142,7 @@ mod tests {
         assert_eq!(backlog.kept(), KeptGroups { after: 3, ends: vec![at(4, 5), at(3, 4)] });
         backlog.truncate(at(3, 3));
         assert_eq!((backlog.position(), backlog.bytes_after(0)), (at(3, 3), 0));
-        backlog.push(at(5, 4), Bytes::new());
+        backlog.push(at(5, 4), StreamedParts::default());
         assert!(backlog.run().has(at(3, 3)) && backlog.run().has(at(5, 4)) && !backlog.run().has(at(3, 4)));
     }
 }

@@ -10,6 +10,7 @@ mod health;
 mod heartbeats;
 mod lease;
 mod pacing;
+mod pieces;
 mod run;
 mod tally;
 
@@ -20,6 +21,7 @@ pub use health::{FollowerNews, PrimaryHealth};
 pub use heartbeats::Heartbeats;
 pub use lease::{Grants, Lease};
 pub use pacing::Pacing;
+pub use pieces::{ArrivingPage, LeavingPage};
 pub use run::GroupRun;
 pub use tally::Tally;
 

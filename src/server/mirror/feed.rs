@@ -6,9 +6,15 @@
 
 use std::time::Duration;
 
-use crate::config::mirror::{BEHIND_BYTES_MAX, COPY_PAGE_BYTES, QUEUED_BYTES_MAX};
+use bytes::Bytes;
+
+use crate::cluster::mirror::LeavingPage;
+use crate::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, PIECE_BYTES, QUEUED_BYTES_MAX};
+use crate::message::topology::ProtocolVersions;
 use crate::protocol::handshake::Handshake;
-use crate::protocol::mirror::{FollowerState, KeptGroups, ToFollower, ToPrimary, decode_streamed};
+use crate::protocol::mirror::{
+    FollowerState, KeptGroups, StreamedParts, ToFollower, ToPrimary, decode_streamed,
+};
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
 use crate::server::mirror::history::History;
@@ -39,6 +45,8 @@ pub(super) struct Feed {
     step: Step,
     /// Whether the next shard of a copy was locked just now.
     is_hindered: bool,
+    /// The rest of a page whose first piece was sent.
+    page: Option<LeavingPage>,
     /// The last group that the follower has, or was sent; `None` until that is decided.
     sent: Option<u64>,
     /// The group that completes the cells which it was sent.
@@ -58,6 +66,7 @@ impl Feed {
             end,
             step: Step::AwaitsHello,
             is_hindered: false,
+            page: None,
             sent: None,
             completed_by: 0,
             state: None,
@@ -136,30 +145,42 @@ impl Feed {
             },
             Step::Repairs(keys) => match keys.as_deref().and_then(|keys| cells_of(host, keys)) {
                 Some(cells) => {
-                    self.queue_cells(host, history, &ToFollower::Cells { until: last.number + 1 }, &cells);
+                    self.queue_cells(host, history, &ToFollower::Cells { until: last.number + 1 }, cells);
                     self.step = Step::Streams;
                 }
                 None => self.begin_copy(history),
             },
             &Step::Copies(first) if self.is_at_end(history) && self.end.queued_bytes() < QUEUED_BYTES_MAX => {
-                // Waiting for a shard that a long script holds would stop the heartbeats.
-                let mut page = Records::default();
-                let next = host.shared.store.record_shards(first, COPY_PAGE_BYTES, &mut page);
-                self.is_hindered = next == Some(first);
-                if self.is_hindered {
-                    return;
-                }
-                let until = last.number + 1;
-                seeded_bug!(CopyEndsWithLastPage => let until = last.number);
-                self.queue_cells(
-                    host,
-                    history,
-                    &ToFollower::Page { next: next.map(|next| next.0), until },
-                    &page,
-                );
-                self.step = next.map_or(Step::Streams, Step::Copies);
+                self.queue_piece(host, history, first);
             }
             _ => {}
+        }
+    }
+
+    /// Queues the next piece of the page that begins with this token.
+    fn queue_piece(&mut self, host: &Host, history: &History, first: Token) {
+        let mut page = self.page.take().unwrap_or_else(|| {
+            // Waiting for a shard that a long script holds would stop all commits.
+            let mut cells = Records::default();
+            let next = host.shared.store.record_shards(first, COPY_PAGE_BYTES, &mut cells);
+            LeavingPage { parts: cells.into_parts().collect(), next }
+        });
+        self.is_hindered = page.next == Some(first);
+        if self.is_hindered {
+            return;
+        }
+        let protocol = host.cluster.snapshot().topology.nodes.get(&self.node).map(|node| node.protocol);
+        let knows_pieces = protocol.is_some_and(|it| it.contain(ProtocolVersions::V24));
+        seeded_bug!(PageSentWhole => let knows_pieces = false);
+        let piece = page.take_piece(if knows_pieces { PIECE_BYTES } else { usize::MAX });
+        let (next, until) = (page.next.map(|next| next.0), history.position().number + 1);
+        seeded_bug!(CopyEndsWithLastPage => let until = until - 1);
+        if page.parts.is_empty() {
+            self.queue_cells(host, history, &ToFollower::Page { next, until }, piece);
+            self.step = page.next.map_or(Step::Streams, Step::Copies);
+        } else {
+            queue_parts(&mut self.end, &StreamedParts::sharing(&ToFollower::Piece { next }, piece));
+            self.page = Some(page);
         }
     }
 
@@ -169,10 +190,8 @@ impl Feed {
         (self.step, self.sent) = (Step::Copies(Token(0)), Some(after.number));
     }
 
-    fn queue_cells(&mut self, host: &Host, history: &History, head: &ToFollower, cells: &Records) {
-        let mut parts = Vec::new();
-        cells.add_parts(&mut parts);
-        self.end.queue(head, &parts);
+    fn queue_cells(&mut self, host: &Host, history: &History, head: &ToFollower, cells: Vec<Bytes>) {
+        queue_parts(&mut self.end, &StreamedParts::sharing(head, cells));
         // The follower waits for the open group, so there must be one.
         if !matches!(head, ToFollower::Page { next: Some(_), .. }) {
             host.journal().begin_group();
@@ -191,7 +210,7 @@ impl Feed {
             while self.end.queued_bytes() < QUEUED_BYTES_MAX
                 && let Some(frame) = history.backlog.frame(*sent + 1)
             {
-                self.end.queue_frame(frame.clone());
+                queue_parts(&mut self.end, frame);
                 *sent += 1;
             }
             self.end.flush()?;
@@ -202,12 +221,21 @@ impl Feed {
     }
 }
 
+fn queue_parts(end: &mut StreamEnd, message: &StreamedParts) {
+    message.parts().for_each(|part| end.queue_frame(part.clone()));
+}
+
 /// The cells of the keys that a follower has named; `None` if they are malformed, or too much for one message.
-fn cells_of(host: &Host, keys: &[u8]) -> Option<Records> {
-    let mut cells = Records::default();
+fn cells_of(host: &Host, keys: &[u8]) -> Option<Vec<Bytes>> {
+    let (mut cells, mut longest) = (Records::default(), 0);
     for record in Record::all(keys) {
         let Record::Dropped { key, .. } = record? else { return None };
+        let before = cells.bytes();
         host.shared.store.record_key(key, &mut cells);
+        longest = longest.max(cells.bytes() - before);
+        if cells.bytes() - longest > CELLS_BYTES_MAX {
+            return None;
+        }
     }
-    (cells.bytes() <= BEHIND_BYTES_MAX).then_some(cells)
+    Some(cells.into_parts().collect())
 }

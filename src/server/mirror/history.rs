@@ -6,15 +6,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::cluster::kept_values::{KeptValues, Owners};
 use crate::cluster::mirror::GroupBacklog;
 use crate::config::Durability;
-use crate::config::mirror::BACKLOG_BYTES;
+use crate::config::mirror::{BACKLOG_BYTES, PIECE_BYTES};
 use crate::config::store::DOMAINS;
 use crate::message::topology::{GroupPosition, Standing};
-use crate::protocol::mirror::{ToFollower, encode_streamed};
+use crate::protocol::mirror::{StreamedParts, ToFollower, encode_streamed};
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
 use crate::server::mirror::host::Host;
@@ -141,13 +139,10 @@ impl History {
     /// Makes the next group of a term from what the journal has recorded; returns whether there was anything.
     pub(super) fn cut(&mut self, host: &Host, term: u64) -> bool {
         let position = GroupPosition { term, number: self.position().number + 1 };
-        let (journal, mut frame) = (host.journal(), Bytes::new());
+        let (journal, mut frame) = (host.journal(), StreamedParts::default());
         let cut = host.mirror().handover.cut(journal, &mut self.records, |group, records, is_saved| {
-            let head = head_of(host, position);
-            let mut parts = Vec::with_capacity(1 + DOMAINS);
-            std::iter::once(&head).chain(&*records).for_each(|records| records.add_parts(&mut parts));
-            frame =
-                encode_streamed(&ToFollower::Group { is_synced: journal.is_relied_on(group) }, &parts).into();
+            let mut head = head_of(host, position);
+            frame = encode_group(journal.is_relied_on(group), &mut head, records);
             is_saved.then(|| head.joined(records))
         });
         let Some(cut) = cut else { return false };
@@ -169,6 +164,7 @@ impl History {
         }
         if journal.last() > self.last_cut {
             let to_save = |_, records: &mut [Records; DOMAINS], is_saved: bool| {
+                records.iter_mut().filter(|it| it.bytes() > PIECE_BYTES).for_each(|it| drop(it.share()));
                 is_saved.then(|| head_of(host, position).joined(records))
             };
             self.last_cut = handover.cut(journal, &mut self.records, to_save).unwrap_or(self.last_cut);
@@ -284,6 +280,18 @@ impl History {
 /// do.
 fn mark_whole(host: &Host) -> bool {
     host.shared.saving.mark(KeptValues::All(Owners::joined(host.cluster.own.process_id)))
+}
+
+/// The message of a group. A long one shares its records, because all commits would wait for a copy.
+fn encode_group(is_synced: bool, head: &mut Records, records: &mut [Records]) -> StreamedParts {
+    let message = ToFollower::Group { is_synced };
+    if records.iter().map(Records::bytes).sum::<usize>() > PIECE_BYTES {
+        let parts = std::iter::once(head).chain(records).flat_map(Records::share);
+        return StreamedParts::sharing(&message, parts.collect());
+    }
+    let mut parts = Vec::with_capacity(1 + DOMAINS);
+    std::iter::once(&*head).chain(&*records).for_each(|records| records.add_parts(&mut parts));
+    encode_streamed(&message, &parts).into()
 }
 
 /// The record with which a group begins.

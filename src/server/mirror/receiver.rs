@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use crate::cluster::mirror::ArrivingPage;
 use crate::message::topology::GroupPosition;
 use crate::protocol::mirror::{Beat, FollowerState, ToFollower, ToPrimary, decode_streamed, encode_streamed};
 use crate::protocol::record::Record;
@@ -35,6 +36,8 @@ pub(super) enum Phase {
 /// The state of one stream.
 #[derive(Default)]
 pub(super) struct Receiver {
+    /// The page of a copy whose last piece is still to come.
+    page: Option<ArrivingPage>,
     pub(super) phase: Phase,
     pub(super) beat: Beat,
     pub(super) told: Option<FollowerState>,
@@ -79,7 +82,8 @@ fn load<R>(
 fn own_keys(history: &History, common: GroupPosition) -> Option<Vec<Box<[u8]>>> {
     let mut keys = Vec::new();
     for number in common.number + 1..=history.position().number {
-        for record in Record::all(decode_streamed::<ToFollower>(history.backlog.frame(number)?)?.1) {
+        let frame = history.backlog.frame(number)?.joined();
+        for record in Record::all(decode_streamed::<ToFollower>(&frame)?.1) {
             match record? {
                 Record::Stored { key, .. } | Record::Patched { key, .. } | Record::Dropped { key, .. } => {
                     keys.push(key.into());
@@ -154,8 +158,12 @@ impl Receiver {
                 history.empty(host, Some(after));
                 self.phase = Phase::Copies(RingToken(0));
             }
+            (ToFollower::Piece { next }, Phase::Copies(first)) => {
+                self.page = self.page.take().or_else(|| ArrivingPage::new(first, next.map(RingToken)));
+                self.page.as_mut().ok_or(Trouble::Misplaced)?.records.extend_from_slice(records);
+            }
             (ToFollower::Page { next, until }, Phase::Copies(_)) => {
-                load(host, history, None, |loader| loader.apply_page(records)).ok_or(Trouble::Misplaced)?;
+                self.apply_page(host, history, records)?;
                 self.phase = next.map_or(Phase::CatchesUp(until), |next| Phase::Copies(RingToken(next)));
             }
             (ToFollower::Digest { span: (first, last), digest }, Phase::Follows) => {
@@ -170,8 +178,22 @@ impl Receiver {
         Ok(())
     }
 
+    /// Applies the page that ends with these bytes, and then the groups that have passed it.
+    fn apply_page(&mut self, host: &Host, history: &mut History, last: &[u8]) -> Result<(), Trouble> {
+        let Some(ArrivingPage { span, mut records, passed }) = self.page.take() else {
+            return load(host, history, None, |loader| loader.apply_page(last)).ok_or(Trouble::Misplaced);
+        };
+        records.extend_from_slice(last);
+        let complete = |loader: &mut Loader<'_>| {
+            loader.confine_to_page(span);
+            loader.apply_page(&records)?;
+            passed.iter().try_for_each(|group| loader.apply(group))
+        };
+        load(host, history, None, complete).ok_or(Trouble::Misplaced)
+    }
+
     fn apply(
-        &self,
+        &mut self,
         host: &Host,
         history: &mut History,
         term: u64,
@@ -189,7 +211,10 @@ impl Receiver {
         let apply = |loader: &mut Loader<'_>| loader.apply(records).map(|()| loader.unpatched_keys());
         let unpatched =
             load(host, history, missing_from, apply).ok_or(Trouble::Differs("a group is malformed"))?;
-        history.backlog.push(position, Bytes::copy_from_slice(frame));
+        if let Some(page) = &mut self.page {
+            page.keep_passing(records, |key| host.shared.store.hash(key).token());
+        }
+        history.backlog.push(position, frame.to_vec().into());
         if self.phase == Phase::Follows {
             host.mirror().applied_ms.store(time.0, Ordering::SeqCst);
         }

@@ -6,6 +6,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::config::mirror::DIGESTED_BYTES;
 use crate::protocol::record::Record;
+use crate::seeded_bug::seeded_bug;
 use crate::store::cell::Cell;
 use crate::store::compare::hash_of;
 use crate::store::load::{Followed, Loader, Purpose};
@@ -23,13 +24,19 @@ impl<'s> Loader<'s> {
         Self { latest, unpatched, ..Self::for_purpose(store, purpose) }
     }
 
+    /// Has a new loader change only the keys of a page, because the others have had the next groups already.
+    pub fn confine_to_page(&mut self, span: TokenSpan) {
+        seeded_bug!(PassingFlushRepeated => return);
+        self.purpose = Purpose::CompletingPage(span);
+    }
+
     /// Ends a batch. Also returns the cells that flushes have removed.
     #[must_use]
     pub fn pause(self) -> (Followed, Vec<Garbage>) {
         self.store.table.note_issued(self.latest);
         let garbage = match self.purpose {
             Purpose::Following { garbage, .. } => garbage,
-            Purpose::Starting { .. } => Vec::new(),
+            Purpose::Starting { .. } | Purpose::CompletingPage(_) => Vec::new(),
         };
         (Followed { latest: self.latest, unpatched: self.unpatched }, garbage)
     }

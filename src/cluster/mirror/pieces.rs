@@ -1,0 +1,109 @@
+//! A long page of a copy, which travels in pieces while groups pass between them.
+//!
+//! Invariant: a page is of one moment, and takes its place among the groups with its first piece. The follower keeps
+//! what the passing groups say about the keys of the page, and applies that after the last piece.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::protocol::record::Record;
+use crate::seeded_bug::seeded_bug;
+use crate::types::{Token, TokenSpan};
+
+/// The bytes of a page that the primary has not sent yet.
+#[derive(PartialEq, Eq, Debug)]
+pub struct LeavingPage {
+    /// These bytes. No part is empty.
+    pub parts: VecDeque<Bytes>,
+    /// The first token after the page; `None` for the last page.
+    pub next: Option<Token>,
+}
+
+impl LeavingPage {
+    /// Takes the next piece, without copying it.
+    pub fn take_piece(&mut self, bytes_max: usize) -> Vec<Bytes> {
+        let (mut piece, mut room) = (Vec::new(), bytes_max);
+        while let Some(part) = self.parts.pop_front_if(|part| part.len() <= room) {
+            room -= part.len();
+            piece.push(part);
+        }
+        piece.extend(self.parts.front_mut().filter(|_| room > 0).map(|part| part.split_to(room)));
+        piece
+    }
+}
+
+/// A page of which the follower has some pieces.
+pub struct ArrivingPage {
+    /// The tokens of its keys.
+    pub span: TokenSpan,
+    /// The pieces so far.
+    pub records: Vec<u8>,
+    /// What each group since the first piece has changed of these keys.
+    pub passed: Vec<Vec<u8>>,
+}
+
+impl ArrivingPage {
+    /// The page with the tokens from `first` on and before `next`; `None` if there are none.
+    #[must_use]
+    pub fn new(first: Token, next: Option<Token>) -> Option<Self> {
+        let last = Token(next.map_or(Some(u64::MAX), |next| next.0.checked_sub(1))?);
+        (first <= last).then(|| Self {
+            span: TokenSpan { first, last },
+            records: Vec::new(),
+            passed: Vec::new(),
+        })
+    }
+
+    /// Keeps the records of a passing group that concern the page.
+    pub fn keep_passing(&mut self, group: &[u8], token_of: impl Fn(&[u8]) -> Token) {
+        seeded_bug!(PassingChangesDropped => return);
+        let (mut rest, mut kept, mut removals) = (group, Vec::new(), &[][..]);
+        while let Some((record, others)) = Record::decode(rest) {
+            let bytes = &rest[..rest.len() - others.len()];
+            rest = others;
+            match record {
+                Record::Position { .. } => {}
+                Record::Removals(_) => removals = bytes,
+                Record::Stored { key, .. } | Record::Patched { key, .. } | Record::Dropped { key, .. }
+                    if !(self.span.first..=self.span.last).contains(&token_of(key)) => {}
+                _ => {
+                    kept.extend_from_slice(std::mem::take(&mut removals));
+                    kept.extend_from_slice(bytes);
+                }
+            }
+        }
+        if !kept.is_empty() {
+            self.passed.push(kept);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Stamp;
+
+    #[test]
+    fn pieces_are_bounded_and_add_up_to_the_page() {
+        let mut page = LeavingPage { parts: ["ab", "cdefgh", "i"].map(Bytes::from).into(), next: None };
+        assert_eq!([(); 3].map(|()| page.take_piece(4)), [vec!["ab", "cd"], vec!["efgh"], vec!["i"]]);
+        assert!(page.parts.is_empty());
+    }
+
+    #[test]
+    fn only_the_changes_of_its_own_keys_wait_for_a_page() {
+        let removal = |key: u8| {
+            let (mut bytes, number) = (Vec::new(), key.into());
+            Record::Removals(number).encode(&mut bytes);
+            Record::Dropped { key: &[key], until: Stamp(1), number }.encode(&mut bytes);
+            bytes
+        };
+        let mut page = ArrivingPage::new(Token(2), Some(Token(4))).expect("it has tokens");
+        for group in [[1, 2, 3, 4].map(removal).concat(), removal(5)] {
+            page.keep_passing(&group, |key| Token(key[0].into()));
+        }
+        assert_eq!(page.passed, [[2, 3].map(removal).concat()]);
+        assert!([0, 2].iter().all(|next| ArrivingPage::new(Token(2), Some(Token(*next))).is_none()));
+    }
+}
