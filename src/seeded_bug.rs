@@ -507,6 +507,18 @@ pub enum SeededBug {
     WholeBeforeCaughtUp,
     /// A former primary keeps the cells of its uncommitted groups.
     OwnGroupsKept,
+    /// A follower's log lacks the boundaries of groups.
+    GroupsUnmarked,
+    /// A run of groups in the log reaches across a rewind.
+    BrokenRunUsed,
+    /// A member starts with an empty backlog.
+    BacklogNotLoaded,
+    /// A snapshot removes the log that a follower may need.
+    ReplacedLogNotKept,
+    /// One long group counts against the bound of the backlog.
+    LongGroupCounted,
+    /// A member undoes groups that a loss has cost the others, and keeps no files of them.
+    LostGroupsRewound,
     /// No group passes a long page of a copy.
     PageSentWhole,
     /// A follower drops the changes of a page's keys that pass between its pieces.

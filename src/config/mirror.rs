@@ -63,11 +63,14 @@ pub const STOP_HAND_OVER_MAX: Duration = Duration::from_secs(4);
 /// How long a term tries to open without a follower that needs a copy, before that follower gives up its store.
 pub const COPY_DELAY: Duration = Duration::from_millis(500);
 
-/// The bytes of recent groups that a member keeps, at most an eighth of its memory limit.
-pub const BACKLOG_BYTES: usize = 32 << 20;
+/// So many bytes of groups are read from the log ahead of the stream that needs them.
+pub const RECALLED_BYTES_MAX: usize = 4 << 20;
 
-/// The backlog grows up to this size for a follower that is connected and behind. Then that follower needs a copy.
-pub const BEHIND_BYTES_MAX: usize = 256 << 20;
+/// How long the reader of the log pauses for that stream, or for the saver.
+pub const RECALL_PAUSE: Duration = Duration::from_millis(2);
+
+/// The reader gives up if the saver has not written the next group after so long.
+pub const RECALL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// For so long, the memory of a backlog that has shrunk does not lower the limit of values.
 pub const FREEING_TIME: Duration = Duration::from_secs(10);

@@ -26,6 +26,7 @@ pub(crate) enum Nodes {
     InCluster,
     /// Nodes of a cluster whose layout is the ring.
     InRing,
+    InMirror,
 }
 
 /// Declares the types that have a field for each row, and [`NODE_ROWS`]. The comment of a row is the help of its flag.
@@ -183,6 +184,24 @@ node_settings! {
     keep_log_bytes: usize {
         name: "keep-log-size", unit: Unit::Bytes, bounds: 0..=i64::MAX, default: 0,
         flag_before: Some("shards"), redis: Some(("keep-log-size", Nodes::Durable)),
+    }
+    /// Memory for the latest changes on each member of a mirror, from which a follower catches up; at most an eighth
+    /// of the memory limit.
+    backlog_bytes: usize {
+        name: "backlog-size", unit: Unit::Bytes, bounds: 0..=i64::MAX, default: 32 << 20,
+        flag_before: Some("shards"), redis: Some(("backlog-size", Nodes::InMirror)),
+    }
+    /// Size up to which that backlog grows on a primary for a follower that is connected and behind; at most
+    /// a quarter of the memory limit, and at least 16 MiB.
+    backlog_bytes_max: usize {
+        name: "backlog-max", unit: Unit::Bytes, bounds: super::mirror::UNCOMMITTED_BYTES_MAX as i64..=i64::MAX,
+        default: 256 << 20, flag_before: Some("shards"), redis: Some(("backlog-max", Nodes::InMirror)),
+    }
+    /// Size of the log before its last snapshot that a durable member of a mirror keeps for followers; with 0, no
+    /// follower catches up from its log.
+    backlog_disk_bytes: usize {
+        name: "backlog-disk-size", unit: Unit::Bytes, bounds: 0..=i64::MAX, default: 1 << 30,
+        flag_before: Some("shards"), redis: Some(("backlog-disk-size", Nodes::InMirror)),
     }
     /// Seconds between two checks of all saved files.
     scrub_interval: Duration {

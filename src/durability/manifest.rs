@@ -15,7 +15,7 @@ use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
 use crate::durability::cell_file::{CellFileError, CellFileReader};
 use crate::durability::disk::{Disk, DiskFile};
 use crate::durability::names::{PART, UNFINISHED, number_in, part_name, snapshot_name};
-use crate::durability::spares::{self, remove_spares};
+use crate::durability::spares::{keep_as_spare, remove_spares};
 use crate::store::Store;
 use crate::types::{Stamp, Token, TokenSpan};
 
@@ -174,7 +174,7 @@ pub(super) fn remove_replaced<D: Disk>(disk: &D, snapshot: &Manifest, keeps_spar
         let is_unlisted = name.starts_with(PART) && !listed.contains(&name);
         let is_old = old.is_some_and(|old| old < snapshot.segment);
         if let Some(segment) = number_in(&name, "log-").filter(|_| is_old && keeps_spares) {
-            spares::keep(disk, segment)?;
+            keep_as_spare(disk, &name, segment)?;
         } else if is_old || is_unlisted || name == UNFINISHED {
             disk.remove(&name)?;
         }

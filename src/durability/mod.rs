@@ -15,6 +15,7 @@ mod cell_file;
 mod commit_log;
 mod disk;
 mod load;
+mod log_reader;
 mod manifest;
 mod names;
 mod past;
@@ -30,9 +31,11 @@ pub use disk::{Disk, DiskFile, LogEnd, is_full};
 pub use load::{
     LoadError, Loaded, Replay, check_patched, has_ended, load, load_log, newest_snapshot, read_part,
 };
+pub use log_reader::LogReader;
 pub use manifest::{Manifest, Part};
+pub use names::{backlog_in, backlog_name, segment_in};
 pub use past::{KeptLog, LogCut, LoggedFlush, precedes, snapshot_in, stamp_of};
 pub use salvage::salvage;
 pub use scrub::scrub;
 pub use snapshot::{SnapshotSizes, SnapshotStep, SnapshotWriter};
-pub use spares::remove_spares;
+pub use spares::{keep_as_spare, remove_spares};

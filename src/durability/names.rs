@@ -7,6 +7,24 @@ pub(super) fn segment_name(number: u64) -> String {
     format!("log-{number:08}")
 }
 
+/// The number of the segment with this name.
+#[must_use]
+pub fn segment_in(name: &str) -> Option<u64> {
+    number_in(name, "log-")
+}
+
+/// The name of a segment that a snapshot has replaced, and that the member of a mirror keeps for followers.
+#[must_use]
+pub fn backlog_name(number: u64) -> String {
+    format!("backlog-{number:08}")
+}
+
+/// The number of such a segment.
+#[must_use]
+pub fn backlog_in(name: &str) -> Option<u64> {
+    number_in(name, "backlog-")
+}
+
 /// What the names of spares begin with: segments that a snapshot has replaced, and that are to be overwritten.
 pub(super) const SPARE: &str = "spare-";
 

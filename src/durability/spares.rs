@@ -9,13 +9,15 @@
 use std::io;
 
 use crate::durability::disk::{Disk, DiskFile};
-use crate::durability::names::{SPARE, segment_name};
+use crate::durability::names::SPARE;
 
 /// Makes a spare of a segment that is not needed any more.
-pub(super) fn keep<D: Disk>(disk: &D, segment: u64) -> io::Result<()> {
-    let name = segment_name(segment);
-    disk.open(&name)?.forget_cached();
-    disk.rename(&name, &format!("{SPARE}{segment:08}"))
+///
+/// # Errors
+/// An I/O error.
+pub fn keep_as_spare<D: Disk>(disk: &D, name: &str, segment: u64) -> io::Result<()> {
+    disk.open(name)?.forget_cached();
+    disk.rename(name, &format!("{SPARE}{segment:08}"))
 }
 
 /// The names of the spares, the oldest first.

@@ -23,6 +23,7 @@ cfg_if::public! { if #[cfg(feature = "internals")] {
     #[cfg(feature = "node")] mod gossip;
     #[cfg(feature = "node")] mod handshake;
     #[cfg(feature = "node")] mod heartbeat;
+    #[cfg(feature = "node")] mod logged_groups;
     #[cfg(feature = "node")] mod metadata;
     #[cfg(feature = "node")] mod mirror;
     #[cfg(feature = "node")] mod page;

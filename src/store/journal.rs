@@ -547,6 +547,15 @@ impl Journal {
         self.await_next_group(drop);
     }
 
+    /// Records the [position](Record::Position) with which the next changes of this thread begin a mirror's group.
+    pub fn record_boundary(&self, position: &Record<'_>) {
+        let mut domain = lock(&self.domains[own_domain()]);
+        domain.records.push(position);
+        // The group may be applied without the records before it.
+        domain.records.removals = None;
+        self.last.fetch_max(domain.group, Ordering::Release);
+    }
+
     fn await_next_group(&self, before_taken: impl FnOnce(u64)) {
         let mut domain = lock(&self.domains[own_domain()]);
         // Without a record there would be no group.

@@ -81,7 +81,7 @@ const SERVER_LAYERS: [(&str, &[&str]); 13] = [
     ("admin", &["machine", "net", "session", "shared", "execute"]),
     ("replication", &["machine", "net", "session", "shared", "execute"]),
     ("disk", &["machine", "shared"]),
-    ("mirror", &["machine", "net", "shared"]),
+    ("mirror", &["machine", "net", "shared", "disk"]),
     ("http", &["machine", "shared", "admin"]),
     ("sentinel", &["machine", "net", "session", "shared", "admin"]),
     ("control", &["machine", "net", "shared"]),

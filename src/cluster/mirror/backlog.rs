@@ -5,11 +5,34 @@
 use std::collections::VecDeque;
 
 use crate::cluster::mirror::GroupRun;
+use crate::config::mirror::{PIECE_BYTES, UNCOMMITTED_BYTES_MAX};
 use crate::message::topology::GroupPosition;
+use crate::protocol::logged_groups::LoggedGroups;
 use crate::protocol::mirror::{KeptGroups, StreamedParts};
+use crate::seeded_bug::seeded_bug;
 
 /// The memory of a group beyond its message.
 const GROUP_OVERHEAD_BYTES: u64 = 160;
+
+/// The bounds of a backlog in memory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BacklogSizes {
+    /// What every member keeps.
+    pub kept_bytes: u64,
+    /// What a primary keeps for a follower that is connected and behind, beside one long group.
+    pub behind_bytes: u64,
+}
+
+impl BacklogSizes {
+    /// These sizes within a quarter of the memory limit, which a ring takes for its dead cells.
+    #[must_use]
+    pub fn within(self, memory_bytes_max: Option<u64>) -> Self {
+        let memory_bytes = memory_bytes_max.unwrap_or(u64::MAX);
+        let room = (memory_bytes / 4).max(UNCOMMITTED_BYTES_MAX as u64);
+        let kept_bytes = self.kept_bytes.min(memory_bytes / 8);
+        Self { kept_bytes, behind_bytes: self.behind_bytes.clamp(kept_bytes, room) }
+    }
+}
 
 /// The groups.
 #[derive(Default)]
@@ -19,6 +42,8 @@ pub struct GroupBacklog {
     groups: VecDeque<(StreamedParts, u64)>,
     /// The bytes of all groups up to the base.
     base_bytes: u64,
+    /// The number and the length of each long group.
+    long: VecDeque<(u64, u64)>,
 }
 
 impl GroupBacklog {
@@ -47,7 +72,21 @@ impl GroupBacklog {
     pub fn push(&mut self, position: GroupPosition, frame: StreamedParts) {
         self.run.push(position);
         let bytes = self.bytes_up_to(position.number - 1) + frame.bytes() as u64 + GROUP_OVERHEAD_BYTES;
+        if frame.bytes() > PIECE_BYTES {
+            self.long.push_back((position.number, frame.bytes() as u64));
+        }
         self.groups.push_back((frame, bytes));
+    }
+
+    /// Adds the groups in the next block of a log, or begins anew after that block. Keeps at most `bytes_max`.
+    pub fn push_logged(&mut self, block: &LoggedGroups<'_>, bytes_max: u64) {
+        let fits = block.groups.iter().all(|group| group.records.len() as u64 <= bytes_max);
+        if fits && block.continues(self.position()) {
+            block.groups.iter().for_each(|group| self.push(group.position, group.message()));
+            self.trim(bytes_max, u64::MAX);
+        } else {
+            *self = Self::at(block.position);
+        }
     }
 
     /// The message of a group, if it is kept.
@@ -75,14 +114,26 @@ impl GroupBacklog {
             && let Some((_, bytes)) = self.groups.pop_front()
         {
             self.run.drop_first();
+            self.long.pop_front_if(|(number, _)| *number <= self.run.base().number);
             self.base_bytes = bytes;
         }
+    }
+
+    /// As a primary, drops committed groups. `sent` has the last group that each connected follower was sent.
+    pub fn trim_for(&mut self, sizes: BacklogSizes, committed: u64, sent: impl Iterator<Item = u64>) {
+        let slowest = sent.filter(|sent| self.run.reaches_back_to(*sent)).min().unwrap_or(u64::MAX);
+        self.trim(sizes.kept_bytes, committed.min(slowest));
+        let unsent = self.long.iter().rev().take_while(|(number, _)| *number > slowest);
+        let longest = unsent.map(|(_, bytes)| *bytes).max().unwrap_or(0);
+        seeded_bug!(LongGroupCounted => let longest = 0);
+        self.trim(sizes.behind_bytes.saturating_add(longest), committed);
     }
 
     /// Drops the groups after a position that it has.
     pub fn truncate(&mut self, position: GroupPosition) {
         self.groups.truncate(usize::try_from(position.number - self.run.base().number).unwrap_or(usize::MAX));
         self.run.truncate(position);
+        self.long.retain(|(number, _)| *number <= position.number);
     }
 
     /// What a follower tells its primary.
@@ -127,6 +178,27 @@ mod tests {
             None,
             "it cannot name the keys of its third group"
         );
+    }
+
+    #[test]
+    fn one_group_may_exceed_the_bound_for_a_follower_that_needs_it() {
+        let (mut backlog, sizes) = (of(&[1, 1]), BacklogSizes { kept_bytes: 0, behind_bytes: 1_000 });
+        let mut base_after = |number, bytes| {
+            backlog.push(at(1, number), vec![0; bytes].into());
+            backlog.trim_for(sizes, number, [1, number].into_iter());
+            backlog.run().base().number
+        };
+        assert_eq!([base_after(3, 2 * PIECE_BYTES), base_after(4, 40)], [1, 1]);
+        assert_eq!([base_after(5, 2 * PIECE_BYTES), base_after(6, 40)], [3, 6], "a second one does count");
+    }
+
+    #[test]
+    fn the_backlog_takes_no_more_than_a_quarter_of_the_memory_limit() {
+        let mib =
+            |kept: u64, behind: u64| BacklogSizes { kept_bytes: kept << 20, behind_bytes: behind << 20 };
+        let within = |memory: u64| mib(32, 256).within(Some(memory << 20));
+        assert_eq!([32, 400, 4_000].map(within), [mib(4, 16), mib(32, 100), mib(32, 256)]);
+        assert_eq!(mib(500, 256).within(None), mib(500, 500));
     }
 
     #[test]

@@ -14,7 +14,7 @@ mod pieces;
 mod run;
 mod tally;
 
-pub use backlog::GroupBacklog;
+pub use backlog::{BacklogSizes, GroupBacklog};
 pub use contact::{Contact, Signs, Timeouts};
 pub use disk_watch::DiskWatch;
 pub use health::{FollowerNews, PrimaryHealth};

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::message::topology::GroupPosition;
+use crate::protocol::logged_groups::LoggedGroups;
 use crate::protocol::mirror::KeptGroups;
 use crate::seeded_bug::seeded_bug;
 
@@ -60,6 +61,24 @@ impl GroupRun {
         number >= self.base.number
     }
 
+    /// Adds the groups in the next block of a log, and returns `true`. Otherwise the run begins anew after the block.
+    pub fn push_logged(&mut self, block: &LoggedGroups<'_>) -> bool {
+        if block.continues(self.position()) {
+            block.groups.iter().for_each(|group| self.push(group.position));
+            return true;
+        }
+        seeded_bug!(BrokenRunUsed => if self.base.term > 0 { self.ends.push_back(block.position); return true });
+        *self = Self::at(block.position);
+        false
+    }
+
+    /// The position of a group of the run, or of its base.
+    #[must_use]
+    pub fn position_of(&self, number: u64) -> Option<GroupPosition> {
+        let end = self.ends.iter().find(|end| end.number >= number)?;
+        self.reaches_back_to(number).then_some(GroupPosition { term: end.term, number })
+    }
+
     pub(super) fn drop_first(&mut self) {
         self.ends.pop_front_if(|end| end.number <= self.base.number);
         self.base = GroupPosition { term: self.ends[0].term, number: self.base.number + 1 };
@@ -73,8 +92,7 @@ impl GroupRun {
     /// Whether it has this position, and all later groups.
     #[must_use]
     pub fn has(&self, position: GroupPosition) -> bool {
-        let end = self.ends.iter().find(|end| end.number >= position.number);
-        self.reaches_back_to(position.number) && end.is_some_and(|end| end.term == position.term)
+        self.position_of(position.number) == Some(position)
     }
 
     /// What a follower tells its primary. Stores without a position may differ, so none continues another.

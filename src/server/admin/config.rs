@@ -42,8 +42,8 @@ fn help() -> String {
         let rows = NODE_ROWS.iter().filter_map(|row| row.redis.filter(|(_, of)| *of == nodes));
         rows.map(|(name, _)| name).collect::<Vec<_>>().join(", ")
     };
-    let [all, durable, in_cluster, in_ring] =
-        [Nodes::All, Nodes::Durable, Nodes::InCluster, Nodes::InRing].map(names);
+    let [all, durable, in_cluster, in_ring, in_mirror] =
+        [Nodes::All, Nodes::Durable, Nodes::InCluster, Nodes::InRing, Nodes::InMirror].map(names);
     let of_cluster = CLUSTER_ROWS.iter().map(|row| row.redis_name).collect::<Vec<_>>().join(", ");
     format!(
         "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
@@ -52,7 +52,8 @@ GET <pattern> [<pattern> ...]
 SET <parameter> <value> [<parameter> <value> ...]
     Set maxmemory, maxmemory-policy, loglevel, durability, appendonly, appendfsync, notify-keyspace-events,
     {all};
-    with durability also {durable}; in a cluster also {in_cluster}; in a ring also maxmemory-dead, {in_ring}.
+    with durability also {durable}; in a cluster also {in_cluster}; in a ring also maxmemory-dead, {in_ring};
+    in a mirror also {in_mirror}.
     The tuning of Redis, such as hz, is accepted and has no effect.
 SET <cluster parameter> <value> [FORCE]
     Set {of_cluster}
@@ -395,6 +396,8 @@ fn settings(engine: &Engine, wanted: &dyn Fn(&str) -> bool) -> Vec<(&'static str
         if shared.ring().is_some() {
             settings.extend(of_node(Nodes::InRing));
             settings.push(("maxmemory-dead", shared.store.dead_bytes_max().unwrap_or(0).to_string()));
+        } else {
+            settings.extend(of_node(Nodes::InMirror));
         }
         let (agreed, first) = (settings_in_effect(&cluster.snapshot().topology), settings.len());
         let rows = CLUSTER_ROWS.iter().filter(|it| shared.mirror.is_some() || !it.is_for_mirrors_only());

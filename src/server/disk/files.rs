@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 
 use crate::cluster::kept_values::{KeptValues, Owners};
 use crate::config::Durability;
-use crate::durability::{Disk, DiskFile, LogEnd, is_full};
+use crate::durability::{Disk, DiskFile, LogEnd, backlog_in, is_full};
 use crate::seeded_bug::seeded_bug;
 use crate::server::disk::acknowledged::Note;
 use crate::server::machine::files::{
@@ -172,9 +172,10 @@ impl Directory {
         free_bytes(&self.path)
     }
 
-    /// The length of all files together. A snapshot may remove some meanwhile.
+    /// The length of all files together, without the backlog. A snapshot may remove some meanwhile.
     pub(super) fn bytes(&self) -> io::Result<u64> {
-        let files = self.names()?.into_iter().filter_map(|name| fs::metadata(self.path.join(name)).ok());
+        let names = self.names()?.into_iter().filter(|name| backlog_in(name).is_none());
+        let files = names.filter_map(|name| fs::metadata(self.path.join(name)).ok());
         Ok(files.map(|file| file.len()).sum())
     }
 

@@ -23,13 +23,18 @@ use crate::store::{Loader, Store};
 use crate::types::{Stamp, WallTime};
 
 /// A directory of values in which all changes are left out.
-struct ReadOnly {
+pub(super) struct ReadOnly {
     path: PathBuf,
     /// Keeps a node from starting on the files while they are read. A copy may have no lock file.
     lock: Option<File>,
 }
 
 impl ReadOnly {
+    /// The files in any directory.
+    pub(super) const fn at(path: PathBuf) -> Self {
+        Self { path, lock: None }
+    }
+
     /// Opens the values of a `--data-dir`, whose node may run.
     fn unlocked(data_dir: &Path) -> Result<Self, ValuesError> {
         let path = data_dir.join(VALUES);
@@ -60,7 +65,7 @@ impl ReadOnly {
 }
 
 /// A file in which all changes are left out.
-struct ReadOnlyFile(File);
+pub(super) struct ReadOnlyFile(File);
 
 impl Disk for ReadOnly {
     type File = ReadOnlyFile;

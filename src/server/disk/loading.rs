@@ -4,40 +4,75 @@
 //! checks the log. Each of the others gets every group, in order, and applies it to its own shards, so the result is
 //! that of a single thread. The bytes in between are bounded.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{mem, panic, thread};
 
+use crate::cluster::mirror::GroupBacklog;
 use crate::config::durability::{LOAD_BATCH_BYTES, LOAD_BATCHES_MAX, LOADERS_MAX};
 use crate::durability::{
     Disk, LoadError, Loaded, Part, Replay, bytes_on_disk, check_patched, load_log, newest_snapshot, read_part,
 };
-use crate::message::topology::GroupPosition;
+use crate::protocol::logged_groups::LoggedGroups;
 use crate::protocol::record::Record;
 use crate::store::Loader;
 
 /// Groups that are handed over together.
 type Groups = Arc<Vec<Vec<u8>>>;
 
+/// The end of the log, from which the member of a mirror fills its backlog.
+#[derive(Default)]
+struct Tail {
+    batches: VecDeque<(Groups, u64)>,
+    bytes: u64,
+    bytes_max: u64,
+}
+
+impl Tail {
+    fn push(&mut self, groups: Groups) {
+        let bytes = groups.iter().map(|group| group.len() as u64).sum();
+        self.batches.push_back((groups, bytes));
+        self.bytes += bytes;
+        while let Some((_, bytes)) =
+            self.batches.pop_front_if(|(_, bytes)| self.bytes - *bytes >= self.bytes_max)
+        {
+            self.bytes -= bytes;
+        }
+    }
+
+    fn into_backlog(self) -> Option<GroupBacklog> {
+        let mut backlog = None::<GroupBacklog>;
+        for (blocks, _) in self.batches {
+            for block in blocks.iter() {
+                backlog.get_or_insert_default().push_logged(&LoggedGroups::of(block), self.bytes_max);
+            }
+        }
+        backlog
+    }
+}
+
 /// The reader's end.
-struct Feed<P> {
+struct Feed<'t, P> {
+    tail: &'t mut Tail,
     loaders: Vec<SyncSender<Groups>>,
     groups: Vec<Vec<u8>>,
     bytes: usize,
     progress: P,
 }
 
-impl<P: FnMut(usize)> Feed<P> {
+impl<P: FnMut(usize)> Feed<'_, P> {
     fn hand_over(&mut self) {
         let groups = Arc::new(mem::take(&mut self.groups));
         // A loader ends early only by a panic, which is passed on when it is joined.
         self.loaders.iter().for_each(|loader| _ = loader.send(Arc::clone(&groups)));
+        self.tail.push(groups);
         (self.progress)(mem::take(&mut self.bytes));
     }
 }
 
-impl<P: FnMut(usize)> Replay for Feed<P> {
+impl<P: FnMut(usize)> Replay for Feed<'_, P> {
     fn replay(&mut self, group: Vec<u8>) -> Option<()> {
         Record::all(&group).try_for_each(|record| record.map(drop))?;
         self.bytes += bytes_on_disk(group.len() as u64) as usize;
@@ -76,19 +111,21 @@ fn load_parts(
 }
 
 /// Loads a store like [`load`](crate::durability::load), and finishes the loader. `progress` is told how many more
-/// bytes were read. Also returns the position, if the files are those of a mirror's member.
+/// bytes were read. Also returns a backlog of up to `backlog_bytes`, if the files are those of a mirror's member.
 pub(super) fn load_on_all_cores(
     disk: &(impl Disk + Sync),
     loader: Loader<'_>,
+    backlog_bytes: u64,
     mut progress: impl FnMut(usize) + Send,
-) -> Result<(Loaded, GroupPosition), LoadError> {
+) -> Result<(Loaded, GroupBacklog), LoadError> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let mut loaders: Vec<Loader<'_>> = loader.divide(cores.min(LOADERS_MAX)).collect();
+    let mut tail = Tail { bytes_max: backlog_bytes, ..Tail::default() };
     let loaded = thread::scope(|scope| {
         let snapshot = newest_snapshot(disk)?;
         load_parts(disk, &snapshot.parts, &mut loaders, &mut progress)?;
         loaders[0].end_snapshot(snapshot.floor);
-        let mut feed = Feed { loaders: Vec::new(), groups: Vec::new(), bytes: 0, progress };
+        let mut feed = Feed { tail: &mut tail, loaders: Vec::new(), groups: Vec::new(), bytes: 0, progress };
         for loader in &mut loaders {
             let (sender, batches) = sync_channel::<Groups>(LOAD_BATCHES_MAX);
             feed.loaders.push(sender);
@@ -100,7 +137,8 @@ pub(super) fn load_on_all_cores(
         }
         load_log(disk, snapshot, &mut feed).inspect(|_| feed.hand_over())
     });
-    let loaded = loaded.and_then(|loaded| check_patched(&loaders).map(|()| (loaded, loaders[0].position())));
+    let backlog = || tail.into_backlog().unwrap_or_else(|| GroupBacklog::at(loaders[0].position()));
+    let loaded = loaded.and_then(|loaded| check_patched(&loaders).map(|()| (loaded, backlog())));
     loaders.into_iter().for_each(Loader::finish);
     loaded
 }

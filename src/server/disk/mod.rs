@@ -11,6 +11,7 @@
 
 mod acknowledged;
 mod aside;
+mod backlog;
 mod damage;
 mod files;
 mod gathering;
@@ -19,6 +20,7 @@ pub(crate) mod inspect;
 mod loading;
 pub(crate) mod locks;
 mod pace;
+pub(crate) mod recall;
 mod saver;
 mod scrubs;
 mod snapshots;
@@ -175,9 +177,10 @@ pub(crate) fn open(
     if is_new {
         disk.forget_history().map_err(failed)?;
     }
-    let total = disk.bytes().map_err(failed)?;
+    let progress = progress(clock, disk.bytes().map_err(failed)?, percent);
+    let backlog_bytes = backlog::loaded_bytes_max(shared);
     let loader = Loader::new(store, shared.ring().is_some());
-    let (loaded, position) = loading::load_on_all_cores(&disk, loader, progress(clock, total, percent))
+    let (loaded, backlog) = loading::load_on_all_cores(&disk, loader, backlog_bytes, progress)
         .inspect_err(|error| doubt_if_unsaved(&disk, error))
         .or_else(|error| damage::go_on(error, &disk, shared, remedies).map(|it| (it, Default::default())))
         .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
@@ -207,7 +210,7 @@ pub(crate) fn open(
     let begin = || Acknowledged::begin(&disk, &log, process.is_some());
     let acknowledged = disk.reserve().spend(0, begin).map_err(failed)?;
     match &shared.mirror {
-        Some(mirror) => mirror.handover.continue_loaded(loaded.group, position, store.journal()),
+        Some(mirror) => mirror.handover.continue_loaded(loaded.group, backlog, store.journal()),
         None => store.journal().begin(loaded.group),
     }
     if durability == Durability::Interval {

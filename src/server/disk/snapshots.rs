@@ -17,6 +17,7 @@ use crate::durability::{
     CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, remove_spares,
 };
 use crate::message::trace::EventKind;
+use crate::server::disk::backlog;
 use crate::server::disk::files::Directory;
 use crate::server::disk::history::{self, Keeping};
 use crate::server::disk::pace::Pace;
@@ -128,8 +129,11 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Removes the oldest part of the history for its space; returns whether there was one.
+    /// Removes the oldest part of the backlog or the history for its space; returns whether there was one.
     fn give_up_oldest(&self) -> bool {
+        if self.disk.give_up_oldest_backlog() {
+            return true;
+        }
         let oldest = self.disk.history().map(|history| history.oldest()).unwrap_or_default();
         history::remove(&oldest);
         let is_removed = oldest.first().is_some_and(|path| !path.exists());
@@ -273,10 +277,17 @@ impl Snapshots {
         {
             tracing::error!("cannot keep the log that the next snapshot replaces: {error}");
         }
+        let is_worth_keeping = is_saving && !space.is_tight && !self.is_damaged;
+        let backlog_bytes = if is_worth_keeping { backlog::kept_bytes_max(&self.shared) } else { 0 };
+        if backlog_bytes > 0
+            && let Err(error) = self.disk.add_to_backlog(segment)
+        {
+            tracing::warn!("cannot keep the replaced log for followers: {error}");
+        }
         let (disk, shared, mut pace) = (self.disk.clone(), Arc::clone(&self.shared), self.pace());
         let (sizes, seed) = (SnapshotSizes::of(&shared.store), fastrand::u64(..));
         let mut snapshot =
-            SnapshotWriter::begin(disk, &shared.store, &mut self.manifest, segment, sizes, seed);
+            SnapshotWriter::begin(disk.clone(), &shared.store, &mut self.manifest, segment, sizes, seed);
         if let Some(mirror) = &shared.mirror {
             // Only the log names the position, so a group must follow those that the snapshot replaces.
             shared.store.journal().begin_group();
@@ -288,12 +299,16 @@ impl Snapshots {
         }
         // Only a log that grows will overwrite its old segments, and those with bad sectors are to go.
         let may_reuse = !space.is_tight && !self.is_damaged && !self.disk.has_history();
-        if log.take_wants_spares() && replaces_bytes > LOG_BYTES_MIN && may_reuse {
+        let keeps_spares = log.take_wants_spares() && replaces_bytes > LOG_BYTES_MIN && may_reuse;
+        if keeps_spares && backlog_bytes == 0 {
             snapshot.keep_spares();
         }
         let write = move || loop {
             match snapshot.advance(&shared.store, shared.saving.synced_group.load(Ordering::Relaxed))? {
-                SnapshotStep::Complete(manifest) => return Ok(Some(manifest)),
+                SnapshotStep::Complete(manifest) => {
+                    disk.shorten_backlog(backlog_bytes, keeps_spares);
+                    return Ok(Some(manifest));
+                }
                 SnapshotStep::Waits => pause(SNAPSHOT_SYNC_PAUSE),
                 SnapshotStep::Wrote => {}
             }

@@ -43,6 +43,7 @@ pub(crate) fn save_while_wanted(
     mut opened: Option<Opened>,
 ) -> io::Result<()> {
     shared.saving.begin(threads::current());
+    shared.mirror.iter().for_each(|mirror| mirror.handover.set_directory(&data_dir.join(VALUES)));
     let failed = |error| {
         tracing::error!("cannot save values, so this node stops: {error}");
         io::Error::other(format!("cannot save values: {error}"))

@@ -4,19 +4,21 @@
 //! group can be made, and enter the stream before the group that is open then, so the groups that follow complete them.
 //! A copy therefore needs no backlog, and ends under any rate of writes that the follower can apply.
 
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::cluster::mirror::LeavingPage;
 use crate::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, PIECE_BYTES, QUEUED_BYTES_MAX};
-use crate::message::topology::ProtocolVersions;
+use crate::message::topology::{GroupPosition, ProtocolVersions};
 use crate::protocol::handshake::Handshake;
 use crate::protocol::mirror::{
     FollowerState, KeptGroups, StreamedParts, ToFollower, ToPrimary, decode_streamed,
 };
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
+use crate::server::disk::recall::{Recall, Search};
 use crate::server::mirror::history::History;
 use crate::server::mirror::host::Host;
 use crate::server::mirror::link::StreamEnd;
@@ -36,6 +38,8 @@ enum Step {
     /// The pages from this token on are to be sent.
     Copies(Token),
     Streams,
+    /// Neither the backlog nor the log has the next group.
+    Lost,
 }
 
 pub(super) struct Feed {
@@ -48,7 +52,9 @@ pub(super) struct Feed {
     /// The rest of a page whose first piece was sent.
     page: Option<LeavingPage>,
     /// The last group that the follower has, or was sent; `None` until that is decided.
-    sent: Option<u64>,
+    sent: Option<GroupPosition>,
+    /// Reads the groups that are older than the backlog.
+    recall: Option<Recall>,
     /// The group that completes the cells which it was sent.
     completed_by: u64,
     pub(super) state: Option<FollowerState>,
@@ -68,6 +74,7 @@ impl Feed {
             is_hindered: false,
             page: None,
             sent: None,
+            recall: None,
             completed_by: 0,
             state: None,
             heard_at: now,
@@ -80,17 +87,27 @@ impl Feed {
         if let Step::Decides(term, _) = self.step { Some(term) } else { None }
     }
 
-    pub(super) const fn sent(&self) -> Option<u64> {
-        self.sent
+    pub(super) fn sent(&self) -> Option<u64> {
+        self.sent.map(|sent| sent.number)
     }
 
+    /// Whether the follower gets a copy or groups from the log, either of which may take long.
     pub(super) const fn is_copying(&self) -> bool {
-        matches!(self.step, Step::Copies(_))
+        matches!(self.step, Step::Copies(_)) || self.recall.is_some()
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.end.held_bytes() + self.recall.as_ref().map_or(0, Recall::held_bytes)
+    }
+
+    /// Whether the follower expects groups.
+    const fn streams(&self) -> bool {
+        matches!(self.step, Step::Copies(_) | Step::Streams)
     }
 
     /// Whether the follower was sent all groups, so that what is queued next follows the last one.
     pub(super) fn is_at_end(&self, history: &History) -> bool {
-        self.sent == Some(history.position().number) && matches!(self.step, Step::Copies(_) | Step::Streams)
+        self.sent() == Some(history.position().number) && self.streams()
     }
 
     /// Whether the follower cannot become whole before the primary makes its next group.
@@ -101,7 +118,8 @@ impl Feed {
 
     /// How soon it can go on without an event, if at all.
     pub(super) fn pause(&self) -> Option<Duration> {
-        let copies = self.is_copying() && self.end.queued_bytes() == 0;
+        let has_more = self.recall.as_ref().map_or(self.is_copying(), |it| it.has_groups() && self.streams());
+        let copies = has_more && self.end.queued_bytes() == 0;
         let is_hindered = self.is_hindered && !self.end.is_readable();
         (self.end.is_readable() || copies).then(|| Duration::from_millis(is_hindered.into()))
     }
@@ -131,17 +149,18 @@ impl Feed {
     pub(super) fn repair(&mut self, host: &Host, history: &History, may_replace: bool) {
         let last = history.position();
         match &self.step {
-            Step::Decides(_, kept) => match history.backlog.run().common(kept) {
-                Some(common) if kept.ends.first() == Some(&common) => {
+            Step::Decides(_, kept) => match find_common(host, history, kept, &mut self.recall) {
+                Poll::Ready(Some(common)) if kept.ends.first() == Some(&common) => {
                     self.end.queue(&ToFollower::Resume { until: last.number }, &[]);
-                    (self.step, self.sent) = (Step::Streams, Some(common.number));
+                    (self.step, self.sent) = (Step::Streams, Some(common));
                 }
                 _ if !may_replace && !kept.ends.is_empty() => {}
-                Some(common) => {
+                Poll::Ready(Some(common)) => {
                     self.end.queue(&ToFollower::Rewind { common }, &[]);
-                    (self.step, self.sent) = (Step::AwaitsKeys, Some(common.number));
+                    (self.step, self.sent) = (Step::AwaitsKeys, Some(common));
                 }
-                None => self.begin_copy(history),
+                Poll::Ready(None) => self.begin_copy(history),
+                Poll::Pending => {}
             },
             Step::Repairs(keys) => match keys.as_deref().and_then(|keys| cells_of(host, keys)) {
                 Some(cells) => {
@@ -154,6 +173,32 @@ impl Feed {
                 self.queue_piece(host, history, first);
             }
             _ => {}
+        }
+        self.queue_recalled(host, history);
+    }
+
+    /// Queues groups from the log, until the backlog has the next one.
+    fn queue_recalled(&mut self, host: &Host, history: &History) {
+        while let Some(sent) = self.sent.filter(|_| self.streams()) {
+            if history.backlog.run().reaches_back_to(sent.number) {
+                self.recall = None;
+                return;
+            }
+            let begin = || begin_recall(host, history, KeptGroups { after: sent.number, ends: vec![sent] });
+            let next = match reads_log(host) {
+                true if self.end.queued_bytes() >= QUEUED_BYTES_MAX => return,
+                true => self.recall.get_or_insert_with(begin).take_group(),
+                false => Poll::Ready(None),
+            };
+            match next {
+                Poll::Ready(Some((position, message))) => {
+                    assert!(position.number == sent.number + 1, "a follower gets each group once");
+                    queue_parts(&mut self.end, &message);
+                    self.sent = Some(position);
+                }
+                Poll::Ready(None) => self.step = Step::Lost,
+                Poll::Pending => return,
+            }
         }
     }
 
@@ -187,7 +232,7 @@ impl Feed {
     fn begin_copy(&mut self, history: &History) {
         let after = history.position();
         self.end.queue(&ToFollower::Copy { after }, &[]);
-        (self.step, self.sent) = (Step::Copies(Token(0)), Some(after.number));
+        (self.step, self.sent, self.recall) = (Step::Copies(Token(0)), Some(after), None);
     }
 
     fn queue_cells(&mut self, host: &Host, history: &History, head: &ToFollower, cells: Vec<Bytes>) {
@@ -201,23 +246,52 @@ impl Feed {
 
     /// Sends further groups, as far as the socket takes them.
     pub(super) fn send(&mut self, history: &History) -> Result<(), LinkError> {
-        let streams = matches!(self.step, Step::Copies(_) | Step::Streams);
-        let Some(sent) = self.sent.as_mut().filter(|_| streams) else { return Ok(self.end.flush()?) };
-        if !history.backlog.run().reaches_back_to(*sent) {
+        if self.step == Step::Lost {
+            self.end.flush()?;
             return Err(LinkError::Slow);
         }
+        let (run, streams) = (history.backlog.run(), self.streams() && self.recall.is_none());
+        let Some(sent) = self.sent.as_mut().filter(|sent| streams && run.reaches_back_to(sent.number)) else {
+            return Ok(self.end.flush()?);
+        };
         loop {
             while self.end.queued_bytes() < QUEUED_BYTES_MAX
-                && let Some(frame) = history.backlog.frame(*sent + 1)
+                && let Some(next) = run.position_of(sent.number + 1)
+                && let Some(frame) = history.backlog.frame(next.number)
             {
                 queue_parts(&mut self.end, frame);
-                *sent += 1;
+                *sent = next;
             }
             self.end.flush()?;
-            if self.end.queued_bytes() > 0 || *sent >= history.position().number {
+            if self.end.queued_bytes() > 0 || sent.number >= history.position().number {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Whether the backlog continues into the log.
+fn reads_log(host: &Host) -> bool {
+    host.saves() && host.shared.settings.backlog_disk_bytes() > 0
+}
+
+fn begin_recall(host: &Host, history: &History, theirs: KeptGroups) -> Recall {
+    Recall::begin(&host.shared, Search { theirs, position: history.position(), block: history.last_cut })
+}
+
+/// The last position that a follower shares with the backlog, or else with the log.
+fn find_common(
+    host: &Host,
+    history: &History,
+    theirs: &KeptGroups,
+    recall: &mut Option<Recall>,
+) -> Poll<Option<GroupPosition>> {
+    let run = history.backlog.run();
+    match run.common(theirs) {
+        None if reads_log(host) && !theirs.ends.is_empty() && !run.reaches_back_to(theirs.after) => {
+            recall.get_or_insert_with(|| begin_recall(host, history, theirs.clone())).common()
+        }
+        common => Poll::Ready(common),
     }
 }
 

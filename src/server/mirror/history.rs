@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::cluster::kept_values::{KeptValues, Owners};
 use crate::cluster::mirror::GroupBacklog;
 use crate::config::Durability;
-use crate::config::mirror::{BACKLOG_BYTES, PIECE_BYTES};
+use crate::config::mirror::PIECE_BYTES;
 use crate::config::store::DOMAINS;
 use crate::message::topology::{GroupPosition, Standing};
 use crate::protocol::mirror::{StreamedParts, ToFollower, encode_streamed};
@@ -19,6 +19,7 @@ use crate::server::mirror::host::Host;
 use crate::server::shared::Shared;
 use crate::server::shared::mirror::handover::LeftFiles;
 use crate::store::{Followed, Records};
+use crate::types::WallTime;
 
 /// How far the replacement of a store is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,9 +63,10 @@ pub(super) struct History {
 impl History {
     /// The history of a process that has not joined yet.
     pub(super) fn new(host: &Host) -> Self {
-        let position = host.mirror().handover.take_loaded().unwrap_or_default();
+        let backlog = host.mirror().handover.take_loaded().unwrap_or_default();
+        let position = backlog.position();
         Self {
-            backlog: GroupBacklog::at(position),
+            backlog,
             followed: Followed::default(),
             is_forgetful: true,
             remembers_with: None,
@@ -141,15 +143,35 @@ impl History {
         let position = GroupPosition { term, number: self.position().number + 1 };
         let (journal, mut frame) = (host.journal(), StreamedParts::default());
         let cut = host.mirror().handover.cut(journal, &mut self.records, |group, records, is_saved| {
-            let mut head = head_of(host, position);
+            let mut head = Records::default();
+            head.push(&record_of(host, position));
             frame = encode_group(journal.is_relied_on(group), &mut head, records);
-            is_saved.then(|| head.joined(records))
+            is_saved.then(|| block_of(host, head, records, position))
         });
         let Some(cut) = cut else { return false };
         self.backlog.push(position, frame);
         self.last_cut = cut;
         self.unheld.push_back((cut, position.number));
         true
+    }
+
+    /// As a follower, marks in the journal where the changes of the next group begin.
+    pub(super) fn mark_group(&self, host: &Host, position: GroupPosition, time: WallTime) {
+        seeded_bug!(GroupsUnmarked => return);
+        if host.journal().is_on() {
+            let term = if self.stage() == Some(Replacement::Torn) { 0 } else { position.term };
+            host.journal()
+                .record_boundary(&Record::Position { position: GroupPosition { term, ..position }, time });
+        }
+    }
+
+    /// As a follower, adds the message of a group that was applied. One that the backlog would drop is not copied.
+    pub(super) fn keep_group(&mut self, host: &Host, position: GroupPosition, frame: &[u8]) {
+        if frame.len() > PIECE_BYTES && frame.len() as u64 > host.shared.backlog_sizes().kept_bytes {
+            self.backlog = GroupBacklog::at(position);
+        } else {
+            self.backlog.push(position, frame.to_vec().into());
+        }
     }
 
     /// As a follower, gives the saver what was applied since the last call, with the present position.
@@ -165,7 +187,7 @@ impl History {
         if journal.last() > self.last_cut {
             let to_save = |_, records: &mut [Records; DOMAINS], is_saved: bool| {
                 records.iter_mut().filter(|it| it.bytes() > PIECE_BYTES).for_each(|it| drop(it.share()));
-                is_saved.then(|| head_of(host, position).joined(records))
+                is_saved.then(|| block_of(host, Records::default(), records, position))
             };
             self.last_cut = handover.cut(journal, &mut self.records, to_save).unwrap_or(self.last_cut);
             host.shared.saving.wake();
@@ -177,8 +199,7 @@ impl History {
 
     /// Drops old groups, at most up to `until`.
     pub(super) fn trim(&mut self, host: &Host, until: u64) {
-        let share = host.shared.store.memory_bytes_max().map_or(u64::MAX, |bytes| bytes / 8);
-        self.backlog.trim(share.min(BACKLOG_BYTES as u64), until);
+        self.backlog.trim(host.shared.backlog_sizes().kept_bytes, until);
     }
 
     fn begin_at(&mut self, position: GroupPosition) {
@@ -261,8 +282,10 @@ impl History {
                 host.saves() || host.shared.saving.wanted() == Durability::None && !handover.has_left_files()
             }
             Replacement::Loading => match handover.take_loaded() {
-                Some(position) => {
+                Some(backlog) => {
+                    let position = backlog.position();
                     self.begin_at(position);
+                    self.backlog = backlog;
                     (self.held, self.last_cut) = (position.number, host.journal().last());
                     self.is_forgetful |= position.term == 0;
                     true
@@ -294,9 +317,13 @@ fn encode_group(is_synced: bool, head: &mut Records, records: &mut [Records]) ->
     encode_streamed(&message, &parts).into()
 }
 
-/// The record with which a group begins.
-fn head_of(host: &Host, position: GroupPosition) -> Records {
-    let mut head = Records::default();
-    head.push(&Record::Position { position, time: host.shared.store.time() });
-    head
+fn record_of(host: &Host, position: GroupPosition) -> Record<'static> {
+    Record::Position { position, time: host.shared.store.time() }
+}
+
+/// A block of the log, which ends with the position of the store.
+fn block_of(host: &Host, head: Records, records: &[Records], position: GroupPosition) -> Records {
+    let mut block = head.joined(records);
+    block.push(&record_of(host, position));
+    block
 }

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 
 use crate::cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
 use crate::config::mirror::{
-    BEAT_INTERVAL, BEHIND_BYTES_MAX, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, QUEUED_BYTES_MAX,
-    UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
+    BEAT_INTERVAL, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, QUEUED_BYTES_MAX, UNCOMMITTED_BYTES_MAX,
+    UNWRITTEN_BYTES_MAX,
 };
 use crate::message::topology::{Mirror, Standing};
 use crate::protocol::mirror::{Beat, FollowerState, ToFollower};
@@ -324,9 +324,11 @@ impl Leading {
         } else if is_news {
             host.shared.saving.answer(&host.shared.mailboxes);
         }
-        let slowest = self.feeds.iter().filter_map(Feed::sent).min().unwrap_or(u64::MAX);
-        history.trim(host, committed.min(slowest));
-        history.backlog.trim(BEHIND_BYTES_MAX as u64, committed);
+        history.backlog.trim_for(
+            host.shared.backlog_sizes(),
+            committed,
+            self.feeds.iter().filter_map(Feed::sent),
+        );
     }
 
     /// Ends the streams for which `act` fails.

@@ -404,10 +404,9 @@ impl Member {
     fn publish(&mut self, host: &Host, wants_to_stop: bool, now: Timestamp) {
         let (standing, position) = (self.history.standing(), self.history.position());
         let (is_ready, stream_bytes) = match &self.part {
-            Part::Leading(leading, _) => (
-                self.role == WorkerRole::Serves,
-                leading.feeds.iter().map(|feed| feed.end.held_bytes()).sum(),
-            ),
+            Part::Leading(leading, _) => {
+                (self.role == WorkerRole::Serves, leading.feeds.iter().map(Feed::held_bytes).sum())
+            }
             Part::Following(it) => {
                 (standing == Standing::Whole && it.is_in_step() && !it.doubts(now), it.held_bytes())
             }

@@ -98,6 +98,13 @@ fn own_keys(history: &History, common: GroupPosition) -> Option<Vec<Box<[u8]>>> 
     Some(keys)
 }
 
+/// Whether the files may have acknowledged writes that the mirror has lost. Only a copy keeps such files aside.
+fn may_have_lost_writes(host: &Host, history: &History) -> bool {
+    let lost_in = host.cluster.snapshot().topology.mirror.as_ref().map_or(0, |mirror| mirror.lost_in);
+    seeded_bug!(LostGroupsRewound => let lost_in = 0);
+    host.saves() && lost_in > history.reported_position().term
+}
+
 impl Receiver {
     pub(super) fn state(&self, host: &Host, history: &mut History) -> FollowerState {
         let (store, held) = (&host.shared.store, history.held(host));
@@ -136,7 +143,8 @@ impl Receiver {
             }
             (ToFollower::Resume { until }, Phase::Begun) => self.phase = Phase::CatchesUp(until),
             (ToFollower::Rewind { common }, Phase::Begun) if history.backlog.run().has(common) => {
-                answers.push(encode_keys(own_keys(history, common).as_deref()));
+                let keys = own_keys(history, common).filter(|_| !may_have_lost_writes(host, history));
+                answers.push(encode_keys(keys.as_deref()));
                 self.phase = Phase::Rewinds(common);
             }
             (ToFollower::Cells { until }, Phase::Rewinds(common)) => {
@@ -207,6 +215,7 @@ impl Receiver {
             return Err(Trouble::Misplaced);
         }
         host.shared.store.advance_time(time);
+        history.mark_group(host, position, time);
         let missing_from = if let Phase::Copies(token) = self.phase { Some(token) } else { None };
         let apply = |loader: &mut Loader<'_>| loader.apply(records).map(|()| loader.unpatched_keys());
         let unpatched =
@@ -214,7 +223,7 @@ impl Receiver {
         if let Some(page) = &mut self.page {
             page.keep_passing(records, |key| host.shared.store.hash(key).token());
         }
-        history.backlog.push(position, frame.to_vec().into());
+        history.keep_group(host, position, frame);
         if self.phase == Phase::Follows {
             host.mirror().applied_ms.store(time.0, Ordering::SeqCst);
         }

@@ -43,6 +43,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
+use crate::cluster::mirror::BacklogSizes;
 use crate::command::CommandError;
 use crate::config::settings::NodeSettings;
 use crate::config::work::FREED_AT_ONCE_MAX;
@@ -201,6 +202,13 @@ impl Shared {
         if let Err(error) = threads::spawn("free", free) {
             tracing::warn!(%error, "no thread to free memory in: freed in the event loop");
         }
+    }
+
+    /// The bounds of a mirror's backlog in memory.
+    pub(crate) fn backlog_sizes(&self) -> BacklogSizes {
+        let (kept_bytes, behind_bytes) =
+            (self.settings.backlog_bytes() as u64, self.settings.backlog_bytes_max() as u64);
+        BacklogSizes { kept_bytes, behind_bytes }.within(self.store.memory_bytes_max())
     }
 
     /// Number of connections.

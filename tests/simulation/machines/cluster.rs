@@ -39,6 +39,8 @@ pub(crate) struct Layout {
     /// Whether there is one node, which belongs to no cluster.
     pub(crate) is_standalone: bool,
     pub(crate) is_mirror: bool,
+    /// Whether the backlog of a mirror's member continues into its log.
+    pub(crate) has_backlog_on_disk: bool,
     pub(crate) workers: usize,
     pub(crate) replicas: u8,
     /// Without anti-entropy, replicas keep what a scenario has made them miss.
@@ -58,6 +60,7 @@ impl Default for Layout {
             nodes: 3,
             is_standalone: false,
             is_mirror: false,
+            has_backlog_on_disk: true,
             workers: 1,
             replicas: 3,
             has_anti_entropy: true,
@@ -354,7 +357,11 @@ impl Cluster {
             listen: address_of(node, CLIENT_PORT),
             workers: WorkerCount::new(workers).expect("they are few"),
             store: StoreConfig { shards, hash_seed: 7, memory_bytes_max, dead_bytes_max, eviction },
-            limits: Limits { anti_entropy_interval: Duration::from_secs(3), ..Limits::default() },
+            limits: Limits {
+                anti_entropy_interval: Duration::from_secs(3),
+                backlog_disk_bytes: usize::from(self.layout.has_backlog_on_disk) << 30,
+                ..Limits::default()
+            },
             durability,
             data_dir: (is_standalone && durability != Durability::None).then(|| self.directory(node)),
             cluster: (!is_standalone).then_some(cluster),

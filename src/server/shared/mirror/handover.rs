@@ -5,10 +5,11 @@
 //! journal records changes while the node is the primary, or while the saver takes groups.
 
 use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::cluster::mirror::GroupBacklog;
 use crate::config::store::DOMAINS;
-use crate::message::topology::GroupPosition;
 use crate::seeded_bug::seeded_bug;
 use crate::store::{Journal, Records};
 
@@ -41,8 +42,10 @@ struct State {
     queued_bytes: usize,
     /// The bytes that the saver has taken and not saved yet.
     taken_bytes: u64,
-    /// The position of the files that were loaded, until it is taken.
-    loaded: Option<GroupPosition>,
+    /// The last groups of the files that were loaded, until they are taken.
+    loaded: Option<GroupBacklog>,
+    /// Where the saver writes its log.
+    directory: PathBuf,
 }
 
 #[derive(Default)]
@@ -102,6 +105,20 @@ impl Handover {
         (state.saved, (state.is_taking && state.saved < state.last).then_some(state.taken_bytes))
     }
 
+    /// The last group of the journal that can be read in the log; `None` if there is no log.
+    pub(crate) fn written(&self) -> Option<u64> {
+        let state = self.lock();
+        state.is_taking.then_some(state.saved)
+    }
+
+    pub(crate) fn directory(&self) -> PathBuf {
+        self.lock().directory.clone()
+    }
+
+    pub(crate) fn set_directory(&self, directory: &Path) {
+        self.lock().directory = directory.into();
+    }
+
     pub(crate) fn queued_bytes(&self) -> usize {
         self.lock().queued_bytes
     }
@@ -138,23 +155,23 @@ impl Handover {
         self.lock().left_files = left_files;
     }
 
-    /// Has the saver take the groups after those of files that it has loaded, which end with `group` at `position`.
-    pub(crate) fn continue_loaded(&self, group: u64, position: GroupPosition, journal: &Journal) {
+    /// Has the saver take the groups after those of files that it has loaded, which end with `group` and `backlog`.
+    pub(crate) fn continue_loaded(&self, group: u64, backlog: GroupBacklog, journal: &Journal) {
         let mut state = self.lock();
         journal.take(&mut std::array::from_fn(|_| Records::default()));
         journal.begin(group);
         (state.is_taking, state.left_files, state.has_left_files) = (true, LeftFiles::Replace, false);
-        (state.last, state.saved, state.loaded) = (group, group, Some(position));
+        (state.last, state.saved, state.loaded) = (group, group, Some(backlog));
     }
 
     /// Records that the files could not be loaded, so the store continues no group.
     pub(crate) fn note_nothing_loaded(&self) {
         let mut state = self.lock();
-        (state.left_files, state.loaded) = (LeftFiles::Keep, Some(GroupPosition::default()));
+        (state.left_files, state.loaded) = (LeftFiles::Keep, Some(GroupBacklog::default()));
     }
 
-    /// The position of the files that were loaded since the last call.
-    pub(crate) fn take_loaded(&self) -> Option<GroupPosition> {
+    /// The last groups of the files that were loaded since the last call.
+    pub(crate) fn take_loaded(&self) -> Option<GroupBacklog> {
         self.lock().loaded.take()
     }
 

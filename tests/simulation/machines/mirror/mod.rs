@@ -68,7 +68,8 @@ fn random_layout() -> Layout {
         nodes: [1, 3, 3, 3, 3, 3, 5, 5][fastrand::usize(..8)],
         workers: [1, 2][fastrand::usize(..2)],
         durability: [Durability::Always, Durability::Interval, Durability::None][fastrand::usize(..3)],
-        // The backlog of a small node is short, so its followers need copies.
+        // The backlog of a small node is short, so its followers need its log, or copies.
+        has_backlog_on_disk: fastrand::u8(..3) > 0,
         memory_bytes_max: is_small.then_some(512 << 10),
         eviction: if is_small && fastrand::bool() { Eviction::Volatile } else { Eviction::Never },
         ..Layout::default()

@@ -8,7 +8,7 @@ use support::harness::Reply;
 
 use super::stalls::{Stalled, Stalls};
 use super::{
-    DIFFER, LOST, crash, has_write, losses, member, mirror, post, reply_within, roles, stores_agree,
+    DIFFER, LOST, copying, crash, has_write, losses, member, mirror, post, reply_within, roles, stores_agree,
     successor, tries_write, watch, write,
 };
 use crate::machines::cluster::{Cluster, Layout, Verdict};
@@ -167,7 +167,7 @@ fn write_during_a_copy(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_witness_counts_for_no_group() {
-    let layout = Layout { memory_bytes_max: Some(12 << 20), ..mirror(Durability::Always) };
+    let layout = Layout { memory_bytes_max: Some(12 << 20), ..copying(Durability::Always) };
     Scenario(layout, write_during_a_copy).holds().finds(SeededBug::WitnessCounts, LOST);
 }
 
@@ -193,7 +193,7 @@ fn lose_the_source_of_a_copy(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_witness_keeps_its_position_and_returns_to_its_files() {
-    Scenario(mirror(Durability::Always), lose_the_source_of_a_copy)
+    Scenario(copying(Durability::Always), lose_the_source_of_a_copy)
         .holds()
         .finds(SeededBug::WitnessChosen, LOST)
         .finds(SeededBug::WitnessForgetsPosition, LOST);
@@ -222,7 +222,7 @@ fn restart_while_saving_a_copy(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_witness_that_restarts_before_its_copy_is_saved_has_its_files() {
-    Scenario(mirror(Durability::Always), restart_while_saving_a_copy)
+    Scenario(copying(Durability::Always), restart_while_saving_a_copy)
         .holds()
         .finds(SeededBug::PreviousFilesUnmarked, "is served");
 }

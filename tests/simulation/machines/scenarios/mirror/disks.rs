@@ -10,8 +10,8 @@ use support::harness::Reply;
 use super::copies::fill_pages;
 use super::stalls::{Stalled, Stalls};
 use super::{
-    LOST, crash, has_write, losses, member, mirror, post, reply_within, roles, stores_agree, tries_write,
-    watch, write,
+    LOST, copying, crash, has_write, losses, member, mirror, post, reply_within, roles, stores_agree,
+    tries_write, watch, write,
 };
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::scenarios::{Scenario, ensure, fill, keys};
@@ -25,7 +25,7 @@ fn hang_log(cluster: &Cluster, node: MachineId) {
 }
 
 /// All nodes lose power, and with it whatever is not synced. Returns when they serve again.
-fn blackout(cluster: &Cluster) -> Verdict {
+pub(super) fn blackout(cluster: &Cluster) -> Verdict {
     for node in 0..3 {
         cluster.machine(node, |it| (it.disk.stalled_until, it.disk.loses_all) = (Duration::ZERO, true));
         cluster.cut_power(node);
@@ -81,7 +81,7 @@ fn replace_files_after_a_loss(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_loss_is_counted_and_the_files_that_a_copy_replaces_are_kept_aside() {
-    Scenario(mirror(Durability::Interval), replace_files_after_a_loss).holds();
+    Scenario(copying(Durability::Interval), replace_files_after_a_loss).holds();
 }
 
 /// Fills the disk of one role, and writes more than its files have room for. Then all nodes restart.
@@ -148,7 +148,7 @@ fn a_follower_saves_its_copy_soon_after_its_disk_has_space_again() {
         cluster.machine(witness, |it| it.disk.is_full = false);
         watch(cluster, "the copy is saved", || member(cluster, witness).is_whole())
     };
-    Scenario(Layout { memory_bytes_max: Some(12 << 20), ..mirror(Durability::Always) }, copy).holds();
+    Scenario(Layout { memory_bytes_max: Some(12 << 20), ..copying(Durability::Always) }, copy).holds();
 }
 
 /// Changes the durability of the cluster, and writes until all members have it.
@@ -219,7 +219,7 @@ fn lower_durability_during_a_copy(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn files_that_were_left_for_a_copy_are_set_aside_when_durability_ends() {
-    let layout = Layout { memory_bytes_max: Some(12 << 20), ..mirror(Durability::None) };
+    let layout = Layout { memory_bytes_max: Some(12 << 20), ..copying(Durability::None) };
     Scenario(layout, lower_durability_during_a_copy)
         .holds()
         .finds(SeededBug::LeftFilesForgotten, "would be loaded as whole");

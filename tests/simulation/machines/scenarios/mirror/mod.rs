@@ -29,6 +29,11 @@ fn mirror(durability: Durability) -> Layout {
     Layout { is_mirror: true, durability, ..Layout::default() }
 }
 
+/// The same, in which a follower that the backlog in memory does not reach needs a copy.
+fn copying(durability: Durability) -> Layout {
+    Layout { has_backlog_on_disk: false, ..mirror(durability) }
+}
+
 fn described(cluster: &Cluster, node: MachineId) -> MirrorDescription {
     cluster.describe(node).and_then(|it| it.mirror).unwrap_or_default()
 }
