@@ -507,6 +507,12 @@ pub enum SeededBug {
     WholeBeforeCaughtUp,
     /// A former primary keeps the cells of its uncommitted groups.
     OwnGroupsKept,
+    /// A follower's log does not mark the groups of a rewind.
+    RewindUnmarked,
+    /// A copy removes the files that are kept for an undo.
+    CopyErasesHistory,
+    /// The snapshot of a copy counts as the state of the time of its newest cell.
+    CopyUndated,
     /// A follower's log lacks the boundaries of groups.
     GroupsUnmarked,
     /// A run of groups in the log reaches across a rewind.

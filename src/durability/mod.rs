@@ -19,6 +19,7 @@ mod log_reader;
 mod manifest;
 mod names;
 mod past;
+mod rewinds;
 mod salvage;
 mod scrub;
 mod snapshot;

@@ -13,6 +13,7 @@ use crate::durability::disk::Disk;
 use crate::durability::load::{LoadError, check_patched, read_part};
 use crate::durability::manifest::{Manifest, Part};
 use crate::durability::names::{PART, number_in, segment_name, snapshot_name};
+use crate::durability::rewinds::{Rewinds, steps};
 use crate::protocol::record::Record;
 use crate::space::Spaces;
 use crate::store::{Loader, Store};
@@ -59,7 +60,9 @@ fn stamps(records: &[u8]) -> impl Iterator<Item = Stamp> {
 }
 
 impl LogCut {
-    const fn time(self) -> WallTime {
+    /// Its time.
+    #[must_use]
+    pub const fn time(self) -> WallTime {
         let (Self::At(time) | Self::Before(LoggedFlush { time, .. })) = self;
         time
     }
@@ -72,6 +75,9 @@ impl LogCut {
             }
             Self::Before(flush) => Some(flush).filter(|flush| flush.group == group)?,
         };
+        // The block of a mirror's follower has several groups.
+        Record::all(records)
+            .find(|it| matches!(it, Some(Record::Cleared { number, .. }) if *number == flush.number))?;
         let (mut sides, mut rest, mut removals) = ([Vec::new(), Vec::new()], records, 0);
         while let Some((record, others)) = Record::decode(rest) {
             if let Record::Removals(number) = record {
@@ -91,6 +97,7 @@ pub struct KeptLog<D> {
     /// The snapshots, the oldest first. Before the first segment of all, the store was empty.
     bases: Vec<Manifest>,
     segments: RangeInclusive<u64>,
+    rewinds: Rewinds,
 }
 
 impl<D: Disk> KeptLog<D> {
@@ -111,7 +118,38 @@ impl<D: Disk> KeptLog<D> {
             bases.extend(snapshot.parts.iter().all(|part| names.contains(&part.name())).then_some(snapshot));
         }
         let oldest = bases.first().ok_or_else(|| LoadError::Missing(segment_name(first - 1)))?;
-        Ok(Self { segments: oldest.segment.max(1)..=last, disk, bases })
+        let log = Self { segments: oldest.segment.max(1)..=last, disk, bases, rewinds: Rewinds::default() };
+        Ok(Self { rewinds: log.find_rewinds()?, ..log })
+    }
+
+    fn find_rewinds(&self) -> Result<Rewinds, LoadError> {
+        let mut rewinds = Rewinds::default();
+        for segment in self.segments.clone() {
+            let (name, is_last) = (segment_name(segment), segment == *self.segments.end());
+            // One process writes a segment, so its first block tells whether the others can have a rewind.
+            let each = |number, block: &[u8]| match rewinds.add(number, block) {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            };
+            let _ = self
+                .replay_segment(&name, is_last, None, each)
+                .map_err(|error| LoadError::of(&name, error))?;
+        }
+        Ok(rewinds)
+    }
+
+    /// The times around a cut of which a mirror's member has no state, because it has had changes of its own.
+    pub fn gap_at(&self, cut: LogCut) -> Option<RangeInclusive<WallTime>> {
+        let rewind = self.rewinds.found.iter().find(|rewind| match cut {
+            LogCut::At(time) => rewind.gap.contains(&time),
+            LogCut::Before(flush) => flush.group == rewind.block,
+        });
+        rewind.map(|rewind| rewind.gap.clone())
+    }
+
+    /// The time of the last group of a mirror's member.
+    pub const fn latest(&self) -> WallTime {
+        self.rewinds.latest
     }
 
     /// Passes each group from a segment on to `each`, with its segment and number, until that breaks.
@@ -123,7 +161,9 @@ impl<D: Disk> KeptLog<D> {
         let mut expected = None;
         for segment in first.max(*self.segments.start())..=*self.segments.end() {
             let name = segment_name(segment);
-            let each = |group, records: &[u8]| each(segment, group, records);
+            let each = |group, block: &[u8]| {
+                steps(block).into_iter().try_for_each(|step| each(segment, group, step))
+            };
             match self.replay_segment(&name, segment == *self.segments.end(), expected, each) {
                 Ok(ControlFlow::Continue(next)) => expected = Some(next),
                 Ok(ControlFlow::Break(())) => break,
@@ -171,21 +211,21 @@ impl<D: Disk> KeptLog<D> {
         }
     }
 
-    /// Passes the records of each group to `each`, and returns the flushes.
+    /// Passes the records of each group that no rewind has undone to `each`, and returns the flushes.
     ///
     /// # Errors
     /// [`LoadError`].
     pub fn read(&self, mut each: impl FnMut(&[u8])) -> Result<Vec<LoggedFlush>, LoadError> {
         let mut flushes = Vec::new();
-        self.replay(0, |_, group, records| {
-            let first = flushes.len();
-            for record in Record::all(records) {
+        self.replay(0, |_, group, step| {
+            let (first, lasting) = (flushes.len(), self.rewinds.lasting(group, step));
+            for record in lasting.iter().flat_map(|records| Record::all(records)) {
                 if let Some(Record::Cleared { spaces, until, number }) = record {
                     flushes.push(LoggedFlush { time: until.wall(), spaces, group, number });
                 }
             }
             flushes[first..].sort_by_key(|flush| flush.number);
-            each(records);
+            lasting.into_iter().for_each(&mut each);
             ControlFlow::Continue(())
         })?;
         Ok(flushes)
@@ -232,7 +272,8 @@ impl<D: Disk> KeptLog<D> {
         Ok((segment_of_cut.unwrap_or(*self.segments.end()), lowest))
     }
 
-    /// Fills a store that `empty` makes with the state at a cut; `None` if no snapshot is that old.
+    /// Fills a store that `empty` makes with the state at a cut; `None` if no snapshot is that old. The cut
+    /// must not be [in a gap](Self::gap_at).
     ///
     /// # Errors
     /// [`LoadError`].
@@ -247,7 +288,8 @@ impl<D: Disk> KeptLog<D> {
                 .iter()
                 .try_for_each(|part| read_part(&self.disk, part, |page| loader.apply_page(page)))?;
             loader.end_snapshot(base.floor);
-            if loader.latest() >= lowest_later {
+            if loader.latest() >= lowest_later || matches!(cut, LogCut::At(time) if base.floor.wall() > time)
+            {
                 continue;
             }
             self.replay(base.segment, |_, group, records| {

@@ -72,6 +72,12 @@ impl<'a> LoggedGroups<'a> {
         found
     }
 
+    /// If the block is a rewind, the first group after the position to which the store has returned.
+    #[must_use]
+    pub fn rewind(&self) -> Option<&LoggedGroup<'a>> {
+        self.groups.iter().find(|group| group.position.term == 0)
+    }
+
     /// Whether its groups, and nothing else, lead from the position `before` to its own.
     #[must_use]
     pub fn continues(&self, before: GroupPosition) -> bool {

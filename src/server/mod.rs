@@ -62,7 +62,7 @@ pub use control::{BeginError, MetadataFileError, NewClusterError, force_new_clus
 use control::{Beginning, Control, FinalBound, Ports};
 pub(crate) use control::{OldValues, read_metadata};
 pub use disk::{
-    Directory, ValuesError, {adopt_values, read_values},
+    Directory, PastState, PastValues, ValuesError, {adopt_values, read_values},
 };
 pub use embedded::EmbeddedNode;
 use execute::engine::Engine;

@@ -12,8 +12,7 @@ use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
 use crate::cli::times::{TypedTime, in_utc};
 use crate::durability::{Loaded, LogCut, LoggedFlush};
-use crate::server::ValuesError;
-use crate::server::disk::inspect::PastValues;
+use crate::server::{PastState, PastValues, ValuesError};
 use crate::store::Store;
 use crate::types::WallTime;
 
@@ -78,14 +77,19 @@ impl Past {
 
     /// The values of the directory with this index.
     pub(crate) fn values(&self, index: usize) -> Result<(Store, Loaded), ValuesError> {
-        let Timeline { values, flushes, .. } = &self.timelines[index];
+        let Timeline { values, flushes, earliest, .. } = &self.timelines[index];
         let distance = |flush: &&LoggedFlush| flush.time.0.abs_diff(self.time.0);
         let flush =
             flushes.iter().min_by_key(distance).filter(|it| self.is_flush && distance(it) <= SAME_FLUSH_MS);
-        let store = values.load(flush.map_or(LogCut::At(self.time), |flush| LogCut::Before(*flush)))?;
-        let refused =
-            || ValuesError::NotKept(format!("{} is not kept any more; {}", in_utc(self.time), self.kept));
-        store.map(|store| (store, Loaded::default())).ok_or_else(refused)
+        let why = match values.load(flush.map_or(LogCut::At(self.time), |flush| LogCut::Before(*flush)))? {
+            PastState::Kept(store) => return Ok((*store, Loaded::default())),
+            PastState::TooOld => format!("is not kept any more; {}", self.kept),
+            PastState::Gap(gap) => {
+                let (from, to) = (in_utc(*gap.start().max(earliest)), in_utc(*gap.end()));
+                format!("lies in a gap of this member's log, from {from} to {to}: use another member")
+            }
+        };
+        Err(ValuesError::NotKept(format!("{} {why}", in_utc(self.time))))
     }
 
     /// A line that follows a first one.

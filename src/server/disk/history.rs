@@ -37,6 +37,12 @@ impl Keeping {
     pub(super) const fn is_on(self) -> bool {
         self.time.is_some() || self.bytes_max.is_some()
     }
+
+    /// Whether the oldest of so many `bytes` must go, which were `replaced` at this time.
+    pub(super) fn is_exceeded(self, bytes: u64, replaced: WallTime, now: WallTime) -> bool {
+        self.time.is_some_and(|time| replaced.after(time) <= now)
+            || self.bytes_max.is_some_and(|max| bytes > max)
+    }
 }
 
 /// The files of the history, and the snapshots that follow its oldest one, each with the time of its completion.
@@ -46,7 +52,12 @@ pub(super) struct History {
     later: Vec<(Manifest, WallTime)>,
 }
 
-fn files_in(path: &Path) -> io::Result<BTreeMap<String, Metadata>> {
+/// A time by which a file was written.
+pub(super) fn completed_at(file: &Metadata) -> WallTime {
+    WallTime(file.mtime().max(0) as u64 * 1000 + 1000)
+}
+
+pub(super) fn files_in(path: &Path) -> io::Result<BTreeMap<String, Metadata>> {
     let describe =
         |entry: fs::DirEntry| Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?));
     Ok(path.read_dir()?.flatten().filter_map(describe).collect())
@@ -58,7 +69,7 @@ impl Directory {
     }
 
     pub(super) fn has_history(&self) -> bool {
-        self.history_path().exists()
+        self.history_path().exists() || !self.earlier().is_empty()
     }
 
     /// Links the files that a snapshot which begins with `segment` is going to replace.
@@ -90,10 +101,7 @@ impl Directory {
                 else {
                     continue;
                 };
-                later.insert(
-                    snapshot.segment,
-                    (snapshot, WallTime(metadata.mtime().max(0) as u64 * 1000 + 1000)),
-                );
+                later.insert(snapshot.segment, (snapshot, completed_at(metadata)));
             }
         }
         let later =
@@ -114,15 +122,14 @@ impl History {
     }
 
     /// The files that are not to be kept at `now`.
-    pub(super) fn outdated(&self, Keeping { time, bytes_max }: Keeping, now: WallTime) -> Vec<PathBuf> {
+    pub(super) fn outdated(&self, keeping: Keeping, now: WallTime) -> Vec<PathBuf> {
         // A file that the values have too takes no further space.
         let bytes =
             |name: &String| Some(&self.files[name]).filter(|it| it.nlink() == 1).map_or(0, Metadata::len);
         let all: u64 = self.files.keys().map(bytes).sum();
         let (mut oldest, mut kept) = (None, all);
         for (snapshot, completed) in &self.later {
-            let is_old = time.is_some_and(|time| completed.after(time) <= now);
-            if is_old || bytes_max.is_some_and(|bytes_max| kept > bytes_max) {
+            if keeping.is_exceeded(kept, *completed, now) {
                 (oldest, kept) =
                     (Some(snapshot), all - snapshot.outdates(self.files.keys()).map(bytes).sum::<u64>());
             }

@@ -5,16 +5,18 @@
 use std::collections::HashSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use crate::config::StoreConfig;
 use crate::durability::{
     Disk, DiskFile, KeptLog, LoadError, Loaded, LogCut, LogEnd, LoggedFlush, Manifest, Replay, has_ended,
-    load, load_log, newest_snapshot, precedes, read_part, salvage, snapshot_in,
+    load, load_log, newest_snapshot, precedes, read_part, salvage, snapshot_in, stamp_of,
 };
 use crate::protocol::record::Record;
 use crate::server::disk::ValuesError;
 use crate::server::disk::acknowledged::Note;
+use crate::server::disk::earlier::earlier_in;
 use crate::server::disk::files::Directory;
 use crate::server::disk::history::HISTORY;
 use crate::server::machine::files::VALUES;
@@ -156,9 +158,20 @@ impl Disk for WithHistory {
 }
 
 /// The past in a `--data-dir`. A node that runs may replace files meanwhile, which is an error.
-pub(crate) struct PastValues {
-    log: KeptLog<WithHistory>,
+pub struct PastValues {
+    /// The logs that the copies of a mirror's member have ended, the oldest first, and then the present one.
+    logs: Vec<KeptLog<WithHistory>>,
     path: PathBuf,
+}
+
+/// What a directory has of one time.
+pub enum PastState {
+    /// The values.
+    Kept(Box<Store>),
+    /// No snapshot is that old.
+    TooOld,
+    /// The member of a mirror did not follow its primary during these times.
+    Gap(RangeInclusive<WallTime>),
 }
 
 fn unreadable(path: &Path, error: &LoadError) -> ValuesError {
@@ -167,28 +180,65 @@ fn unreadable(path: &Path, error: &LoadError) -> ValuesError {
 }
 
 impl PastValues {
-    pub(crate) fn open(data_dir: &Path) -> Result<Self, ValuesError> {
-        let (values, history) =
-            (ReadOnly::unlocked(data_dir)?, ReadOnly { path: data_dir.join(HISTORY), lock: None });
-        let log =
-            KeptLog::open(WithHistory { values, history }).map_err(|error| unreadable(data_dir, &error))?;
-        Ok(Self { log, path: data_dir.into() })
+    /// Looks which files there are.
+    ///
+    /// # Errors
+    /// [`ValuesError`].
+    pub fn open(data_dir: &Path) -> Result<Self, ValuesError> {
+        let open = |path: PathBuf| {
+            let (values, history) = (ReadOnly::unlocked(&path)?, ReadOnly::at(path.join(HISTORY)));
+            KeptLog::open(WithHistory { values, history }).map_err(|error| unreadable(&path, &error))
+        };
+        let logs = earlier_in(data_dir).into_iter().chain([data_dir.into()]).map(open);
+        Ok(Self { logs: logs.collect::<Result<_, _>>()?, path: data_dir.into() })
     }
 
     /// Passes the records of each group to `each`, and returns the flushes.
-    pub(crate) fn read(&self, each: impl FnMut(&[u8])) -> Result<Vec<LoggedFlush>, ValuesError> {
-        self.log.read(each).map_err(|error| unreadable(&self.path, &error))
+    ///
+    /// # Errors
+    /// [`ValuesError`].
+    pub fn read(&self, mut each: impl FnMut(&[u8])) -> Result<Vec<LoggedFlush>, ValuesError> {
+        // A member that has returned to its files has the same groups in two logs.
+        let (mut flushes, mut read_until) = (Vec::new(), None);
+        for log in &self.logs {
+            let (is_later, mut is_new) = (|time| Some(time) > read_until, read_until.is_none());
+            let found = log.read(|records| {
+                is_new = is_new
+                    || Record::all(records).filter_map(|it| stamp_of(&it?)).any(|it| is_later(it.wall()));
+                if is_new {
+                    each(records);
+                }
+            });
+            let found = found.map_err(|error| unreadable(&self.path, &error))?;
+            flushes.extend(found.into_iter().filter(|flush| is_later(flush.time)));
+            read_until = read_until.max(Some(log.latest()));
+        }
+        Ok(flushes)
     }
 
     pub(crate) fn earliest(&self) -> Result<Option<WallTime>, ValuesError> {
-        self.log.earliest().map_err(|error| unreadable(&self.path, &error))
+        let earliest = self.logs.iter().find_map(|log| log.earliest().transpose());
+        earliest.transpose().map_err(|error| unreadable(&self.path, &error))
     }
 
-    /// The values at a cut; `None` if no snapshot is that old.
-    pub(crate) fn load(&self, cut: LogCut) -> Result<Option<Store>, ValuesError> {
-        self.log
-            .load(cut, || Store::new(&StoreConfig::default()))
-            .map_err(|error| unreadable(&self.path, &error))
+    /// The values at a cut.
+    ///
+    /// # Errors
+    /// [`ValuesError`].
+    pub fn load(&self, cut: LogCut) -> Result<PastState, ValuesError> {
+        let (earlier, failed) = (&self.logs[..self.logs.len() - 1], |error| unreadable(&self.path, &error));
+        let ended = earlier.iter().take_while(|log| log.latest() < cut.time()).count();
+        let log = &self.logs[ended];
+        if let Some(left_at) = earlier[..ended].iter().map(KeptLog::latest).max()
+            && let Some(copied_at) = log.earliest().map_err(failed)?.filter(|it| cut.time() < *it)
+        {
+            return Ok(PastState::Gap(left_at..=copied_at));
+        }
+        if let Some(gap) = log.gap_at(cut) {
+            return Ok(PastState::Gap(gap));
+        }
+        let store = log.load(cut, || Store::new(&StoreConfig::default())).map_err(failed)?;
+        Ok(store.map_or(PastState::TooOld, |store| PastState::Kept(Box::new(store))))
     }
 }
 

@@ -13,6 +13,7 @@ mod acknowledged;
 mod aside;
 mod backlog;
 mod damage;
+mod earlier;
 mod files;
 mod gathering;
 mod history;
@@ -48,7 +49,7 @@ use acknowledged::Acknowledged;
 pub(crate) use damage::Remedies;
 pub use files::Directory;
 use files::names_in;
-pub use inspect::{adopt_values, read_values};
+pub use inspect::{PastState, PastValues, adopt_values, read_values};
 pub(crate) use switch::save_while_wanted;
 
 /// Why a node cannot use its values.

@@ -134,9 +134,11 @@ impl Snapshots {
         if self.disk.give_up_oldest_backlog() {
             return true;
         }
-        let oldest = self.disk.history().map(|history| history.oldest()).unwrap_or_default();
-        history::remove(&oldest);
-        let is_removed = oldest.first().is_some_and(|path| !path.exists());
+        let is_removed = self.disk.give_up_earliest() || {
+            let oldest = self.disk.history().map(|history| history.oldest()).unwrap_or_default();
+            history::remove(&oldest);
+            oldest.first().is_some_and(|path| !path.exists())
+        };
         if is_removed {
             tracing::warn!("space on the disk is short: the oldest part of the kept log was removed");
         }
@@ -152,11 +154,13 @@ impl Snapshots {
         self.history_at = now.after(HISTORY_INTERVAL);
         let (disk, keeping, wall) =
             (self.disk.clone(), Keeping::of(&self.shared.settings), self.clock.wall());
-        let shorten = move || match keeping.is_on() {
-            true => {
-                disk.history().iter().for_each(|history| history::remove(&history.outdated(keeping, wall)));
+        let shorten = move || {
+            disk.shorten_earlier(keeping, wall);
+            if !keeping.is_on() {
+                let _ = disk.forget_history();
+            } else if let Ok(history) = disk.history() {
+                history::remove(&history.outdated(keeping, wall));
             }
-            false => _ = disk.forget_history(),
         };
         // Without a thread, the next look tries again.
         self.shortening = threads::spawn("history", shorten).ok();

@@ -22,6 +22,7 @@ use crate::durability::{CommitLog, Loaded, Manifest, is_full};
 use crate::server::disk::acknowledged::Acknowledged;
 use crate::server::disk::aside::OUTDATED;
 use crate::server::disk::files::Directory;
+use crate::server::disk::history::Keeping;
 use crate::server::disk::saver::Saver;
 use crate::server::disk::{Opened, Remedies};
 use crate::server::machine::clock::Clock;
@@ -203,6 +204,13 @@ fn load_again(shared: &Shared, clock: Clock, data_dir: &Path) -> Option<Opened> 
 fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Opened>> {
     let disk = lock(path)?;
     disk.restore_previous()?;
+    if shared.mirror.is_some()
+        && Keeping::of(&shared.settings).is_on()
+        && disk.has_values()?
+        && let Err(error) = disk.add_to_earlier()
+    {
+        tracing::error!("cannot keep the log that the next snapshot replaces: {error}");
+    }
     if disk.has_values()? && has_loaded {
         disk.keep_previous()?;
     } else if disk.has_values()? {

@@ -160,6 +160,7 @@ impl History {
         seeded_bug!(GroupsUnmarked => return);
         if host.journal().is_on() {
             let term = if self.stage() == Some(Replacement::Torn) { 0 } else { position.term };
+            seeded_bug!(RewindUnmarked => let term = position.term);
             host.journal()
                 .record_boundary(&Record::Position { position: GroupPosition { term, ..position }, time });
         }

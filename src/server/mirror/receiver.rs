@@ -215,6 +215,9 @@ impl Receiver {
             return Err(Trouble::Misplaced);
         }
         host.shared.store.advance_time(time);
+        if history.stage() == Some(Replacement::Torn) {
+            host.shared.store.assume_removals_before(time);
+        }
         history.mark_group(host, position, time);
         let missing_from = if let Phase::Copies(token) = self.phase { Some(token) } else { None };
         let apply = |loader: &mut Loader<'_>| loader.apply(records).map(|()| loader.unpatched_keys());

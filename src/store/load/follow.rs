@@ -12,7 +12,7 @@ use crate::store::compare::hash_of;
 use crate::store::load::{Followed, Loader, Purpose};
 use crate::store::peer_cell::describe;
 use crate::store::{Garbage, Records, Store};
-use crate::types::{KeyHash, Token, TokenSpan};
+use crate::types::{KeyHash, Stamp, Token, TokenSpan, WallTime};
 
 impl<'s> Loader<'s> {
     /// Goes on applying the groups of a primary. Records of keys from the token `missing_from` on are skipped, because
@@ -65,6 +65,13 @@ fn and_cell(digest: u64, token: Token, cell: &Cell) -> u64 {
 }
 
 impl Store {
+    /// Has later snapshots say that keys were removed until this time. The cells of a copy show no removal, so an undo
+    /// would take them for the state of an earlier time.
+    pub fn assume_removals_before(&self, time: WallTime) {
+        seeded_bug!(CopyUndated => return);
+        self.table.notes.note_issued(0, Stamp::at(time));
+    }
+
     /// Adds the cell of a key to `records`, if there is one.
     pub fn record_key(&self, key: &[u8], records: &mut Records) {
         self.table.read(self.hash(key), key, |cell| {
