@@ -1,16 +1,19 @@
 //! What happens to a mirror. Each scenario brings about the order of events for which one of its rules exists.
 
 mod availability;
+mod catching_up;
 mod choices;
 mod commits;
 mod copies;
 mod disks;
+mod large_values;
 mod leases;
 mod level_all;
 mod notifications;
 mod operations;
 mod passing;
 mod stalls;
+mod undo;
 
 use annulus::config::Durability;
 use annulus::message::description::{MemberDescription, MirrorDescription};

@@ -30,6 +30,8 @@ pub(super) enum Stalled {
     Passages,
     /// In a stream that begins after the first stall, the next page of a copy, …
     Page,
+    /// … or the next piece of a long page, …
+    Piece,
     /// … or the next group of this term or a later one, …
     GroupFrom(u64),
     /// … or the next group that follows the last page.
@@ -159,7 +161,7 @@ impl Progress {
         let (message, records) =
             decode_streamed::<ToFollower>(&head).expect("a primary sends valid messages");
         let stops = |what: &Stalled| match (*what, message) {
-            (Stalled::Page, ToFollower::Page { .. }) => true,
+            (Stalled::Page, ToFollower::Page { .. }) | (Stalled::Piece, ToFollower::Piece { .. }) => true,
             (Stalled::GroupFrom(term), ToFollower::Group { .. }) => {
                 matches!(Record::decode(records), Some((Record::Position { position, .. }, _)) if position.term >= term)
             }
