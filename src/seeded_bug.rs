@@ -557,6 +557,8 @@ pub enum SeededBug {
     TrunkLeaseNotWaitedOut,
     /// A command at the level `all` that has waited is answered when a majority has its change.
     LateCommandForgetsAll,
+    /// A member that a large change keeps behind is missing for the level `all`.
+    SlowMemberIsMissing,
     /// CLIENT KILL closes only connections that have reached the primary.
     KillStaysOnPrimary,
     /// A new trunk does not carry the kills that its other end has missed.

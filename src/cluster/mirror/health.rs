@@ -60,6 +60,13 @@ impl PrimaryHealth {
         self.unfit.contains(&node)
     }
 
+    /// Whether the stream and the disk of a member advance, however far it is behind.
+    #[must_use]
+    pub fn advances(&self, node: NodeNumber, timeouts: Timeouts, now: Timestamp) -> bool {
+        seeded_bug!(SlowMemberIsMissing => return false);
+        !self.is_unfit(node) && self.contacts.get(&node).is_some_and(|it| now < it.silent_at(timeouts.doubt))
+    }
+
     /// Renews the verdicts, at least once for each heartbeat. If the primary's disk hangs, `hangs_after` is the last
     /// group that it has saved.
     pub fn judge(

@@ -178,8 +178,13 @@ impl Leading {
     fn count_members_in_step(&self, host: &Host, now: Timestamp) {
         seeded_bug!(FollowersCountedAtBeats => if now > self.beat.sent { return });
         let members = self.tally.members();
-        let fit = self.fit_followers(now).filter(|(node, _)| members.contains(node)).count();
-        host.mirror().set_members_in_step(fit + 1, members.len());
+        let can_take = |feed: &&Feed| {
+            members.contains(&feed.node)
+                && feed.state.is_some_and(|state| state.standing == Standing::Whole && state.held > 0)
+                && (self.health.advances(feed.node, self.timeouts, now)
+                    || self.fit_followers(now).any(|(node, _)| node == feed.node))
+        };
+        host.mirror().set_members_in_step(self.feeds.iter().filter(can_take).count() + 1, members.len());
     }
 
     /// Refuses values while a majority needs a follower whose disk is full. They would use up the space that it keeps

@@ -19,7 +19,7 @@ use crate::types::{Level, Timestamp};
 pub(super) struct ForAll {
     pub(super) client: ConnectionId,
     pub(super) group: u64,
-    /// The connection is closed at this time: the replies are written already, and would report a success.
+    /// From this time on, a missing member closes the connection: its replies are written, and would report a success.
     pub(super) until: Timestamp,
 }
 

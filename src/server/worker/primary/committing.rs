@@ -8,6 +8,7 @@ use crate::server::shared::messages::ToWorker;
 use crate::server::worker::confirming::{Confirming, ForAll};
 use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
+use crate::types::Level;
 
 impl Connections {
     /// Has the groups sent that replies wait for, and asks to be woken when they are committed. `first` is the first of
@@ -50,7 +51,9 @@ impl Connections {
         let is_held =
             |group| engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.is_held_by_all(group));
         let held = self.confirming.for_all.partition_point(|waiting| is_held(waiting.group));
-        let due = self.confirming.for_all.partition_point(|waiting| waiting.until <= engine.now).max(held);
+        let overdue = self.confirming.for_all.partition_point(|waiting| waiting.until <= engine.now);
+        // A large change may take any time, as long as no member is missing.
+        let due = if overdue > held && engine.check_level(Level::All).is_err() { overdue } else { held };
         let mut ended: Vec<ForAll> = self.confirming.for_all.drain(..due).collect();
         // These are closed first, because they no longer hold back the replies of their connections.
         for ForAll { client, .. } in ended.drain(held..) {

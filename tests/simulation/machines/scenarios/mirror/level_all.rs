@@ -66,3 +66,26 @@ fn a_transaction_waits_for_all_members_if_any_of_its_commands_asks_for_that() {
         .holds()
         .finds(SeededBug::LateCommandForgetsAll, EARLY);
 }
+
+/// A megabyte takes several seconds to reach the followers.
+fn change_much_on_slow_links(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, ..] = roles(cluster)?;
+    cluster
+        .system
+        .with_network(|it, _| (it.bytes_per_second[primary], it.window_bytes) = (200_000, 16 << 10));
+    let large = post(cluster, primary, &["AT", "all", "SETRANGE", "long", "999999", "x"])?;
+    cluster.sleep_ms(1_000);
+    let replies =
+        [large, post(cluster, primary, &["AT", "all", "INCR", "count"])?].map(|it| reply_within(it, 30_000));
+    ensure(
+        replies == [1_000_000, 1].map(|it| Some(Reply::Integer(it))),
+        &format!("the replies are {replies:?}"),
+    )
+}
+
+#[test]
+fn a_large_change_is_awaited_for_as_long_as_all_members_advance() {
+    Scenario(mirror(Durability::None), change_much_on_slow_links)
+        .holds()
+        .finds(SeededBug::SlowMemberIsMissing, "the replies are [None, Some(Error");
+}
