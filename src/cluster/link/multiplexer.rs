@@ -138,7 +138,7 @@ impl Multiplexer {
                 state.in_flight = state.in_flight.checked_sub(bytes as usize).ok_or(Breach)?;
             }
             (CircuitFrame::Finish, OtherEnd::Open | OtherEnd::Finished) => {
-                state.other_end = OtherEnd::Finished
+                state.other_end = OtherEnd::Finished;
             }
             (CircuitFrame::Close, _) => state.other_end = OtherEnd::Closed,
             (CircuitFrame::Data(_) | CircuitFrame::Finish, _) => return Err(Breach),
@@ -288,7 +288,7 @@ mod tests {
             match frame {
                 TrunkFrame::Open(id) => to.accept(id, id as usize).unwrap(),
                 TrunkFrame::Circuit(id, frame) => {
-                    owners.extend(to.handle(id, frame).unwrap().map(|it| it.owner))
+                    owners.extend(to.handle(id, frame).unwrap().map(|it| it.owner));
                 }
                 other => panic!("{other:?}"),
             }

@@ -308,7 +308,7 @@ impl Worker {
             }
             ToWorker::ServePassed(stream) => connections.serve_passed(engine, self.poll.registry(), *stream),
             ToWorker::ServeTrunk(trunk, place) => {
-                connections.serve_trunk(self.poll.registry(), *trunk, place)
+                connections.serve_trunk(self.poll.registry(), *trunk, place);
             }
             ToWorker::Collect(census) => self.queries_with_context().1.contribute(&census),
             ToWorker::Adopt(cluster_view) => {

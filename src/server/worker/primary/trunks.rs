@@ -101,7 +101,7 @@ impl Connections {
                 end.set_lease(inbound.lease.until());
             }
             (TrunkFrame::Kill { id, age_ns, filter }, _) => {
-                self.handle_kill(engine, key, id, age_ns, filter)?
+                self.handle_kill(engine, key, id, age_ns, filter)?;
             }
             (TrunkFrame::Killed(count), _) => self.handle_killed(key, count)?,
             _ => return Err(LinkError::Misplaced),
@@ -114,7 +114,7 @@ impl Connections {
         let connection = &mut self.slab[owner];
         match connection.passage.as_deref_mut() {
             Some(Passage::Open(upstream)) => {
-                (upstream.readable, upstream.read_closed) = (true, is_read_closed)
+                (upstream.readable, upstream.read_closed) = (true, is_read_closed);
             }
             _ => (connection.readable, connection.read_closed) = (true, is_read_closed),
         }
