@@ -229,7 +229,7 @@ impl Leading {
         self.health.judge(&mirror.members, news_of, hangs_after, self.timeouts, now);
         match (had_resigned, self.health.resigns) {
             (false, true) => {
-                tracing::warn!("this primary makes no progress, and asks its followers to replace it")
+                tracing::warn!("this primary makes no progress, and asks its followers to replace it");
             }
             (true, false) => tracing::info!("this primary makes progress again"),
             _ => {}

@@ -198,7 +198,7 @@ impl Member {
         host.change_lease(Heartbeats::end_term);
         match &mut self.part {
             Part::Leading(leading, _) => {
-                (self.has_failed, self.part) = (leading.health.resigns, Part::Sealed(leading.term))
+                (self.has_failed, self.part) = (leading.health.resigns, Part::Sealed(leading.term));
             }
             Part::Following(following) => {
                 following.close(host, &mut self.history);
