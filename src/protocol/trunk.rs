@@ -1,7 +1,7 @@
 //! The frames of a trunk: the link on which one worker of a follower passes all its clients on to the primary.
 //!
-//! Invariant: a frame is bounded, and frames take effect in their order. A circuit is the same in both directions: bytes
-//! under flow control, and a mark of their end. What the bytes mean is left to the two workers.
+//! Invariant: a frame is bounded, and frames take effect in their order. A circuit is the same in both directions:
+//! bytes under flow control, and a mark of their end. What the bytes mean is left to the two workers.
 //!
 //! ```text
 //! kind 1 | number 8 | length 4 | payload

@@ -1,7 +1,7 @@
 //! The socket of a trunk, and the handles through which the connections of its worker use their circuits.
 //!
-//! Invariant: a circuit never touches the socket. Its worker reads the trunk at the start of a turn and writes it at the
-//! end, so all clients of a turn share two system calls. [`Multiplexer`] decides what may be sent.
+//! Invariant: a circuit never touches the socket. Its worker reads the trunk at the start of a turn and writes it at
+//! the end, so all clients of a turn share two system calls. [`Multiplexer`] decides what may be sent.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::io::{self, ErrorKind, IoSlice, Write};
