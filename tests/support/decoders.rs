@@ -21,6 +21,7 @@ use annulus::protocol::frame::{Frame, Split, split_frame};
 use annulus::protocol::gossip::{GossipCodec, MEMBER_BYTES};
 use annulus::protocol::handshake::{HANDSHAKE_BYTES, decode_handshake, encode_handshake};
 use annulus::protocol::metadata::{decode_metadata, encode_metadata, seal};
+use annulus::protocol::mirror::{decode_streamed, encode_streamed};
 use annulus::protocol::page::{PageWriter, encode_fetch_beside, encode_list};
 use annulus::protocol::page::{begin_inventory, encode_digests, encode_range_request};
 use annulus::protocol::passed_session::{decode_session, encode_session};
@@ -288,6 +289,9 @@ pub fn openings(bytes: &[u8]) {
         && let Ok(handshake) = decode_handshake(opening)
     {
         assert_eq!(decode_handshake(&encode_handshake(&handshake)), Ok(handshake));
+    }
+    if let Some((heartbeat, _)) = decode_streamed::<annulus::protocol::heartbeat::Heartbeat>(bytes) {
+        assert_eq!(decode_streamed(&encode_streamed(&heartbeat, &[])), Some((heartbeat, &[][..])));
     }
     // Random bytes rarely begin with their own length.
     for bytes in [bytes, &[&(bytes.len() as u32).to_le_bytes(), bytes].concat()] {
