@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::cluster::mirror::GroupRun;
+use crate::cluster::mirror::run::GroupRun;
 use crate::config::mirror::{PIECE_BYTES, UNCOMMITTED_BYTES_MAX};
 use crate::message::topology::GroupPosition;
 use crate::protocol::logged_groups::LoggedGroups;
