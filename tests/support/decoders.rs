@@ -20,6 +20,7 @@ use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::frame::{Frame, Split, split_frame};
 use annulus::protocol::gossip::{GossipCodec, MEMBER_BYTES};
 use annulus::protocol::handshake::{HANDSHAKE_BYTES, decode_handshake, encode_handshake};
+use annulus::protocol::heartbeat::MirrorHeartbeat;
 use annulus::protocol::metadata::{decode_metadata, encode_metadata, seal};
 use annulus::protocol::mirror::{decode_streamed, encode_streamed};
 use annulus::protocol::page::{PageWriter, encode_fetch_beside, encode_list};
@@ -290,7 +291,7 @@ pub fn openings(bytes: &[u8]) {
     {
         assert_eq!(decode_handshake(&encode_handshake(&handshake)), Ok(handshake));
     }
-    if let Some((heartbeat, _)) = decode_streamed::<annulus::protocol::heartbeat::Heartbeat>(bytes) {
+    if let Some((heartbeat, _)) = decode_streamed::<MirrorHeartbeat>(bytes) {
         assert_eq!(decode_streamed(&encode_streamed(&heartbeat, &[])), Some((heartbeat, &[][..])));
     }
     // Random bytes rarely begin with their own length.
