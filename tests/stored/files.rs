@@ -228,13 +228,19 @@ fn the_files_of_protocol_23_open() {
 }
 
 #[test]
-fn the_mirrors_of_protocols_18_to_22_open_whole() {
-    (18..=23).for_each(|protocol| mirror_opens_whole(&format!("protocol-{protocol}/mirror")));
+fn the_files_of_protocol_24_open() {
+    opens("protocol-24", 24, Stores::Collections);
+}
+
+#[test]
+fn the_mirrors_of_all_protocols_open_whole() {
+    (18..=24).for_each(|protocol| mirror_opens_whole(&format!("protocol-{protocol}/mirror")));
 }
 
 fn mirror_opens_whole(name: &str) {
     let sample = Sample::copy(name);
     let stored = metadata(&sample.directory, 1).persistent_state.latest_topology();
+    assert_eq!(stored.settings.primary_timeout_ms, if stored.protocol >= 24 { 800 } else { 500 });
     let term = stored.mirror.expect("it is a mirror").term;
     assert!(term > 1, "it has had several primaries");
     for node in ["n1", "n2", "n3"] {
