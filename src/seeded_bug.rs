@@ -515,6 +515,10 @@ pub enum SeededBug {
     CopyUndated,
     /// A follower's log lacks the boundaries of groups.
     GroupsUnmarked,
+    /// A copy fails for a patch that has lacked its base in an unfinished rewind.
+    MissingBaseOutlivesStore,
+    /// A follower that still gets old groups from the log can be an heir.
+    DistantFollowerIsFit,
     /// A run of groups in the log reaches across a rewind.
     BrokenRunUsed,
     /// A member starts with an empty backlog.

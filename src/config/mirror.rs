@@ -69,9 +69,6 @@ pub const RECALLED_BYTES_MAX: usize = 4 << 20;
 /// How long the reader of the log pauses for that stream, or for the saver.
 pub const RECALL_PAUSE: Duration = Duration::from_millis(2);
 
-/// The reader gives up if the saver has not written the next group after so long.
-pub const RECALL_WAIT_MAX: Duration = Duration::from_secs(5);
-
 /// For so long, the memory of a backlog that has shrunk does not lower the limit of values.
 pub const FREEING_TIME: Duration = Duration::from_secs(10);
 

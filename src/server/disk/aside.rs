@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::durability::Disk;
+use crate::durability::{Disk, backlog_in};
 use crate::seeded_bug::seeded_bug;
 use crate::server::disk::files::{ACKNOWLEDGED, Directory, MARK, PREVIOUS, names_in};
 use crate::server::machine::files::{VALUES, create_directory, sync_path};
@@ -76,7 +76,8 @@ fn link_with_marks(from: &Path, to: &Path) -> io::Result<()> {
 /// Links those of these files in `from` that `to` lacks, and returns when that is on disk.
 fn link(names: Vec<String>, from: &Path, to: &Path) -> io::Result<()> {
     create_directory(to)?;
-    for name in names {
+    // The backlog must stay where it can be given up for its space.
+    for name in names.into_iter().filter(|name| backlog_in(name).is_none()) {
         let (from, to) = (from.join(&name), to.join(&name));
         // Some file systems have no links.
         if !to.exists() && fs::hard_link(&from, &to).is_err() {

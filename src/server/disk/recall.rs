@@ -6,11 +6,12 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use crate::cluster::mirror::GroupRun;
-use crate::config::mirror::{RECALL_PAUSE, RECALL_WAIT_MAX, RECALLED_BYTES_MAX};
+use crate::config::mirror::{RECALL_PAUSE, RECALLED_BYTES_MAX};
 use crate::durability::{Disk, LogReader, segment_in};
 use crate::message::topology::GroupPosition;
 use crate::protocol::logged_groups::LoggedGroups;
@@ -156,14 +157,16 @@ impl Reader {
 
     /// Reads the next block, as soon as the saver has written it.
     fn read(&self, log: &mut Log<'_>) -> io::Result<Vec<u8>> {
-        for _ in 0..RECALL_WAIT_MAX.as_millis() / RECALL_PAUSE.as_millis() {
+        loop {
             match self.mirror().handover.written().filter(|_| self.is_wanted()) {
                 Some(written) if written >= log.next_block() => return log.read(),
+                Some(_) if self.mirror().disk_hangs.load(Ordering::Relaxed) => {
+                    return Err(ErrorKind::TimedOut.into());
+                }
                 Some(_) => pause(RECALL_PAUSE),
                 None => return Err(io::Error::other("this node has stopped saving")),
             }
         }
-        Err(ErrorKind::TimedOut.into())
     }
 
     /// Gives the groups after `common`. The run begins with `first_block`, which continues `position`.

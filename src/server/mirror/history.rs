@@ -230,6 +230,7 @@ impl History {
         host.mirror().handover.leave_files(host.journal());
         host.shared.saving.wake();
         Shared::free(&Arc::clone(&host.shared), host.shared.store.clear());
+        self.followed.forget_keys();
         self.begin_at(after.unwrap_or_default());
         self.set_stage(if after.is_some() { Replacement::Torn } else { Replacement::Emptied });
     }

@@ -103,7 +103,12 @@ impl Leading {
 
     /// The states of the followers that are whole, keep up with their streams, and have no hanging disk.
     pub(super) fn fit_followers(&self, now: Timestamp) -> impl Iterator<Item = (NodeNumber, FollowerState)> {
-        let states = self.feeds.iter().filter_map(|feed| Some((feed.node, feed.state?)));
+        // Heartbeats pass the groups from the log, so they do not show how far such a follower is behind.
+        let is_near = |feed: &&Feed| {
+            seeded_bug!(DistantFollowerIsFit => return true);
+            !feed.is_copying()
+        };
+        let states = self.feeds.iter().filter(is_near).filter_map(|feed| Some((feed.node, feed.state?)));
         states.filter(move |(node, state)| {
             state.standing == Standing::Whole
                 && state.held > 0

@@ -49,6 +49,12 @@ impl<'s> Loader<'s> {
 }
 
 impl Followed {
+    /// Forgets the patches that have lacked their base, when the store is emptied.
+    pub fn forget_keys(&mut self) {
+        seeded_bug!(MissingBaseOutlivesStore => return);
+        self.unpatched.clear();
+    }
+
     /// Has new cells get versions above all that a primary has issued, when this node becomes the primary.
     pub fn end(&mut self, store: &Store) {
         store.table.note_latest(std::mem::take(self).latest);

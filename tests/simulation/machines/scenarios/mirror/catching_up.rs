@@ -9,8 +9,10 @@ use support::harness::Reply;
 use super::copies::fill_pages;
 use super::disks::blackout;
 use super::stalls::{Stalled, Stalls};
-use super::{DIFFER, crash, described, member, mirror, roles, stores_agree, successor, tries_write, watch};
-use crate::machines::cluster::{Cluster, Layout, Verdict};
+use super::{
+    DIFFER, crash, described, member, mirror, post, roles, stores_agree, successor, tries_write, watch,
+};
+use crate::machines::cluster::{Cluster, Layout, Verdict, name};
 use crate::machines::scenarios::{Scenario, ensure, fill};
 use crate::machines::system::MachineId;
 
@@ -179,4 +181,54 @@ fn the_kept_segments_stay_within_their_size_and_give_way_to_values() {
         watch(cluster, "the segments are removed", || kept() == 0)
     };
     Scenario(small(), keep).holds();
+}
+
+/// The stream of a rewind breaks after the patch of a key, and before the removal that explains its missing base.
+fn break_off_a_rewind(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.served(0, &["AT", "all", "SETRANGE", "key", "50000", "x"])?;
+    let [first, second] = die_with_an_own_write(cluster)?;
+    cluster.served(second, &["APPEND", "key", "y"])?;
+    cluster.served(second, &["CLUSTER", "SWITCH-OVER"])?;
+    let (third, stalls) = (successor(cluster, &[3 - first - second])?, Stalls::new(cluster));
+    cluster.served(third, &["DEL", "key"])?;
+    stalls.stall(Stalled::GroupFrom(described(cluster, third).term), third, &[first]);
+    cluster.start(first);
+    watch(cluster, "the rewind has begun", || stalls.has_caught() && member(cluster, first).rewinds == 1)?;
+    cluster.sleep_ms(50);
+    cluster.system.with_network(|network, _| network.reset_some(first, 1.0));
+    stalls.end_all();
+    cluster.sleep_ms(500);
+    ensure(member(cluster, first).differences == 0, DIFFER)?;
+    stores_agree(cluster)
+}
+
+#[test]
+fn a_copy_succeeds_after_an_unfinished_rewind() {
+    Scenario(mirror(Durability::Always), break_off_a_rewind)
+        .holds()
+        .finds(SeededBug::MissingBaseOutlivesStore, DIFFER);
+}
+
+/// An operator names an heir that needs some more seconds to catch up.
+fn name_a_distant_heir(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, _, away] = roles(cluster)?;
+    cluster.system.with_network(|it, _| it.window_bytes = 64 << 10);
+    crash(cluster, away);
+    for _ in 0..50 {
+        cluster.served(primary, &["SETRANGE", "long", "200000", "x"])?;
+        cluster.served(primary, &["DEL", "long"])?;
+    }
+    cluster.system.with_network(|it, _| it.bytes_per_second[primary] = 3_000_000);
+    cluster.start(away);
+    watch(cluster, "it catches up", || {
+        matches!(cluster.call(away, &["AT", "one", "EXISTS", "long"]), Some(Reply::Integer(_)))
+    })?;
+    let _operator = post(cluster, primary, &["CLUSTER", "SWITCH-OVER", &name(away)])?;
+    cluster.sleep_ms(500);
+    ensure(tries_write(cluster, primary, 500)?, "clients wait for the heir")
+}
+
+#[test]
+fn a_primary_serves_until_its_heir_has_left_the_log() {
+    Scenario(small(), name_a_distant_heir).holds().finds(SeededBug::DistantFollowerIsFit, "clients wait");
 }
