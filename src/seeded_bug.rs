@@ -555,6 +555,8 @@ pub enum SeededBug {
     PassedWithoutAdmission,
     /// A circuit sends whatever its other end has read.
     CircuitWithoutWindow,
+    /// A follower closes the clients of a former primary whose trunk has paused for a moment.
+    LateReplyGivenUp,
     /// A primary serves the blocked clients of a trunk that has no lease.
     WaiterServedWithoutLease,
     /// A follower gives up its clients for silence while their trunk may have a lease.

@@ -17,6 +17,12 @@ pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// A former primary's replies are forwarded until it closes the connection, or has been silent for this long.
 pub(crate) const ENDING_SILENCE: Duration = Duration::from_millis(50);
 
+/// Its trunk must also have been silent for this long, which outlasts the gap between two probes and a lost packet, …
+pub(crate) const TRUNK_SILENCE: Duration = Duration::from_millis(700);
+
+/// … unless the client has got nothing for this long.
+pub(crate) const ENDING_MAX: Duration = Duration::from_secs(3);
+
 /// How often a worker checks for that silence.
 pub(crate) const ENDING_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -35,14 +41,17 @@ pub(crate) const TRUNK_LEASE_WAIT: Duration = Duration::from_millis(1120);
 /// How often a blocked client that was passed over looks whether its trunk has a lease again.
 pub(crate) const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// While more bytes than these wait for a trunk's socket, long writes take turns. The kernel holds as many unsent ones.
-pub(crate) const TRUNK_QUEUED_BYTES_HIGH: usize = 256 << 10;
+/// While more bytes than these wait for a trunk's socket, long writes take turns.
+pub(crate) const TRUNK_QUEUED_BYTES_HIGH: usize = 128 << 10;
+
+/// The kernel holds about so many unsent bytes of a trunk.
+pub(crate) const TRUNK_UNSENT_BYTES_MAX: u32 = 256 << 10;
 
 /// Writes up to this length need no turn, …
 pub(crate) const SHORT_WRITE_BYTES_MAX: usize = 4 << 10;
 
-/// … unless more bytes than these wait.
-pub(crate) const TRUNK_QUEUED_BYTES_MAX: usize = 2 << 20;
+/// … until so many bytes of them have passed the others.
+pub(crate) const OVERTAKING_BYTES_MAX: usize = 128 << 10;
 
 /// A worker reads about so many bytes of a trunk in a turn.
 pub(crate) const TRUNK_READ_BYTES: usize = 256 << 10;

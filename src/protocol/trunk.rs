@@ -17,7 +17,8 @@ pub const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 /// Each end may send so many bytes on a new circuit before it needs credit.
 pub const WINDOW_BYTES: usize = 256 << 10;
 
-const HEAD_BYTES: usize = 13;
+/// Length of a frame without its payload.
+pub const HEAD_BYTES: usize = 13;
 
 /// Names a circuit. The follower counts them up, so a late frame never reaches another client.
 pub type CircuitId = u64;

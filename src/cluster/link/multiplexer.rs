@@ -4,13 +4,14 @@
 //! trunk is always read, and a client that reads nothing delays no other. The owner of a circuit that was refused a
 //! write is reported when it can go on, as by a poll.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem;
 
-use crate::config::passing::{SHORT_WRITE_BYTES_MAX, TRUNK_QUEUED_BYTES_HIGH, TRUNK_QUEUED_BYTES_MAX};
+use crate::config::passing::{OVERTAKING_BYTES_MAX, SHORT_WRITE_BYTES_MAX, TRUNK_QUEUED_BYTES_HIGH};
+use crate::config::turn::ALL_WRITTEN_BYTES;
 use crate::protocol::trunk::{
-    CircuitFrame, CircuitId, PAYLOAD_BYTES_MAX, TrunkFrame, WINDOW_BYTES, encode_trunk_frame,
+    CircuitFrame, CircuitId, HEAD_BYTES, PAYLOAD_BYTES_MAX, TrunkFrame, WINDOW_BYTES, encode_trunk_frame,
 };
 use crate::seeded_bug::seeded_bug;
 
@@ -35,15 +36,6 @@ enum OtherEnd {
     Closed,
 }
 
-/// A circuit's claim on a crowded output.
-#[derive(Clone, Copy, PartialEq, Eq, Default)]
-enum Turn {
-    #[default]
-    None,
-    Awaited,
-    Given,
-}
-
 #[derive(Default)]
 struct State {
     owner: usize,
@@ -54,7 +46,8 @@ struct State {
     owed: usize,
     /// Bytes that were sent, and for which this end has none.
     in_flight: usize,
-    turn: Turn,
+    /// Its place among the circuits that wait for room, until it has written.
+    rank: Option<u64>,
     other_end: OtherEnd,
 }
 
@@ -72,8 +65,11 @@ pub struct Multiplexer {
     /// Encoded frames, of which the first `sent` bytes are done with.
     output: Vec<u8>,
     sent: usize,
-    /// The circuits that await a turn, with the bytes that each would write.
-    turns: VecDeque<(CircuitId, usize)>,
+    /// By their ranks, the owners of the circuits that await a turn, with the bytes that each would write.
+    turns: BTreeMap<u64, (usize, usize)>,
+    last_rank: u64,
+    /// The bytes of short writes that have passed those circuits since the output last had room.
+    overtaking_bytes: usize,
 }
 
 const EXISTS: &str = "a circuit exists until its owner closes it";
@@ -207,16 +203,28 @@ impl Multiplexer {
         let credit = WINDOW_BYTES.saturating_sub(state.in_flight);
         seeded_bug!(CircuitWithoutWindow => let credit = usize::MAX);
         let count = slices.iter().map(|slice| slice.len()).sum::<usize>().min(credit);
-        let has_room = queued < TRUNK_QUEUED_BYTES_HIGH && self.turns.is_empty()
-            || queued < TRUNK_QUEUED_BYTES_MAX && count <= SHORT_WRITE_BYTES_MAX;
-        if credit > 0 && !has_room && state.turn == Turn::None {
-            state.turn = Turn::Awaited;
-            self.turns.push_back((id, count));
-        }
-        if credit == 0 || state.turn == Turn::Awaited {
+        if credit == 0 {
             return Err(ErrorKind::WouldBlock.into());
         }
-        (state.in_flight, state.turn) = (state.in_flight + count, Turn::None);
+        let has_turn = match state.rank {
+            Some(rank) => {
+                !self.turns.contains_key(&rank) && queued < TRUNK_QUEUED_BYTES_HIGH + OVERTAKING_BYTES_MAX
+            }
+            None => self.turns.is_empty() && queued < TRUNK_QUEUED_BYTES_HIGH,
+        };
+        if !has_turn {
+            let overtaking_bytes = self.overtaking_bytes + count + slices.len() * HEAD_BYTES;
+            if state.rank.is_some()
+                || count > SHORT_WRITE_BYTES_MAX
+                || overtaking_bytes > OVERTAKING_BYTES_MAX
+            {
+                self.last_rank += 1;
+                self.turns.insert(*state.rank.get_or_insert(self.last_rank), (state.owner, count));
+                return Err(ErrorKind::WouldBlock.into());
+            }
+            self.overtaking_bytes = overtaking_bytes;
+        }
+        (state.in_flight, state.rank) = (state.in_flight + count, None);
         let mut left = count;
         for slice in slices {
             for piece in slice[..slice.len().min(left)].chunks(PAYLOAD_BYTES_MAX) {
@@ -236,7 +244,9 @@ impl Multiplexer {
 
     /// Forgets a circuit. What it has written still arrives.
     pub fn close(&mut self, id: CircuitId) {
-        if self.circuits.remove(&id).expect(EXISTS).other_end != OtherEnd::Closed {
+        let state = self.circuits.remove(&id).expect(EXISTS);
+        state.rank.into_iter().for_each(|rank| _ = self.turns.remove(&rank));
+        if state.other_end != OtherEnd::Closed {
             self.send(&TrunkFrame::Circuit(id, CircuitFrame::Close));
         }
     }
@@ -262,16 +272,19 @@ impl Multiplexer {
         }
     }
 
-    /// Gives turns to as many circuits as the output has room for, those first that have waited longest.
+    /// If the output has room, reports the circuits that have waited longest. They may have as many bytes as a worker
+    /// writes in a turn, since the socket may take them all. Those that find no room wait again, with their rank.
     pub fn poll_turns(&mut self, mut report: impl FnMut(usize)) {
-        let mut queued = self.unsent().len();
-        while queued < TRUNK_QUEUED_BYTES_HIGH
-            && let Some((id, count)) = self.turns.pop_front()
+        if self.unsent().len() >= TRUNK_QUEUED_BYTES_HIGH {
+            return;
+        }
+        let mut bytes = 0;
+        self.overtaking_bytes = 0;
+        while bytes < ALL_WRITTEN_BYTES
+            && let Some((_, (owner, count))) = self.turns.pop_first()
         {
-            let Some(state) = self.circuits.get_mut(&id) else { continue };
-            assert!(state.turn == Turn::Awaited, "a circuit awaits one turn at a time");
-            (state.turn, queued) = (Turn::Given, queued + count);
-            report(state.owner);
+            bytes += count;
+            report(owner);
         }
     }
 }
@@ -328,13 +341,29 @@ mod tests {
         let ids = [0, 1, 2, 3].map(|owner| near.open(owner));
         assert_eq!([0, 2, 1].map(|owner| write(&mut near, ids[owner], &long).is_ok()), [true, false, false]);
         near.poll_turns(|_| panic!("the output is full"));
-        for expected in [2, 1, 3] {
+        for expected in [&[2, 1, 3][..], &[1, 3], &[3]] {
             deliver(&mut near, &mut far);
             assert_eq!(write(&mut near, ids[3], &long), Err(ErrorKind::WouldBlock));
             let mut given = Vec::new();
             near.poll_turns(|owner| given.push(owner));
-            assert_eq!((given, write(&mut near, ids[expected], &long)), (vec![expected], Ok(WINDOW_BYTES)));
+            assert_eq!(given, expected);
+            given.retain(|owner| write(&mut near, ids[*owner], &long).is_ok());
+            assert_eq!(given, expected[..1]);
         }
+    }
+
+    #[test]
+    fn short_writes_overtake_a_long_one_only_so_far() {
+        let (mut end, long) = (Multiplexer::default(), vec![0; WINDOW_BYTES]);
+        let ids: Vec<CircuitId> = (0..100).map(|owner| end.open(owner)).collect();
+        assert_eq!([0, 1].map(|owner| write(&mut end, ids[owner], &long).is_ok()), [true, false]);
+        let passed = ids[2..].iter().filter(|id| write(&mut end, **id, &long[..4_000]).is_ok()).count();
+        assert_eq!(passed, OVERTAKING_BYTES_MAX / 4_000);
+        end.close(ids[99]);
+        end.advance(end.unsent().len());
+        let mut given = Vec::new();
+        end.poll_turns(|owner| given.push(owner));
+        assert_eq!(given, [1].into_iter().chain(2 + passed..99).collect::<Vec<_>>());
     }
 
     #[test]

@@ -1,57 +1,89 @@
 //! The socket of a trunk, and the handles through which the connections of its worker use their circuits.
 //!
-//! Invariant: a circuit never touches the socket. Its worker reads the trunk at the start of a turn and writes it at
-//! the end, so all clients of a turn share two system calls. [`Multiplexer`] decides what may be sent.
+//! Invariant: a worker reads a trunk at the start of a turn and writes it at the end, so all clients of a turn share
+//! two system calls, unless they have many bytes. [`Multiplexer`] decides what may be sent.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::rc::Rc;
+use std::time::Duration;
+
+use socket2::SockRef;
 
 use crate::cluster::link::{Breach, Multiplexer};
 use crate::config::passing::{TRUNK_QUEUED_BYTES_HIGH, TRUNK_READ_BYTES};
 use crate::protocol::trunk::{CircuitId, TrunkFrame};
-use crate::server::machine::sockets::Event;
+use crate::server::machine::sockets::{Event, real};
 use crate::server::net::stream::{Read, Stream};
 use crate::server::net::tap::Tap;
 use crate::types::Timestamp;
 
-/// What a trunk shares with its circuits, which may outlive it.
-struct Common {
-    multiplexer: RefCell<Multiplexer>,
-    /// On the primary, when the lease ends.
-    leased_until: Cell<Timestamp>,
-    descriptor: i32,
-}
-
-/// One end of a trunk.
-pub(crate) struct TrunkEnd {
+struct Socket {
     stream: Stream,
-    common: Rc<Common>,
-    /// Received bytes that were not decoded.
-    pub(crate) input: Vec<u8>,
-    /// Whether the socket may have bytes to read, and whether the other end has closed.
-    readable: bool,
-    read_closed: bool,
-    /// Whether the socket has refused bytes, so that an event will follow.
+    /// Whether it has refused bytes, so that an event will follow.
     is_congested: bool,
+    /// Whether its sending direction is closed.
+    is_finished: bool,
     /// Why a write has failed. What has arrived is read before the trunk ends for that.
     failure: Option<io::Error>,
 }
 
+impl Socket {
+    fn write(&mut self, multiplexer: &mut Multiplexer) -> io::Result<()> {
+        while !multiplexer.unsent().is_empty() && !self.is_congested {
+            match self.stream.write(multiplexer.unsent()) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(count) => multiplexer.advance(count),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_congested = true,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if self.stream.unsent_bytes() > 0 && !self.is_congested { self.stream.flush() } else { Ok(()) }
+    }
+}
+
+/// What a trunk shares with its circuits, which may outlive it.
+struct Common {
+    socket: RefCell<Socket>,
+    multiplexer: RefCell<Multiplexer>,
+    /// On the primary, when the lease ends.
+    leased_until: Cell<Timestamp>,
+}
+
+impl Common {
+    fn flush(&self) {
+        let mut socket = self.socket.borrow_mut();
+        if socket.failure.is_none() && !socket.is_finished {
+            socket.failure = socket.write(&mut self.multiplexer.borrow_mut()).err();
+        }
+    }
+}
+
+/// One end of a trunk.
+pub(crate) struct TrunkEnd {
+    common: Rc<Common>,
+    /// Received bytes that were not decoded.
+    pub(crate) input: Vec<u8>,
+    /// When bytes last arrived.
+    pub(crate) heard_at: Timestamp,
+    /// Whether the socket may have bytes to read, and whether the other end has closed.
+    readable: bool,
+    read_closed: bool,
+}
+
 impl TrunkEnd {
-    pub(crate) fn new(mut stream: Stream) -> Self {
+    pub(crate) fn new(stream: Stream) -> Self {
+        let socket = RefCell::new(Socket { stream, is_congested: false, is_finished: false, failure: None });
         // A short reply would otherwise wait behind megabytes of other clients in the kernel.
         #[cfg(target_os = "linux")]
-        if let Some(socket) = crate::server::machine::sockets::real(stream.socket()) {
-            let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(TRUNK_QUEUED_BYTES_HIGH as u32);
+        if let Some(socket) = real(socket.borrow_mut().stream.socket()) {
+            let _ =
+                SockRef::from(socket).set_tcp_notsent_lowat(crate::config::passing::TRUNK_UNSENT_BYTES_MAX);
         }
-        let common = Common {
-            multiplexer: RefCell::default(),
-            leased_until: Cell::default(),
-            descriptor: stream.descriptor(),
-        };
-        let (common, input) = (Rc::new(common), Vec::new());
-        Self { stream, common, input, readable: true, read_closed: false, is_congested: false, failure: None }
+        let common =
+            Rc::new(Common { socket, multiplexer: RefCell::default(), leased_until: Cell::default() });
+        Self { common, input: Vec::new(), heard_at: Timestamp::default(), readable: true, read_closed: false }
     }
 
     pub(crate) fn multiplexer(&self) -> RefMut<'_, Multiplexer> {
@@ -85,59 +117,66 @@ impl TrunkEnd {
     pub(crate) fn note(&mut self, event: &Event) {
         self.readable |= event.is_readable() || event.is_error();
         self.read_closed |= event.is_read_closed();
-        self.is_congested = false;
+        self.common.socket.borrow_mut().is_congested = false;
     }
 
-    pub(crate) const fn is_readable(&self) -> bool {
-        self.readable
-    }
-
-    /// Bytes that the socket has not accepted.
-    pub(crate) fn unsent_bytes(&self) -> usize {
-        self.multiplexer().unsent().len() + self.stream.unsent_bytes()
+    /// Whether [`Self::receive`] has something to do.
+    pub(crate) fn is_readable(&self) -> bool {
+        self.readable || self.common.socket.borrow().failure.is_some()
     }
 
     /// Reads about as much as a turn may.
     ///
     /// # Errors
     /// An I/O error, or the other end has closed. The input can still be decoded.
-    pub(crate) fn receive(&mut self) -> io::Result<()> {
+    pub(crate) fn receive(&mut self, now: Timestamp) -> io::Result<()> {
+        let mut socket = self.common.socket.borrow_mut();
+        self.readable |= socket.failure.is_some();
         self.input.reserve_exact(TRUNK_READ_BYTES.saturating_sub(self.input.len()));
         while self.readable && self.input.len() < TRUNK_READ_BYTES {
-            match self.stream.receive(&mut self.input) {
+            match socket.stream.receive(&mut self.input) {
                 Ok(Read { bytes: 0, .. }) => return Err(ErrorKind::UnexpectedEof.into()),
-                Ok(Read { is_full, .. }) => self.readable = is_full || self.read_closed,
+                Ok(Read { is_full, .. }) => {
+                    (self.readable, self.heard_at) = (is_full || self.read_closed, now);
+                }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.readable = false,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        self.failure.take_if(|_| !self.readable).map_or(Ok(()), Err)
+        socket.failure.take_if(|_| !self.readable).map_or(Ok(()), Err)
     }
 
     /// Writes until nothing is left or the socket is full. A later call of [`Self::receive`] returns any error.
-    pub(crate) fn flush(&mut self) {
-        if self.failure.is_none() && !self.is_congested {
-            self.failure = self.write().err();
-            self.readable |= self.failure.is_some();
+    pub(crate) fn flush(&self) {
+        self.common.flush();
+    }
+
+    /// Ends the sending direction once all is written, so that the other end closes when it has read everything.
+    pub(crate) fn finish(&self) {
+        let mut socket = self.common.socket.borrow_mut();
+        if self.multiplexer().unsent().is_empty() && socket.stream.unsent_bytes() == 0 && !socket.is_finished
+        {
+            socket.is_finished = true;
+            socket.failure = socket.stream.shut_down().err();
         }
     }
 
-    fn write(&mut self) -> io::Result<()> {
-        let mut multiplexer = self.common.multiplexer.borrow_mut();
-        while let unsent @ [_, ..] = multiplexer.unsent()
-            && !self.is_congested
-        {
-            // TLS encrypts all that it is given.
-            match self.stream.write(&unsent[..unsent.len().min(2 * TRUNK_QUEUED_BYTES_HIGH)]) {
-                Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(count) => multiplexer.advance(count),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_congested = true,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
+    /// Ends the trunk, and has the kernel drop what it could not deliver. Otherwise the end of a partition would bring
+    /// the primary the requests of clients that were closed long before.
+    pub(crate) fn abandon(self) {
+        if let Some(socket) = real(self.common.socket.borrow_mut().stream.socket()) {
+            let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
         }
-        if self.stream.unsent_bytes() > 0 && !self.is_congested { self.stream.flush() } else { Ok(()) }
+    }
+}
+
+impl Drop for TrunkEnd {
+    /// A circuit whose client reads slowly keeps the socket, but the other end must not wait for that.
+    fn drop(&mut self) {
+        if Rc::strong_count(&self.common) > 1 {
+            let _ = self.common.socket.borrow_mut().stream.shut_down();
+        }
     }
 }
 
@@ -164,6 +203,9 @@ impl Circuit {
 
     #[inline(never)]
     pub(super) fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        if self.common.multiplexer.borrow().unsent().len() >= TRUNK_QUEUED_BYTES_HIGH {
+            self.common.flush();
+        }
         let write = || self.common.multiplexer.borrow_mut().write(self.id, slices);
         match &mut self.tap {
             Some(tap) => tap.write(write),
@@ -181,7 +223,7 @@ impl Circuit {
     }
 
     pub(super) fn descriptor(&self) -> i32 {
-        self.common.descriptor
+        self.common.socket.borrow().stream.descriptor()
     }
 
     /// On the primary, whether the follower is sure not to have given up this client for silence.

@@ -413,7 +413,7 @@ impl Worker {
         }
         let in_ring = self.peers.get_mut().filter(|_| engine.shared.mirror.is_none());
         connections.slab.is_empty()
-            && (connections.has_flushed_trunks() || late)
+            && (connections.has_finished_trunks(engine.now) || late)
             && in_ring.is_none_or(|replication| replication.has_departed(engine.now))
     }
 }

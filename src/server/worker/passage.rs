@@ -127,8 +127,6 @@ pub(super) struct Outbound {
     pub(super) admitted: Option<Timestamp>,
     /// It is withdrawn when this node begins to end the trunk.
     pub(super) lease: GrantedLease,
-    /// When a frame of a circuit last arrived.
-    pub(super) replied_at: Timestamp,
 }
 
 pub(super) struct Inbound {
@@ -138,6 +136,8 @@ pub(super) struct Inbound {
     /// The last knock, until it is answered.
     pub(super) knock: Option<Timestamp>,
     pub(super) lease: HeldLease,
+    /// Until when replies for its clients may be on their way.
+    pub(super) used_until: Timestamp,
     pub(super) _place: TrunkPlace,
 }
 

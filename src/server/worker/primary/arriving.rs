@@ -13,6 +13,7 @@ use super::tolerate_full_buffers;
 use crate::cluster::link::{Breach, HeldLease};
 use crate::command::CommandError;
 use crate::command::users::DEFAULT_USER;
+use crate::config::passing::ENDING_MAX;
 use crate::protocol::handshake::Handshake;
 use crate::protocol::passed_session::decode_session;
 use crate::protocol::trunk::{CircuitId, TrunkFrame};
@@ -29,6 +30,7 @@ use crate::server::worker::accept::{BOTH_WAYS, FIRST_CONNECTION, connections_max
 use crate::server::worker::connection::{Connection, Received};
 use crate::server::worker::connections::{Connections, refuse_connection};
 use crate::server::worker::passage::{Inbound, Passage, Side, Trunk};
+use crate::types::Timestamp;
 
 impl Connections {
     /// Serves one client of a follower before protocol 24, which was welcomed and is counted for this worker.
@@ -62,8 +64,14 @@ impl Connections {
         if let Err(error) = registry.register(stream.socket(), self.next_trunk_token(), BOTH_WAYS) {
             return tracing::warn!(%error, "cannot serve a connection");
         }
-        let inbound =
-            Inbound { follower, is_present: true, knock: None, lease: HeldLease::default(), _place: place };
+        let inbound = Inbound {
+            follower,
+            is_present: true,
+            knock: None,
+            lease: HeldLease::default(),
+            used_until: Timestamp::default(),
+            _place: place,
+        };
         self.add_trunk(stream, Side::Primary(inbound));
     }
 
@@ -76,6 +84,9 @@ impl Connections {
         else {
             return;
         };
+        if !end.multiplexer().is_empty() {
+            inbound.used_until = engine.now.after(ENDING_MAX);
+        }
         if inbound.lease.poll_probe(engine.now) {
             let Handshake { node, process_id, .. } = inbound.follower;
             inbound.is_present = engine.shared.cluster.as_ref().is_some_and(|cluster| {

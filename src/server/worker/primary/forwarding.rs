@@ -8,7 +8,9 @@ use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use crate::config::passing::{ENDING_INTERVAL, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX};
+use crate::config::passing::{
+    ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX, TRUNK_SILENCE,
+};
 use crate::config::turn::WRITTEN_BYTES;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
@@ -121,16 +123,19 @@ impl Upstream {
     /// Whether this node ends the passage, and waits no longer for the primary to close. A node that stops waits as
     /// long as it can, because its primary is well and holds replies until they are committed.
     fn is_given_up(&self, engine: &Engine, primary: &Primary) -> bool {
-        let is_silent = |since: Timestamp| engine.now >= since.after(ENDING_SILENCE);
+        let Some(since) = self.silent_since else { return false };
         // A primary that is replaced commits nothing more, so its lease does not matter.
         let is_replaced = || ![WorkerRole::Waits, WorkerRole::Passes(self.primary)].contains(&primary.role);
         let may_go_on = |trunk: &Trunk| match (&trunk.side, &self.stream) {
             (Side::Follower(outbound), Transport::Circuit(circuit)) if trunk.end.carries(circuit) => {
-                !is_silent(outbound.replied_at) || !is_replaced() && !outbound.lease.has_ended(engine.now)
+                let is_heard =
+                    engine.now < trunk.end.heard_at.after(TRUNK_SILENCE).min(since.after(ENDING_MAX));
+                seeded_bug!(LateReplyGivenUp => let is_heard = false);
+                is_heard || !is_replaced() && !outbound.lease.has_ended(engine.now)
             }
             _ => false,
         };
-        self.silent_since.is_some_and(is_silent)
+        engine.now >= since.after(ENDING_SILENCE)
             && !self.readable
             && !engine.shared.stopping.load(Ordering::Relaxed)
             && !primary.trunks.iter().any(|(_, trunk)| may_go_on(trunk))

@@ -39,6 +39,12 @@ pub(in crate::server::worker) fn spread_kill(engine: &Engine, filter: &ClientFil
     engine.shared.mirror.as_ref().map(|_| publish(engine, fastrand::u64(..), filter.clone(), None))
 }
 
+impl SentKill {
+    pub(super) fn end_wait(self) {
+        self.kill.outstanding.fetch_sub(self.is_awaited.into(), Ordering::AcqRel);
+    }
+}
+
 impl Trunk {
     fn send_kill(&mut self, now: Timestamp, number: u64, kill: &Arc<Kill>) {
         let Some(unanswered) = &mut self.kills else { return };
@@ -95,9 +101,9 @@ impl Connections {
 
     pub(super) fn handle_killed(&mut self, key: usize, count: u64) -> Result<(), LinkError> {
         let unanswered = self.primary.trunks[key].kills.as_mut().ok_or(LinkError::Misplaced)?;
-        let SentKill { kill, is_awaited, .. } = unanswered.pop_front().ok_or(LinkError::Misplaced)?;
-        kill.closed[self.index].fetch_add(count, Ordering::Relaxed);
-        kill.outstanding.fetch_sub(is_awaited.into(), Ordering::AcqRel);
+        let sent = unanswered.pop_front().ok_or(LinkError::Misplaced)?;
+        sent.kill.closed[self.index].fetch_add(count, Ordering::Relaxed);
+        sent.end_wait();
         Ok(())
     }
 

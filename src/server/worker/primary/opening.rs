@@ -131,13 +131,7 @@ impl Connections {
         let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, engine.now);
         registry.deregister(stream.socket())?;
         registry.register(stream.socket(), self.next_trunk_token(), BOTH_WAYS)?;
-        let outbound = Outbound {
-            primary,
-            knocked: now,
-            admitted: None,
-            lease: GrantedLease::default(),
-            replied_at: now,
-        };
+        let outbound = Outbound { primary, knocked: now, admitted: None, lease: GrantedLease::default() };
         let key = self.add_trunk(stream, Side::Follower(outbound));
         self.primary.trunks[key].end.send(&TrunkFrame::Knock(now));
         self.send_kept_kills(engine, key);

@@ -15,7 +15,7 @@ use crate::server::net::link::LinkError;
 use crate::server::net::stream::Stream;
 use crate::server::net::trunk::TrunkEnd;
 use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::{Passage, Side, Trunk};
+use crate::server::worker::passage::{Passage, SentKill, Side, Trunk};
 use crate::types::Timestamp;
 
 impl From<Breach> for LinkError {
@@ -44,7 +44,7 @@ impl Connections {
             let is_done = matches!(&trunk.side, Side::Follower(it) if it.lease.is_withdrawn())
                 && trunk.end.multiplexer().is_empty();
             if is_done {
-                self.primary.trunks.remove(key);
+                self.primary.trunks.remove(key).end.abandon();
             } else if trunk.end.is_readable()
                 && let Err(error) = self.receive_trunk(engine, key)
             {
@@ -57,7 +57,7 @@ impl Connections {
 
     fn receive_trunk(&mut self, engine: &mut Engine, key: usize) -> Result<(), LinkError> {
         let end = &mut self.primary.trunks[key].end;
-        let (ended, mut input, mut used) = (end.receive(), mem::take(&mut end.input), 0);
+        let (ended, mut input, mut used) = (end.receive(engine.now), mem::take(&mut end.input), 0);
         while let Some((frame, length)) = decode_trunk_frame(&input[used..])? {
             self.handle_frame(engine, key, frame)?;
             used += length;
@@ -75,10 +75,7 @@ impl Connections {
     ) -> Result<(), LinkError> {
         let Trunk { end, side, .. } = &mut self.primary.trunks[key];
         match (frame, side) {
-            (TrunkFrame::Circuit(id, frame), side) => {
-                if let Side::Follower(outbound) = side {
-                    outbound.replied_at = engine.now;
-                }
+            (TrunkFrame::Circuit(id, frame), _) => {
                 let event = end.multiplexer().handle(id, frame)?;
                 event.into_iter().for_each(|event| self.stir_circuit(event));
             }
@@ -123,7 +120,8 @@ impl Connections {
 
     #[cold]
     fn lose_trunk(&mut self, now: Timestamp, key: usize, error: &LinkError) {
-        let Trunk { end, side, peer, .. } = self.primary.trunks.remove(key);
+        let Trunk { end, side, peer, kills } = self.primary.trunks.remove(key);
+        kills.into_iter().flatten().for_each(SentKill::end_wait);
         if !error.is_goodbye() {
             self.limited_log.log(now, "another node", peer, error);
         }
@@ -158,9 +156,17 @@ impl Connections {
         has_more
     }
 
-    /// Whether all replies for the clients of followers have left, so that a node which stops may end.
-    pub(in crate::server::worker) fn has_flushed_trunks(&mut self) -> bool {
+    /// On a node that stops and has no client left, returns whether the followers have read all replies. If the process
+    /// ended before, their next frame would reset the trunk, and destroy the replies that are on their way.
+    pub(in crate::server::worker) fn has_finished_trunks(&mut self, now: Timestamp) -> bool {
         self.flush_trunks();
-        self.primary.trunks.iter().all(|(_, trunk)| trunk.end.unsent_bytes() == 0)
+        let mut are_finished = true;
+        for (_, Trunk { end, side, .. }) in &self.primary.trunks {
+            if matches!(side, Side::Primary(inbound) if now < inbound.used_until) {
+                end.finish();
+                are_finished = false;
+            }
+        }
+        are_finished
     }
 }

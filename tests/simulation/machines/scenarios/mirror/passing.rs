@@ -36,6 +36,25 @@ fn a_new_client_is_not_passed_on_to_a_primary_that_has_vanished() {
         .finds(SeededBug::PassedWithoutAdmission, "does not serve it");
 }
 
+/// The packet with the reply to a pop is lost during a switch-over, and sent again.
+fn delay_a_last_reply(cluster: &Rc<Cluster>) -> Verdict {
+    let ([primary, follower, other], stalls) = (roles(cluster)?, Stalls::new(cluster));
+    let mut client = post(cluster, follower, &["RPUSH", "jobs", "job"])?;
+    client.reply().map_err(|error| error.to_string())?;
+    stalls.stall(Stalled::Passages, primary, &[follower]);
+    client.post(&[&["LPOP", "jobs"]]).map_err(|error| error.to_string())?;
+    cluster.sleep_ms(20);
+    let _operator = post(cluster, other, &["CLUSTER", "SWITCH-OVER"])?;
+    cluster.sleep_ms(400);
+    stalls.end_all();
+    ensure(reply_within(client, 500) == Some(Reply::bulk("job")), "a popped element is lost")
+}
+
+#[test]
+fn a_switch_over_loses_no_reply_to_a_lost_packet() {
+    Scenario(two_workers(), delay_a_last_reply).holds().finds(SeededBug::LateReplyGivenUp, "element is lost");
+}
+
 /// A client asks for 6 MB and reads nothing, while another one uses the same trunk.
 fn read_nothing(cluster: &Rc<Cluster>) -> Verdict {
     let [_, follower, _] = roles(cluster)?;
