@@ -87,5 +87,5 @@ fn change_much_on_slow_links(cluster: &Rc<Cluster>) -> Verdict {
 fn a_large_change_is_awaited_for_as_long_as_all_members_advance() {
     Scenario(mirror(Durability::None), change_much_on_slow_links)
         .holds()
-        .finds(SeededBug::SlowMemberIsMissing, "the replies are [None, Some(Error");
+        .finds(SeededBug::SlowMemberIsMissing, "the replies are [None, Some(-UNAVAILABLE");
 }
