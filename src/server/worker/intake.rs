@@ -102,7 +102,7 @@ impl Intake {
         }
         let seed = engine.shared.store.seed();
         if !connection.has_requests() && connection.readable {
-            if connection.stream.is_handshaking() {
+            if connection.session.protocol == Protocol::Unknown && connection.stream.is_handshaking() {
                 return connections.defer_handshake(slot);
             }
             let count = match connection.receive(space) {
