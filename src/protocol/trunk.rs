@@ -64,6 +64,20 @@ pub enum TrunkFrame<'a> {
     Killed(u64),
 }
 
+fn head(kind: u8, number: u64, length: usize) -> [u8; HEAD_BYTES] {
+    assert!(length <= PAYLOAD_BYTES_MAX, "data is divided, and filters are bounded");
+    let mut head = [kind; HEAD_BYTES];
+    head[1..9].copy_from_slice(&number.to_le_bytes());
+    head[9..].copy_from_slice(&wire_length(length).to_le_bytes());
+    head
+}
+
+/// The bytes that precede so many bytes of a circuit's data.
+#[must_use]
+pub fn data_head(id: CircuitId, length: usize) -> [u8; HEAD_BYTES] {
+    head(1, id, length)
+}
+
 /// Appends a frame.
 ///
 /// # Panics
@@ -71,10 +85,7 @@ pub enum TrunkFrame<'a> {
 pub fn encode_trunk_frame(frame: &TrunkFrame<'_>, out: &mut Vec<u8>) {
     let mut put = |kind: u8, number: u64, payload: &[&[u8]]| {
         let length = payload.iter().map(|part| part.len()).sum();
-        assert!(length <= PAYLOAD_BYTES_MAX, "data is divided, and filters are bounded");
-        out.push(kind);
-        out.extend_from_slice(&number.to_le_bytes());
-        out.extend_from_slice(&wire_length(length).to_le_bytes());
+        out.extend_from_slice(&head(kind, number, length));
         payload.iter().for_each(|part| out.extend_from_slice(part));
     };
     match *frame {

@@ -11,7 +11,8 @@ use std::mem;
 use crate::config::passing::{OVERTAKING_BYTES_MAX, SHORT_WRITE_BYTES_MAX, TRUNK_QUEUED_BYTES_HIGH};
 use crate::config::turn::ALL_WRITTEN_BYTES;
 use crate::protocol::trunk::{
-    CircuitFrame, CircuitId, HEAD_BYTES, PAYLOAD_BYTES_MAX, TrunkFrame, WINDOW_BYTES, encode_trunk_frame,
+    CircuitFrame, CircuitId, HEAD_BYTES, PAYLOAD_BYTES_MAX, TrunkFrame, WINDOW_BYTES, data_head,
+    encode_trunk_frame,
 };
 use crate::seeded_bug::seeded_bug;
 
@@ -191,11 +192,17 @@ impl Multiplexer {
         Ok(result)
     }
 
-    /// Queues as many bytes as the circuit has credit for, and returns their number.
+    /// Queues as many bytes as the circuit has credit for, and returns their number. If that makes the output long, it
+    /// goes to `offer` at once, which returns how many bytes the socket has taken.
     ///
     /// # Errors
     /// `WouldBlock` if it has no credit or awaits its turn, and `BrokenPipe` if the other end is gone.
-    pub fn write(&mut self, id: CircuitId, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub fn write(
+        &mut self,
+        id: CircuitId,
+        slices: &[IoSlice<'_>],
+        offer: impl FnOnce(&[IoSlice<'_>]) -> usize,
+    ) -> io::Result<usize> {
         let (queued, state) = (self.unsent().len(), self.circuits.get_mut(&id).expect(EXISTS));
         if state.other_end == OtherEnd::Closed {
             return Err(ErrorKind::BrokenPipe.into());
@@ -226,13 +233,38 @@ impl Multiplexer {
         }
         (state.in_flight, state.rank) = (state.in_flight + count, None);
         let mut left = count;
-        for slice in slices {
-            for piece in slice[..slice.len().min(left)].chunks(PAYLOAD_BYTES_MAX) {
-                self.send(&TrunkFrame::Circuit(id, CircuitFrame::Data(piece)));
-                left -= piece.len();
-            }
+        let pieces = slices.iter().flat_map(|slice| {
+            let part = &slice[..slice.len().min(left)];
+            left -= part.len();
+            part.chunks(PAYLOAD_BYTES_MAX)
+        });
+        if queued + count < PAYLOAD_BYTES_MAX {
+            pieces.for_each(|piece| self.send(&TrunkFrame::Circuit(id, CircuitFrame::Data(piece))));
+        } else {
+            self.offer_frames(
+                &pieces.map(|piece| (data_head(id, piece.len()), piece)).collect::<Vec<_>>(),
+                offer,
+            );
         }
         Ok(count)
+    }
+
+    /// Offers the output and these frames to the socket, and copies only what that does not take.
+    fn offer_frames(
+        &mut self,
+        frames: &[([u8; HEAD_BYTES], &[u8])],
+        offer: impl FnOnce(&[IoSlice<'_>]) -> usize,
+    ) {
+        let parts = frames.iter().flat_map(|(head, piece)| [&head[..], *piece]);
+        let queued = self.unsent().len();
+        let all = [self.unsent()].into_iter().filter(|_| queued > 0).chain(parts);
+        let taken = offer(&all.map(IoSlice::new).collect::<Vec<_>>());
+        self.advance(taken.min(queued));
+        let mut taken = taken.saturating_sub(queued);
+        for part in frames.iter().flat_map(|(head, piece)| [&head[..], *piece]) {
+            self.output.extend_from_slice(&part[taken.min(part.len())..]);
+            taken = taken.saturating_sub(part.len());
+        }
     }
 
     /// Marks the end of this side's bytes.
@@ -312,7 +344,7 @@ mod tests {
     }
 
     fn write(end: &mut Multiplexer, id: CircuitId, bytes: &[u8]) -> Result<usize, ErrorKind> {
-        end.write(id, &[IoSlice::new(bytes)]).map_err(|error| error.kind())
+        end.write(id, &[IoSlice::new(bytes)], |_| 0).map_err(|error| error.kind())
     }
 
     #[test]
@@ -333,6 +365,26 @@ mod tests {
         assert_eq!(write(&mut near, slow, &long[WINDOW_BYTES..]), Ok(100_000));
         deliver(&mut near, &mut far);
         assert!([first, far.take(slow).unwrap()].concat() == long[..WINDOW_BYTES + 100_000]);
+    }
+
+    #[test]
+    fn the_frames_are_the_same_wherever_the_socket_stops_taking_them() {
+        let long: Vec<u8> = (0..70_000).map(|at| (at % 251) as u8).collect();
+        let mut expected = Vec::new();
+        encode_trunk_frame(&TrunkFrame::Open(1), &mut expected);
+        for piece in long.chunks(PAYLOAD_BYTES_MAX) {
+            encode_trunk_frame(&TrunkFrame::Circuit(1, CircuitFrame::Data(piece)), &mut expected);
+        }
+        for count in [0, 5, 13, 20, 26, 65_565, 70_039] {
+            let (mut end, mut taken) = (Multiplexer::default(), Vec::<u8>::new());
+            let offer = |slices: &[IoSlice<'_>]| {
+                taken.extend(slices.iter().flat_map(|slice| slice.iter()).take(count));
+                count
+            };
+            let id = end.open(0);
+            assert_eq!(end.write(id, &[IoSlice::new(&long)], offer).unwrap(), long.len());
+            assert!(taken.len() == count && [&taken[..], end.unsent()].concat() == expected, "{count}");
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use socket2::SockRef;
 
 use crate::cluster::link::{Breach, Multiplexer};
-use crate::config::passing::{TRUNK_QUEUED_BYTES_HIGH, TRUNK_READ_BYTES};
+use crate::config::passing::TRUNK_READ_BYTES;
 use crate::protocol::trunk::{CircuitId, TrunkFrame};
 use crate::server::machine::sockets::{Event, real};
 use crate::server::net::stream::{Read, Stream};
@@ -29,17 +29,22 @@ struct Socket {
 }
 
 impl Socket {
-    fn write(&mut self, multiplexer: &mut Multiplexer) -> io::Result<()> {
-        while !multiplexer.unsent().is_empty() && !self.is_congested {
-            match self.stream.write(multiplexer.unsent()) {
-                Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(count) => multiplexer.advance(count),
+    const fn is_writable(&self) -> bool {
+        !self.is_congested && !self.is_finished && self.failure.is_none()
+    }
+
+    /// Writes once, and returns how many bytes were taken.
+    fn offer(&mut self, slices: &[IoSlice<'_>]) -> usize {
+        while self.is_writable() {
+            match self.stream.write_vectored(slices) {
+                Ok(0) => self.failure = Some(ErrorKind::WriteZero.into()),
+                Ok(count) => return count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_congested = true,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+                Err(error) => self.failure = Some(error),
             }
         }
-        if self.stream.unsent_bytes() > 0 && !self.is_congested { self.stream.flush() } else { Ok(()) }
+        0
     }
 }
 
@@ -49,15 +54,6 @@ struct Common {
     multiplexer: RefCell<Multiplexer>,
     /// On the primary, when the lease ends.
     leased_until: Cell<Timestamp>,
-}
-
-impl Common {
-    fn flush(&self) {
-        let mut socket = self.socket.borrow_mut();
-        if socket.failure.is_none() && !socket.is_finished {
-            socket.failure = socket.write(&mut self.multiplexer.borrow_mut()).err();
-        }
-    }
 }
 
 /// One end of a trunk.
@@ -149,7 +145,14 @@ impl TrunkEnd {
 
     /// Writes until nothing is left or the socket is full. A later call of [`Self::receive`] returns any error.
     pub(crate) fn flush(&self) {
-        self.common.flush();
+        let (mut socket, mut multiplexer) = (self.common.socket.borrow_mut(), self.multiplexer());
+        while !multiplexer.unsent().is_empty() && socket.is_writable() {
+            let count = socket.offer(&[IoSlice::new(multiplexer.unsent())]);
+            multiplexer.advance(count);
+        }
+        if socket.stream.unsent_bytes() > 0 && socket.is_writable() {
+            socket.failure = socket.stream.flush().err();
+        }
     }
 
     /// Ends the sending direction once all is written, so that the other end closes when it has read everything.
@@ -203,10 +206,8 @@ impl Circuit {
 
     #[inline(never)]
     pub(super) fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        if self.common.multiplexer.borrow().unsent().len() >= TRUNK_QUEUED_BYTES_HIGH {
-            self.common.flush();
-        }
-        let write = || self.common.multiplexer.borrow_mut().write(self.id, slices);
+        let offer = |frames: &[IoSlice<'_>]| self.common.socket.borrow_mut().offer(frames);
+        let write = || self.common.multiplexer.borrow_mut().write(self.id, slices, offer);
         match &mut self.tap {
             Some(tap) => tap.write(write),
             None => write(),
