@@ -565,6 +565,8 @@ pub enum SeededBug {
     LateCommandForgetsAll,
     /// A member that a large change keeps behind is missing for the level `all`.
     SlowMemberIsMissing,
+    /// A client whose reply waits for its commit counts as idle, and as one that does not read.
+    HeldReplyTimesOut,
     /// CLIENT KILL closes only connections that have reached the primary.
     KillStaysOnPrimary,
     /// A new trunk does not carry the kills that its other end has missed.

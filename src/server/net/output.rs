@@ -186,6 +186,11 @@ impl Output {
         }
     }
 
+    /// Whether none of the held bytes may be written yet.
+    pub(crate) const fn is_all_held(&self) -> bool {
+        self.free_bytes == 0
+    }
+
     /// Bytes of long values that were not written yet.
     pub(crate) fn shared_bytes(&self) -> usize {
         self.shared_bytes

@@ -12,6 +12,7 @@ use std::time::Duration;
 use slab::Slab;
 
 use crate::config::{Limits, turn, work};
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::client_line::{self, Traffic};
 use crate::server::execute::engine::Engine;
 use crate::server::net::input::Input;
@@ -291,6 +292,15 @@ impl Connection {
             now > self.active_at.after(turn::HALF_CLOSED_SILENCE)
                 || now > since.after(turn::HALF_CLOSED_TIMEOUT)
         })
+    }
+
+    /// Whether its client has taken all that it may have, and the further replies wait for a disk or for followers.
+    pub(crate) fn awaits_commit(&self) -> bool {
+        seeded_bug!(HeldReplyTimesOut => return false);
+        self.unsaved > 0
+            && !self.read_closed
+            && self.stream.unsent_bytes() == 0
+            && self.output.as_ref().is_none_or(|output| output.is_all_held())
     }
 
     /// Whether it has exceeded a timeout: idle, with an incomplete request, or with unread replies.

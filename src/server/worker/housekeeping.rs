@@ -180,9 +180,12 @@ impl Housekeeping {
         let end = slots.min(first + slots.div_ceil(turn::DEADLINE_ROUNDS));
         for slot in first..end {
             connections.charge_anew(slot);
-            let Some(connection) = connections.slab.get(slot) else { continue };
+            let Some(connection) = connections.slab.get_mut(slot) else { continue };
             if connection.may_close(engine.now) {
                 connections.close(engine, slot);
+            } else if connection.awaits_commit() {
+                // A waiting client is neither idle nor slow to read.
+                connection.active_at = engine.now;
             } else if connection.is_late(engine.now, &engine.limits, idle_timeout) {
                 engine.recorder.totals.connections_timed_out += 1;
                 connections.close(engine, slot);

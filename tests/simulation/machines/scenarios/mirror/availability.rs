@@ -90,6 +90,24 @@ fn a_large_change_on_slow_links_delays_only_its_own_client() {
         .finds(SeededBug::AdvanceUntold, DISTURBED);
 }
 
+/// The change is on its way for longer than a client may be idle, or may leave a reply unread.
+fn commit_for_over_a_minute(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, ..] = roles(cluster)?;
+    cluster.served(primary, &["CONFIG", "SET", "timeout", "5"])?;
+    narrow_links(cluster, primary, 16 << 10);
+    let began = cluster.system.elapsed();
+    let reply = reply_within(post(cluster, primary, &["SETRANGE", "long", "13999999", "x"])?, 200_000);
+    ensure(reply == Some(Reply::Integer(14_000_000)), DISTURBED)?;
+    ensure(cluster.system.elapsed() > began + Duration::from_secs(62), "the links are too fast for this test")
+}
+
+#[test]
+fn no_timeout_closes_a_client_whose_reply_waits_for_its_commit() {
+    Scenario(mirror(Durability::None), commit_for_over_a_minute)
+        .holds()
+        .finds(SeededBug::HeldReplyTimesOut, DISTURBED);
+}
+
 /// The queue of the network is so long that each lease has ended when it is granted.
 fn fill_the_queue_of_the_network(cluster: &Rc<Cluster>) -> Verdict {
     let nodes @ [primary, ..] = roles(cluster)?;
