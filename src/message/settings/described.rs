@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterRow, RedisMode, Settings};
 use crate::message::notification::EventClasses;
-use crate::message::topology::ProtocolVersions;
 use crate::types::{Durability, Level};
+
+/// The last version of the protocol whose settings a description has.
+const DESCRIBED_UNTIL: u8 = 23;
 
 macro_rules! described_settings {
     ($($(#[$doc:meta])+ $field:ident: $type:ty,)+) => {
@@ -30,7 +32,7 @@ macro_rules! described_settings {
             /// The value of this setting, if descriptions have it.
             pub(crate) fn described_in(&self, described: &ClusterSettings) -> Option<i64> {
                 let settings = Settings { $($field: described.$field,)+ ..Settings::new(0) };
-                (self.since < ProtocolVersions::V24).then(|| (self.get)(&settings))
+                (self.since <= DESCRIBED_UNTIL).then(|| (self.get)(&settings))
             }
         }
     };
