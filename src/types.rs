@@ -89,6 +89,19 @@ impl WallTime {
     /// The expiry time of a cell that has a lock, and no value under it.
     pub const LOCKED_ABSENCE: Self = Self(u64::MAX - 2);
 
+    /// An import that follows a server adds this to expiry times, so that they do not pass. Such *held* times lie about
+    /// 233,000 years ahead, away from the round numbers that programs use for "never", and Lua counts exactly there.
+    pub(crate) const HELD_MS: u64 = 7_371_000_000_000_000;
+    /// The number of held times.
+    pub(crate) const HELD_SPAN_MS: u64 = 1 << 44;
+
+    /// The time that a held expiry time stands for. Any other stays as it is.
+    #[inline]
+    pub(crate) const fn unheld(self) -> Self {
+        let earlier = self.0.wrapping_sub(Self::HELD_MS);
+        if earlier < Self::HELD_SPAN_MS { Self(earlier) } else { self }
+    }
+
     /// Whether it is the expiry time of a locked cell.
     #[inline]
     #[must_use]

@@ -2,6 +2,7 @@
 //!
 //! Invariant: it has its own copy of all bytes.
 
+use crate::command::keyspace::held::{is_position, with_field_times};
 use crate::message::peer::{Cell, Content};
 use crate::transaction::step::settle::Records;
 use crate::types::{ValueType, Version, WallTime};
@@ -34,7 +35,17 @@ impl SavedKey {
             Some(Some(settled)) => settled.value?,
             _ => (value.into(), expires_at, value_type),
         };
-        Some(Self { key: key.into(), value_type, value, expires_at, version: Some(cell.version) })
+        Some(Self { key: key.into(), value_type, value, expires_at, version: Some(cell.version) }.unheld())
+    }
+
+    /// The key as it is outside an unfinished import: with its true times, or expired if it is a position of that.
+    pub(crate) fn unheld(self) -> Self {
+        let expires_at = match is_position(&self.key, &self.value) {
+            true => Some(WallTime(1)),
+            false => self.expires_at.map(WallTime::unheld),
+        };
+        let value = with_field_times(self.value_type, &self.value, WallTime::unheld).unwrap_or(self.value);
+        Self { value, expires_at, ..self }
     }
 
     /// Its cell in a backup. An unknown version is the default one there.

@@ -119,9 +119,9 @@ impl Read {
                 Reply::Integer(bit_position(value, on, start, end, unit))
             }
             (Self::Expiry { .. }, None) => Reply::Integer(-2),
-            (Self::Expiry { unit_ms, remaining }, Some(current)) => {
-                Reply::Integer(current.expires_at.map_or(-1, |at| expiry(at, now, unit_ms, remaining)))
-            }
+            (Self::Expiry { unit_ms, remaining }, Some(current)) => Reply::Integer(
+                current.expires_at.map_or(-1, |at| expiry(at.unheld(), now, unit_ms, remaining)),
+            ),
             (Self::Value | Self::Encoding | Self::References | Self::Frequency, None) => Reply::Nil,
             (Self::IdleTime | Self::MemoryUsage { .. } | Self::Digest | Self::Versioned, None) => Reply::Nil,
             (Self::Digest, _) => Reply::text(comparison::digest(value)),

@@ -14,7 +14,7 @@ use crate::protocol::client::{
     encode_absent, encode_refused, encode_response, encode_value, encode_value_head, encode_written,
 };
 use crate::protocol::resp::{RespVersion, reply};
-use crate::types::Version;
+use crate::types::{Version, WallTime};
 
 /// The protocol of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,7 +52,9 @@ pub(crate) fn write(dialect: Dialect, said: &Reply<'_>, version: Version, out: &
 pub(crate) fn write_value(dialect: Dialect, held: &Current<'_>, part: &[u8], out: &mut Vec<u8>) {
     match dialect {
         Dialect::Resp(_) => reply::bulk(out, part),
-        Dialect::Native(id) => encode_value(id, held.version, held.expires_at, part, out),
+        Dialect::Native(id) => {
+            encode_value(id, held.version, held.expires_at.map(WallTime::unheld), part, out)
+        }
     }
 }
 
@@ -61,7 +63,9 @@ pub(crate) fn write_value(dialect: Dialect, held: &Current<'_>, part: &[u8], out
 pub(crate) fn begin_value(dialect: Dialect, held: &Current<'_>, bytes: usize, out: &mut Vec<u8>) {
     match dialect {
         Dialect::Resp(_) => reply::bulk_head(out, bytes),
-        Dialect::Native(id) => encode_value_head(id, held.version, held.expires_at, bytes, out),
+        Dialect::Native(id) => {
+            encode_value_head(id, held.version, held.expires_at.map(WallTime::unheld), bytes, out)
+        }
     }
 }
 

@@ -119,10 +119,12 @@ pub(crate) struct ExpiryRule {
 impl ExpiryRule {
     pub(crate) fn allows(self, before: Option<WallTime>, change: ExpiryChange) -> bool {
         let after = if let ExpiryChange::At(at) = change { at } else { WallTime(u64::MAX) };
+        // A held time counts as just after the one that it stands for.
+        let rank = |at: WallTime| (at.unheld(), at);
         !(self.only_first && before.is_some()
             || self.only_again && before.is_none()
-            || self.only_later && before.is_none_or(|before| after <= before)
-            || self.only_earlier && before.is_some_and(|before| after >= before))
+            || self.only_later && before.is_none_or(|before| rank(after) <= rank(before))
+            || self.only_earlier && before.is_some_and(|before| rank(after) >= rank(before)))
     }
 }
 

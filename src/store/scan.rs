@@ -4,6 +4,8 @@
 //! the ring, so it stays valid when tables change, and on other nodes. A page reads one shard after another, and locks
 //! each only while its keys are copied. A caller that holds all shards sees one moment instead.
 
+use crate::command::hash::times;
+use crate::command::keyspace::held::FIRST_KEY;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::work::PASSED_OVER_MAX;
 use crate::message::peer::Cell as PeerCell;
@@ -87,6 +89,28 @@ impl Store {
         visit: impl FnMut(LiveCell<'_>) -> bool,
     ) -> ScannedPage {
         self.scanner().scan_in(spaces, cursor, count, now, visit)
+    }
+
+    /// Whether it has the first position of an import that was not finished.
+    pub(crate) fn has_unfinished_import(&self) -> bool {
+        let is_lasting = |cell: LiveCell<'_>| cell.expires_at().is_none_or(WallTime::marks_lock);
+        self.peek(self.hash(FIRST_KEY), FIRST_KEY, WallTime(0), |cell| cell.is_some_and(is_lasting))
+    }
+
+    /// Scans only the cells that may have a held time, for the key or for a field.
+    pub(crate) fn scan_held(
+        &self,
+        spaces: Spaces,
+        cursor: u64,
+        count: usize,
+        now: WallTime,
+        mut visit: impl FnMut(LiveCell<'_>) -> bool,
+    ) -> ScannedPage {
+        let wants = |_, cell: &Cell| {
+            let is_held = || cell.expires_at().is_some_and(|at| at.unheld() != at);
+            is_live(cell, now) && (is_held() || times::are_in(cell.value_type(), cell.value()))
+        };
+        self.scanner().walk(spaces, cursor, count, wants, |cell| visit(LiveCell(cell)))
     }
 
     /// See [`Scanner::scan_around`].

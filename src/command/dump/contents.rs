@@ -69,9 +69,10 @@ pub(crate) fn field_times(
     let mut all = Vec::new();
     if hash::times::are_in(value_type, value) {
         hash::times::visit_soonest(Collection::new(value.into())?, usize::MAX, |field, at| {
-            all.push((field.to_vec(), at));
+            all.push((field.to_vec(), at.unheld()));
             Ok(())
         })?;
     }
+    all.sort_by_key(|(_, at)| *at);
     Ok(all)
 }

@@ -50,6 +50,17 @@ pub(crate) fn seal(value_type: ValueType, value: &mut Vec<u8>) {
     value.extend_from_slice(&xxh3_64(value).to_le_bytes());
 }
 
+/// The value in a payload of Redis or Valkey, if it is a hash.
+#[cfg(feature = "cli")]
+pub(crate) fn foreign_hash(payload: &[u8]) -> Option<(ValueType, Vec<u8>)> {
+    let (body, format) = payload.split_last_chunk::<8>()?.0.split_last_chunk()?;
+    let (kind, bytes) = body.split_first()?;
+    let decoder =
+        Decoder { is_valkey: u16::from_le_bytes(*format) >= FORMAT_OF_VALKEY_MIN, ..Decoder::default() };
+    decoder.type_of(*kind).filter(|it| *it == ValueType::Hash)?;
+    decoder.decode(*kind, bytes, crate::config::VALUE_BYTES_MAX_BOUND).ok()
+}
+
 /// The longest request with the present limits.
 fn request_bytes_max(bounds: &Bounds) -> usize {
     Limits::for_values_of(bounds.value_bytes_max).request_bytes_max

@@ -120,7 +120,7 @@ fn tell(call: &mut Call<'_>, scale: Scale) -> Result<(), CommandError> {
     out.array(arguments.len() - named.first);
     for field in named.among(arguments) {
         out.integer(match times::of(hash, field)? {
-            Some(at) if at > *now => scale.number(at, *now),
+            Some(at) if at > *now => scale.number(at.unheld(), *now),
             None if exists(hash, field)? => LASTING,
             _ => ABSENT,
         });

@@ -1,5 +1,6 @@
 //! Commands about keys of any type: conditions, expiry, removal and scans.
 
+pub(crate) mod held;
 pub(crate) mod parse;
 pub(super) mod rule;
 pub(crate) mod scan;

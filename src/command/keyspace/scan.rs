@@ -64,13 +64,17 @@ fn about_all<'a>(scan: Scan) -> Parsed<'a> {
     Ok(Command::Scan(Box::new(scan)))
 }
 
-/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
+/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type] \[HELD\]
 pub(crate) fn scan<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let cursor = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse().ok());
     let cursor = cursor.ok_or(CommandError::Cursor)?;
     let (mut filter, mut count) = (KeyFilter::default(), work::SCAN_KEYS);
     let mut index = 2;
     while let Some(option) = arguments.get(index) {
+        if option.eq_ignore_ascii_case(b"HELD") {
+            (filter.needs_only_held, index) = (true, index + 1);
+            continue;
+        }
         let value = arguments.get(index + 1).ok_or(CommandError::Syntax)?;
         match capitals(option).as_slice() {
             b"MATCH" => filter.set_pattern(value)?,
@@ -186,6 +190,8 @@ pub(crate) struct KeyFilter {
     compiled: Option<Pattern>,
     /// The type that was requested, if any; `None` inside if no key can have it.
     only: Option<Option<ValueType>>,
+    /// Whether the keys without a [held](super::held) time may be left out.
+    needs_only_held: bool,
     /// The progress of matching the present key.
     search: Search,
 }
@@ -303,6 +309,10 @@ impl Listing {
     ) -> Self {
         let found = FoundKeys { dialect, bytes: Vec::new(), count: 0 };
         Self { filter, page: KeyPage::default(), found, next: Some(cursor), missing, bytes_max }
+    }
+
+    pub(crate) const fn needs_only_held(&self) -> bool {
+        self.filter.needs_only_held
     }
 
     /// Approximate number of keys to add next, if it matters.

@@ -19,7 +19,7 @@ use crate::server::execute::pause::Pause;
 use crate::server::net::output::Output;
 use crate::space::{Space, Spaces};
 use crate::store::read_shards::ReadShards;
-use crate::store::{Around, ScannedPage, Scanner};
+use crate::store::{Around, LiveCell, ScannedPage, Scanner, Store};
 use crate::types::{Version, WallTime};
 
 /// The cost of a page in steps, with the bytes of the keys that were copied.
@@ -43,7 +43,8 @@ impl LongCommand for FromStore {
             };
             let (count, mut bytes) = (listing.missing().unwrap_or(usize::MAX), 0);
             let now = engine.catch_up();
-            let page = engine.shared.store.scan_in(self.1.into(), cursor, count, now, |view| {
+            let scan = if listing.needs_only_held() { Store::scan_held } else { Store::scan_in };
+            let page = scan(&engine.shared.store, self.1.into(), cursor, count, now, |view: LiveCell<'_>| {
                 bytes += view.key().len();
                 listing.add(view.key(), view.value_type())
             });

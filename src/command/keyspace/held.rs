@@ -1,0 +1,46 @@
+//! What a node and its backups know of an import that follows a running server: its held times and its positions.
+//!
+//! Invariant: a [held time](WallTime::unheld) never passes, but whatever shows, compares or copies it uses the time
+//! that it stands for. A position is no data, so a copy of the keys does not pass it on.
+
+use crate::collection::{Collection, CollectionResult, Editor};
+use crate::command::hash::times;
+use crate::patch::{Draft, Edits};
+use crate::types::{ValueType, WallTime};
+
+/// The keys in database 0 with the positions of an import. The number of a shard follows.
+pub(crate) const KEY_PREFIX: &str = "annulus:follow:";
+
+/// The key that every import has. It gets an expiry time when the import is finished.
+pub(crate) const FIRST_KEY: &[u8] = b"annulus:follow:0";
+
+/// The beginning of a position in format 2. Format 1, of release 0.6.4, has no number, and holds times in a way that
+/// only `annulus import` knows.
+pub(crate) const FORMAT: &str = "2 ";
+
+/// Whether a stored key has a position in format 2.
+pub(crate) fn is_position(key: &[u8], value: &[u8]) -> bool {
+    key.starts_with(KEY_PREFIX.as_bytes()) && value.starts_with(FORMAT.as_bytes())
+}
+
+/// The value with other expiry times for its fields, or `None` if that changes nothing.
+pub(crate) fn with_field_times(
+    value_type: ValueType,
+    value: &[u8],
+    change: impl Fn(WallTime) -> WallTime,
+) -> Option<Vec<u8>> {
+    let edit = || -> CollectionResult<_> {
+        let (mut edits, mut is_changed) = (Edits::default(), false);
+        let mut hash = Editor::new(Draft::new(value, &mut edits))?;
+        times::visit_soonest(Collection::new(value.into())?, usize::MAX, |field, at| {
+            if change(at) == at {
+                return Ok(());
+            }
+            is_changed = true;
+            times::replace(&mut hash, field, Some(at), Some(change(at)))
+        })?;
+        hash.finish()?;
+        Ok(is_changed.then(|| std::mem::take(Draft::new(value, &mut edits).whole_mut())))
+    };
+    times::are_in(value_type, value).then(edit)?.ok()?
+}
