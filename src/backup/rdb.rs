@@ -76,6 +76,8 @@ pub struct RdbReader<R> {
     next: Option<FileEntry>,
     /// The database that the stream after a snapshot for replicas has selected. It stands before the first key.
     pub(crate) stream_database: u64,
+    /// If this is set, it gets the loaded scripts, which Redis 6 sends to its replicas.
+    pub(crate) scripts: Option<Vec<SavedLibrary>>,
 }
 
 impl<R: Read> RdbReader<R> {
@@ -96,6 +98,7 @@ impl<R: Read> RdbReader<R> {
             lost: None,
             next: None,
             stream_database: 0,
+            scripts: None,
         };
         let begin: [u8; 9] = reader.bytes()?;
         reader.decoder.is_valkey = begin.starts_with(b"VALKEY");
@@ -230,6 +233,11 @@ impl<R: Read> RdbReader<R> {
             }
             b"repl-stream-db" => {
                 self.stream_database = String::from_utf8_lossy(&self.string()?).parse().unwrap_or(0);
+                return Ok(());
+            }
+            b"lua" if self.scripts.is_some() => {
+                let script = SavedLibrary(self.string()?);
+                self.scripts.get_or_insert_default().push(script);
                 return Ok(());
             }
             b"lua" => self.next = Some(FileEntry::PassedOver(PassedOver::Script, Vec::new())),

@@ -1,5 +1,7 @@
 //! Moves from a running Redis or Valkey and back, with the commands of the guide as it has them.
 
+mod finishing;
+
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -81,10 +83,14 @@ impl Move {
     }
 
     fn until_in_step(command: &mut Command) -> Following {
+        Self::until(command, "in step")
+    }
+
+    fn until(command: &mut Command, words: &str) -> Following {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        assert!(line.contains("in step"), "{line}");
+        assert!(line.contains(words), "{line}");
         Following(child)
     }
 

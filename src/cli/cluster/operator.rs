@@ -32,6 +32,14 @@ impl From<Unasked> for CliError {
     }
 }
 
+/// The reply to CLUSTER STATUS.
+#[derive(serde::Deserialize)]
+struct StatusReply {
+    #[serde(flatten)]
+    survey: Survey,
+    unfinished_import: Option<bool>,
+}
+
 /// The connections to the node that is asked.
 struct Node {
     address: Address,
@@ -47,11 +55,19 @@ pub(super) struct Operator {
     /// The addresses of all nodes, for the time when those of `--target` have stopped or left.
     others: Vec<Endpoint>,
     node: Option<Node>,
+    /// Whether the last survey has told of an unfinished import; `None` if only reading its position can tell.
+    pub(super) imports: Option<bool>,
 }
 
 impl Operator {
     pub(super) fn new(target: &Target) -> Result<Self, CliError> {
-        Ok(Self { target: target.clone(), options: target.options()?, others: Vec::new(), node: None })
+        Ok(Self {
+            target: target.clone(),
+            options: target.options()?,
+            others: Vec::new(),
+            node: None,
+            imports: Some(false),
+        })
     }
 
     /// The cluster in the view of the node.
@@ -101,8 +117,9 @@ impl Operator {
     pub(super) fn survey(&mut self) -> Result<Survey, Unasked> {
         let cluster = self.describe()?;
         if cluster.protocol >= ProtocolVersions::V14 {
-            match self.read::<Survey>(&["CLUSTER", "STATUS"]) {
-                Ok(mut survey) => {
+            match self.read::<StatusReply>(&["CLUSTER", "STATUS"]) {
+                Ok(StatusReply { mut survey, unfinished_import }) => {
+                    self.imports = unfinished_import;
                     survey.cluster.hash_seed = cluster.hash_seed;
                     return Ok(survey);
                 }

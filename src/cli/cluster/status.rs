@@ -11,22 +11,31 @@ use serde_json::json;
 
 use super::operator::Operator;
 use super::{culprits, differences, rounds};
+use crate::cli::moving::has_unfinished_import;
 use crate::cli::output::{CliError, EXIT_NO, print, table};
 use crate::cli::target::Target;
 use crate::cluster::survey::health::{HealthProblem, Severity};
 use crate::message::description::survey::{NodeReport, Survey};
 use crate::message::description::{Cluster, ClusterNode, RebalanceDescription};
 
+const UNFINISHED_IMPORT: &str = "\nwarning: An import is unfinished. Its keys do not expire by themselves until `annulus import --finish`.\n";
+
 /// Prints the status. With `check`, the exit code says whether the cluster is healthy.
 pub(super) fn print_status(target: &Target, check: bool) -> Result<ExitCode, CliError> {
-    let mut survey = Operator::new(target)?.survey()?;
+    let mut operator = Operator::new(target)?;
+    let mut survey = operator.survey()?;
     survey.cluster.rounds = rounds::of_all(&survey);
     let (health, differences) = (survey.health(), differences::differences(&survey));
     let mut value = survey.to_json();
     (value["health"], value["differences"]) = (json!(health), json!(differences));
+    let imports = operator
+        .imports
+        .unwrap_or_else(|| health.worst() != Some(Severity::Critical) && has_unfinished_import(target));
+    value["unfinished_import"] = imports.into();
     print(target.json, &value, || {
+        let import = if imports { UNFINISHED_IMPORT } else { "" };
         let remarks = differences::in_words(&differences) + &culprits::in_words(&survey);
-        overview(&survey) + &rounds::in_words(&survey.cluster.rounds) + &remarks
+        overview(&survey) + import + &rounds::in_words(&survey.cluster.rounds) + &remarks
     })?;
     Ok(if check && health.worst().is_some() { EXIT_NO.into() } else { ExitCode::SUCCESS })
 }

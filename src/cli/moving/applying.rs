@@ -1,86 +1,76 @@
 //! Applies the stream of one shard to the target, in transactions that also store the position.
 //!
-//! Invariant: each transaction begins by reading the stored position, and drops the units before that. So after any
+//! Invariant: each transaction begins by reading the stored position, and drops the commands before that. So after any
 //! doubt the same step is simply taken again, also beside another process that follows the same source.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
+use super::batch::WaitingUnits;
 use super::changes::{Change, Unit};
+use super::committing::{Committer, Setback};
+use super::lineage::{Lineage, other_history};
 use super::link::{Attached, Feed, Link};
-use super::position::{Position, Standing, key_of};
+use super::position::{BEAT_EVERY, KEY_PREFIX, Position, Standing, advances, record_gap};
 use super::server::{Server, Session};
+use super::shards::{SLOTS_MOVED, SourceShards};
+use super::showing::Reached;
 use super::snapshot::Room;
-use crate::cli::clock::pause;
+use crate::cli::clock::{now, pause};
 use crate::cli::output::{CliError, note};
-use crate::client::CommandReply;
 use crate::command::spec::find;
 use crate::space::DATABASES;
 
-/// A transaction gets no further unit when it has so many, or so many bytes.
-const UNITS_MAX: usize = 500;
-const BYTES_HIGH: u64 = 1 << 20;
-
-/// How long it waits for a unit before it looks at the target again, and before it tries again after a failure.
+/// How long it waits for a command before it looks at the target again, and before it tries again after a failure.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// Errors of the target that pass by themselves.
-const PASSING: [&str; 4] = ["UNAVAILABLE", "TIMEOUT", "LOADING", "OVERLOADED"];
+/// The commands with which a shard takes or gives up slots.
+const OF_SLOTS: [&str; 4] = ["RESTORE-ASKING", "CLUSTER", "TRIMSLOTS", "SFLUSH"];
 
-pub(super) fn must_begin_again(why: impl std::fmt::Display) -> CliError {
-    CliError::Part(format!(
-        "{why}; the import must begin again: empty the target with FLUSHALL, and repeat the command"
-    ))
-}
-
-/// Why a step was not taken.
-enum Setback {
-    /// The connection to the target must be made anew.
-    Target(String),
-    /// The stream must be asked for again, from the stored position.
-    Source(String),
-    Final(CliError),
-}
-
-impl From<CliError> for Setback {
-    fn from(error: CliError) -> Self {
-        Self::Target(error.to_string())
-    }
+/// What the appliers of all shards have in common.
+#[derive(Clone)]
+pub(super) struct Applying {
+    pub(super) shards: Arc<SourceShards>,
+    pub(super) target: Server,
+    pub(super) room: Room,
+    pub(super) skips_other: bool,
 }
 
 pub(super) struct Applier {
-    pub(super) shard: usize,
-    pub(super) source: Server,
-    pub(super) target: Server,
-    pub(super) room: Room,
-    /// Whether the source has other shards too.
-    pub(super) is_one_of_several: bool,
-    pub(super) skips_other: bool,
-    /// The offset at which the target leaves its source.
-    pub(super) goal: Option<u64>,
-    /// The offset that the target has stored.
-    pub(super) stored: Arc<AtomicU64>,
-    pub(super) feed: Option<Feed>,
-    /// The units that were taken from the feed and may not be stored.
-    pub(super) waiting: VecDeque<Unit>,
+    common: Applying,
+    shard: usize,
+    reached: Arc<Reached>,
+    /// The server that it follows, its stream, and a connection for questions.
+    source: Server,
+    feed: Option<Feed>,
+    session: Option<Session>,
+    waiting: WaitingUnits,
+    stored_at: Instant,
+    /// Whether the source has asked for an acknowledgement, as it does before it stops.
+    was_asked: bool,
     /// What was skipped, so that it is reported once.
-    pub(super) skipped: Vec<String>,
+    skipped: Vec<String>,
 }
 
 impl Applier {
+    pub(super) fn new(common: Applying, shard: usize, reached: Arc<Reached>, feed: Option<Feed>) -> Self {
+        let (source, waiting) = (common.shards.get(shard), WaitingUnits::new(common.shards.count()));
+        let (session, stored_at, skipped) = (None, now(), Vec::new());
+        Self { common, shard, reached, source, feed, session, waiting, stored_at, was_asked: false, skipped }
+    }
+
     /// Follows until the target has left its source.
     pub(super) fn run(mut self) -> Result<(), CliError> {
-        let (mut connection, mut units_max, mut reported) = (None, UNITS_MAX, String::new());
+        let (mut connection, mut reported) = (None, String::new());
         loop {
             let mut step = || {
                 let target = match &mut connection {
                     Some(target) => target,
-                    none => none.insert(connect_in_order(&self.target)?),
+                    none => none.insert(Committer::connect(&self.common.target, self.shard)?),
                 };
-                self.step(target, &mut units_max)
+                self.step(target)
             };
             let why = match step() {
                 Ok(true) => return Ok(()),
@@ -88,14 +78,18 @@ impl Applier {
                     reported.clear();
                     continue;
                 }
-                Err(Setback::Final(error)) => return Err(error),
+                Err(Setback::Gap(why)) => return Err(record_gap(&self.common.target, &why)),
+                Err(Setback::Final(why) | Setback::Refused(why)) => {
+                    connection.iter_mut().for_each(Committer::note_lack);
+                    return Err(CliError::Part(why));
+                }
                 Err(Setback::Target(why)) => {
                     connection = None;
-                    self.target.try_another_address();
+                    self.common.target.try_another_address();
                     why
                 }
                 Err(Setback::Source(why)) => {
-                    (self.feed, self.waiting) = (None, VecDeque::new());
+                    self.detach();
                     why
                 }
             };
@@ -107,120 +101,182 @@ impl Applier {
         }
     }
 
-    /// Stores some units. Returns whether the target has left its source.
-    fn step(&mut self, target: &mut Session, units_max: &mut usize) -> Result<bool, Setback> {
-        let key = key_of(self.shard);
-        let replies = target.call_all(&[vec![b"UNWATCH"], vec![b"WATCH", &key], vec![b"GET", &key]])?;
-        replies.iter().try_for_each(check)?;
-        let position = match Standing::of(&replies[2]) {
-            Some(Standing::Following(position)) => position,
-            Some(Standing::Finished(_)) => return Ok(true),
-            _ => return Err(Setback::Final(must_begin_again("the target has lost keys or changes"))),
-        };
-        if position.offset < self.stored.swap(position.offset, Ordering::Relaxed) {
-            return Err(Setback::Source("the target has lost its last changes".into()));
-        }
-        if self.goal.is_some_and(|goal| position.offset >= goal) {
-            return Ok(self.commit(target, &[], &Standing::Finished(position))?.is_some());
-        }
-        self.gather(&position, *units_max)?;
-        let is_flush = |unit: &Unit| matches!(&unit.changes[..], [it] if it.words[0].starts_with(b"FLUSH"));
-        let count = self.waiting.iter().take(*units_max).take_while(|unit| !is_flush(unit)).count();
-        let Some(last) = self.waiting.get(count.saturating_sub(1)) else { return Ok(false) };
-        let has_field_times = position.has_field_times || last.end.has_field_times;
-        let end = Standing::Following(Position { has_field_times, ..last.end.clone() });
-        if count == 0 {
-            return self.flush(target, &self.waiting[0].changes[0], &end).map(|()| false);
-        }
-        let changes: Vec<&Change> = self.waiting.range(..count).flat_map(|unit| &unit.changes).collect();
-        match self.commit(target, &changes, &end) {
-            // The transaction may have exceeded a limit.
-            Err(Setback::Final(CliError::NotDone(_))) if count > 1 => *units_max = count / 2,
-            Ok(Some(errors)) if !errors.is_empty() => self.judge(target, errors)?,
-            committed => *units_max = committed.map(|_| UNITS_MAX.min(*units_max + 1))?,
-        }
-        Ok(false)
+    fn detach(&mut self) {
+        (self.feed, self.session, self.source) = (None, None, self.common.shards.get(self.shard));
+        self.waiting.drop_until(u64::MAX);
+        self.reached.is_attached.store(false, Ordering::Release);
     }
 
-    /// Has the units after the stored position wait, as far as they have arrived.
-    fn gather(&mut self, position: &Position, units_max: usize) -> Result<(), Setback> {
-        self.waiting.retain(|unit| unit.end.offset > position.offset);
-        let feed = match self.feed.take() {
-            Some(feed) => feed,
-            None => self.attach(position)?,
+    /// Stores some commands. Returns whether the target has left its source.
+    fn step(&mut self, target: &mut Committer) -> Result<bool, Setback> {
+        let position = match target.watch()? {
+            Some(Standing::Following(position)) => position,
+            Some(Standing::Finished(_)) => return Ok(true),
+            other => {
+                let why = other.as_ref().and_then(Standing::gap);
+                return Err(Setback::Gap(why.unwrap_or("the target has lost its position").into()));
+            }
         };
-        let mut bytes: u64 = self.waiting.iter().map(|unit| unit.bytes).sum();
-        while self.waiting.len() < units_max && bytes < BYTES_HIGH {
-            let mut unit = match feed.next(if self.waiting.is_empty() { PATIENCE } else { Duration::ZERO }) {
-                Ok(Some(unit)) if unit.end.offset <= position.offset => continue,
-                Ok(Some(unit)) => unit,
-                // What has arrived is stored first, because the source may no longer have it.
-                Err(_) if !self.waiting.is_empty() => break,
-                Ok(None) => break,
-                Err(error) => {
-                    let why = format!("the link to {} has ended: {error}", self.source.name);
-                    let is_final = error.kind() == io::ErrorKind::InvalidData;
-                    return Err(if is_final {
-                        Setback::Final(CliError::Part(why))
-                    } else {
-                        Setback::Source(why)
-                    });
-                }
-            };
-            unit.changes = unit
-                .changes
-                .into_iter()
-                .filter_map(|it| self.admit(it).transpose())
-                .collect::<Result<_, _>>()?;
-            bytes += unit.bytes;
-            self.waiting.push_back(unit);
+        if position.offset < self.reached.offset.swap(position.offset, Ordering::Relaxed) {
+            return Err(Setback::Source("the target has lost its last changes".into()));
         }
-        self.feed = Some(feed);
+        if self.feed.as_ref().is_some_and(|feed| !feed.passes(&position))
+            || self.common.shards.get(self.shard).node_id != self.source.node_id
+        {
+            self.detach();
+        }
+        let mut feed = self.feed.take().map_or_else(|| self.attach(target, &position), Ok)?;
+        self.reached.is_attached.store(true, Ordering::Release);
+        self.gather(&mut feed, &position)?;
+        let id = self.feed.insert(feed).id.clone();
+        self.store(target, &position, id).map(|()| false)
+    }
+
+    /// Commits the next batch, or shows from time to time that an importer runs.
+    fn store(&mut self, target: &mut Committer, position: &Position, id: String) -> Result<(), Setback> {
+        let batch = self.waiting.batch();
+        if batch.is_empty() && now() < self.stored_at + BEAT_EVERY {
+            return self.let_source_stop();
+        }
+        let mut end = Position { id, ..position.clone() };
+        if let Some(last) = batch.last() {
+            last.end.apply_to(&mut end);
+        }
+        if let Some(notes) = &mut end.notes {
+            // A skipped error is known only after its commit.
+            notes.has_skipped |= self.common.skips_other || !self.skipped.is_empty();
+            notes.beat += 1;
+        }
+        let changes: Vec<&Change> = batch.iter().flat_map(|unit| &unit.changes).collect();
+        let (count, committed) = match changes[..] {
+            [change] if change.is_flush() => (1, target.flush(change, &self.source, position, end)),
+            _ => (batch.len(), target.commit(&changes, end)),
+        };
+        self.stored_at = now();
+        match committed {
+            // The transaction may have exceeded a limit.
+            Err(Setback::Refused(_)) if count > 1 => self.waiting.was_refused(count),
+            committed => {
+                let errors = committed?.unwrap_or_default();
+                self.waiting.was_taken();
+                match errors.first() {
+                    Some(why) if !self.common.skips_other => return Err(Setback::Gap(why.clone())),
+                    _ => errors.into_iter().for_each(|why| self.report_skipped(why)),
+                }
+            }
+        }
         Ok(())
     }
 
-    fn attach(&self, position: &Position) -> Result<Feed, Setback> {
-        let name = &self.source.name;
-        match Link::attach(&self.source, Some(position))
-            .map_err(|error| Setback::Source(error.to_string()))?
-        {
-            Attached::Continues(link) => {
-                link.read_ahead(Arc::clone(&self.stored)).map_err(|error| Setback::Final(error.into()))
-            }
-            Attached::Begins(_) => Err(Setback::Final(must_begin_again(format_args!(
-                "{name} no longer has the changes that the target lacks, which a greater repl-backlog-size prevents"
-            )))),
-            Attached::Refuses(why) => Err(Setback::Source(format!("{name}: {why}"))),
+    fn ask_source(&mut self) -> Result<Lineage, CliError> {
+        let mut session = self.session.take().map_or_else(|| self.source.connect(), Ok)?;
+        Lineage::ask(&mut session).inspect(|_| self.session = Some(session))
+    }
+
+    /// Ends the link to a source that waits for it before it stops. The target has all changes then.
+    fn let_source_stop(&mut self) -> Result<(), Setback> {
+        let is_asked = std::mem::take(&mut self.was_asked);
+        match is_asked.then(|| self.ask_source().or_else(|_| self.ask_source())) {
+            Some(Ok(lineage)) => self.check_stays(&lineage),
+            _ => Ok(()),
         }
+    }
+
+    fn check_stays(&self, lineage: &Lineage) -> Result<(), Setback> {
+        let is_done = lineage.is_stopping() && lineage.offset <= self.reached.offset.load(Ordering::Relaxed);
+        if is_done { Err(Setback::Source(format!("{} is stopping", self.source.name))) } else { Ok(()) }
+    }
+
+    /// Has the commands after the stored position wait, as far as they have arrived.
+    fn gather(&mut self, feed: &mut Feed, position: &Position) -> Result<(), Setback> {
+        self.waiting.drop_until(position.offset);
+        while self.waiting.wants_more() {
+            let unit = match feed.next(if self.waiting.is_closed() { Duration::ZERO } else { PATIENCE }) {
+                Ok(Some(unit)) => unit,
+                Ok(None) => break,
+                Err(error) => {
+                    let why = format!("the link to {} has ended: {error}", self.source.name);
+                    return match error.kind() {
+                        io::ErrorKind::InvalidData => Err(Setback::Final(why)),
+                        // What has arrived is stored first, because the source may no longer have it.
+                        _ if !self.waiting.batch().is_empty() => Ok(()),
+                        _ => Err(Setback::Source(why)),
+                    };
+                }
+            };
+            self.was_asked |= unit.asks;
+            if unit.end.offset > position.offset {
+                let admitted = unit.changes.into_iter().filter_map(|it| self.admit(it).transpose());
+                let changes = admitted.collect::<Result<_, _>>()?;
+                self.waiting.push(Unit { changes, ..unit });
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks first whether the source can go on, because a refused PSYNC makes it write a snapshot.
+    fn attach(&mut self, target: &mut Committer, position: &Position) -> Result<Feed, Setback> {
+        let of_source = |error: CliError| Setback::Source(error.to_string());
+        let (lineage, name) = (self.ask_source().map_err(of_source)?, &self.source.name);
+        self.check_stays(&lineage)?;
+        let why = if !lineage.continues(position) {
+            other_history(name)
+        } else if lineage.offset < position.offset {
+            return Err(Setback::Source(format!("{name} is behind the target")));
+        } else {
+            let attached = lineage.remembers(position).then(|| Link::attach(&self.source, Some(position)));
+            match attached.transpose().map_err(of_source)? {
+                Some(Attached::Continues(link)) => {
+                    return link
+                        .read_ahead(Arc::clone(&self.reached))
+                        .map_err(|it| Setback::Final(it.to_string()));
+                }
+                Some(Attached::Refuses(why)) => return Err(Setback::Source(format!("{name}: {why}"))),
+                Some(Attached::Begins(_)) | None => format!(
+                    "{name} no longer has the changes that the target lacks, which a greater repl-backlog-size prevents"
+                ),
+            }
+        };
+        // Another process may have read these changes, and a cluster may promote a replica that has them.
+        let may_pass = lineage.continues(position) || self.common.shards.is_cluster();
+        if may_pass && advances(&mut target.session, self.shard, position)? {
+            return Err(Setback::Source("another process follows the source".into()));
+        }
+        let has_failed_over = self.common.shards.get(self.shard).node_id != self.source.node_id;
+        Err(if has_failed_over { Setback::Source(why) } else { Setback::Gap(why) })
     }
 
     /// The change as the target gets it, unless it is skipped.
     fn admit(&mut self, mut change: Change) -> Result<Option<Change>, Setback> {
-        let (name, words) = (change.words[0].escape_ascii().to_string(), &mut change.words);
-        if self.is_one_of_several && ["RESTORE-ASKING", "CLUSTER", "FLUSHALL", "FLUSHDB"].contains(&&name[..])
-        {
-            let why =
-                format_args!("{} has moved slots or was flushed, which cannot be followed", self.source.name);
-            return Err(Setback::Final(must_begin_again(why)));
+        let words = &mut change.words;
+        if OF_SLOTS.iter().any(|it| it.as_bytes() == words[0]) && self.common.shards.is_cluster() {
+            return Err(Setback::Gap(SLOTS_MOVED.into()));
         }
         // Every shard sends the same library.
-        if name == "FUNCTION" && words.len() == 3 && words[1].eq_ignore_ascii_case(b"load") {
+        if words[0] == b"FUNCTION" && words.len() == 3 && words[1].eq_ignore_ascii_case(b"load") {
             words.insert(2, b"REPLACE".into());
         }
+        let (name, bytes) =
+            (words[0].escape_ascii(), words.iter().map(|word| word.len() + 16).sum::<usize>());
         let why = if find(&words[0]).is_none() {
             format!("the command {name}, which Annulus lacks")
-        } else if change.database >= DATABASES as u64 {
+        } else if change.database >= DATABASES as u64 && words[0] != b"FLUSHALL" {
             format!("a change of database {}", change.database)
-        } else if words.iter().map(|word| word.len() + 16).sum::<usize>() > self.room.limits.request_bytes_max
-        {
+        } else if bytes > self.common.room.limits.request_bytes_max {
             format!("a command {name} that is too long for --value-max")
+        } else if change.database == 0
+            && words.get(1).is_some_and(|key| key.starts_with(KEY_PREFIX.as_bytes()))
+            && (words.len() == 2 || words[0] == b"SET")
+        {
+            self.report_skipped(format!("the source's own keys {KEY_PREFIX}*"));
+            return Ok(None);
         } else {
             return Ok(Some(change));
         };
-        if !self.skips_other {
-            let why =
-                format!("the source has sent {why}; the target has all before it, and --skip-other goes on");
-            return Err(Setback::Final(CliError::Part(why)));
+        if !self.common.skips_other {
+            return Err(Setback::Final(format!(
+                "the source has sent {why}; --skip-other goes on without it"
+            )));
         }
         self.report_skipped(why);
         Ok(None)
@@ -232,87 +288,4 @@ impl Applier {
             self.skipped.push(why);
         }
     }
-
-    /// Runs changes with a new standing, unless the watched one has changed. Returns their errors.
-    fn commit(
-        &self,
-        target: &mut Session,
-        changes: &[&Change],
-        standing: &Standing,
-    ) -> Result<Option<Vec<String>>, Setback> {
-        let (key, standing) = (key_of(self.shard), standing.to_string());
-        let numbers: Vec<String> = (0..DATABASES).map(|number| number.to_string()).collect();
-        let (mut commands, mut selected): (Vec<Vec<&[u8]>>, _) = (vec![vec![&b"MULTI"[..]]], 0);
-        // SWAPDB would take the key along.
-        commands.extend(changes.iter().any(|it| it.words[0] == b"SWAPDB").then(|| vec![&b"DEL"[..], &key]));
-        for Change { database, words } in changes {
-            if std::mem::replace(&mut selected, *database) != *database {
-                commands.push(vec![b"SELECT", numbers[selected as usize].as_bytes()]);
-            }
-            commands.push(words.iter().map(Vec::as_slice).collect());
-        }
-        commands.extend((selected != 0).then(|| vec![&b"SELECT"[..], b"0"]));
-        commands.extend([vec![&b"SET"[..], &key, standing.as_bytes()], vec![&b"EXEC"[..]]]);
-        let replies = target.call_all(&commands)?;
-        replies.iter().try_for_each(check)?;
-        let Some(CommandReply::Array(results)) = replies.last() else { return Ok(None) };
-        let error = |(words, result): (&Vec<&[u8]>, &CommandReply)| match result {
-            // Another shard has removed the library first.
-            CommandReply::Error(_) if self.is_one_of_several && words[0] == b"FUNCTION" => None,
-            CommandReply::Error(text) => {
-                let key = words.get(1).map_or(&[][..], |key| &key[..key.len().min(256)]);
-                Some(format!(
-                    "{} {} has failed in the target: {text}",
-                    words[0].escape_ascii(),
-                    key.escape_ascii()
-                ))
-            }
-            _ => None,
-        };
-        Ok(Some(commands[1..].iter().zip(results).filter_map(error).collect()))
-    }
-
-    /// Deals with commands that have failed in a transaction which has taken effect.
-    fn judge(&mut self, target: &mut Session, errors: Vec<String>) -> Result<(), Setback> {
-        if self.skips_other {
-            errors.into_iter().for_each(|why| self.report_skipped(why));
-            return Ok(());
-        }
-        // This run ends in any case. The mark keeps the next one from going on.
-        let _ = target.ask(&[b"SET", &key_of(self.shard), Standing::Incomplete.to_string().as_bytes()]);
-        Err(Setback::Final(must_begin_again(&errors[0])))
-    }
-
-    /// A flush may be too large for a transaction, so the target counts as incomplete meanwhile.
-    fn flush(
-        &self,
-        target: &mut Session,
-        Change { database, words }: &Change,
-        end: &Standing,
-    ) -> Result<(), Setback> {
-        if self.commit(target, &[], &Standing::Incomplete)?.is_some() {
-            target.select(*database)?;
-            target.ask(&[&words[0]])?;
-            target.select(0)?;
-            target.ask(&[b"SET", &key_of(self.shard), end.to_string().as_bytes()])?;
-        }
-        Ok(())
-    }
-}
-
-/// A connection whose reads see every earlier write, whatever the default level of the target is.
-pub(super) fn connect_in_order(target: &Server) -> Result<Session, CliError> {
-    let mut session = target.connect()?;
-    session.ask(&[b"CONSISTENCY", b"linearizable"]).map(|_| session)
-}
-
-fn check(reply: &CommandReply) -> Result<(), Setback> {
-    let CommandReply::Error(text) = reply else { return Ok(()) };
-    if PASSING.iter().any(|code| text.starts_with(code)) {
-        return Err(Setback::Target(format!("the target: {text}")));
-    }
-    let why = format!(
-        "the target refuses the next changes: {text}; it has all before them, so the command can go on later"
-    );
-    Err(Setback::Final(CliError::NotDone(why)))
 }

@@ -1,12 +1,16 @@
 //! Reads the stream that a source sends to its replicas, and turns it into the commands for a target.
 //!
-//! Invariant: a transaction of the source is one unit, and a position lies only between units. Memory grows with the
-//! bytes that have arrived, not with the lengths that they declare.
+//! Invariant: a position lies only between commands. Memory grows with the bytes that have arrived, not with the
+//! lengths that they declare.
 
+use std::fmt;
 use std::io::{self, BufRead, Read};
 
-use super::held::hold_in_command;
+use super::held::{Holding, hold_in_command};
 use super::position::Position;
+
+/// About what a word takes beside its bytes, until the target has answered it.
+const BYTES_PER_WORD: usize = 96;
 
 /// Maximum length of a line that declares a length.
 const LINE_BYTES_MAX: u64 = 24;
@@ -17,35 +21,74 @@ pub(super) struct Change {
     pub(super) words: Vec<Vec<u8>>,
 }
 
-/// Changes that take effect together, if there are any, and the position after them.
-pub(super) struct Unit {
-    pub(super) changes: Vec<Change>,
-    pub(super) end: Position,
-    /// Its length in the stream.
-    pub(super) bytes: u64,
+impl Change {
+    pub(super) fn is_flush(&self) -> bool {
+        matches!(&self.words[0][..], b"FLUSHDB" | b"FLUSHALL")
+    }
 }
 
-/// Reads the unit that begins at a position.
-pub(super) fn read_unit(input: &mut impl BufRead, start: &Position) -> io::Result<Unit> {
-    let (mut changes, mut end, mut is_open) = (Vec::new(), start.clone(), false);
-    loop {
-        let mut words = read_command(input, &mut end.offset)?;
-        words[0].make_ascii_uppercase();
-        match &words[0][..] {
-            b"MULTI" => is_open = true,
-            b"EXEC" => is_open = false,
-            b"SELECT" => end.database = words.get(1).and_then(|word| number(word)).ok_or_else(malformed)?,
-            // The subscribers of the source have got its messages.
-            b"PING" | b"REPLCONF" | b"PUBLISH" | b"SPUBLISH" => {}
-            _ => {
-                end.has_field_times |= hold_in_command(&mut words);
-                changes.push(Change { database: end.database, words });
-            }
-        }
-        if !is_open {
-            return Ok(Unit { changes, bytes: end.offset - start.offset, end });
+/// Shows its name and its key.
+impl fmt::Display for Change {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}", self.words[0].escape_ascii())?;
+        self.words.get(1).map_or(Ok(()), |key| write!(out, " {}", key[..key.len().min(256)].escape_ascii()))
+    }
+}
+
+/// The part of a position that each command changes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct StreamPoint {
+    pub(super) offset: u64,
+    database: u64,
+    has_field_times: bool,
+    pub(super) is_in_transaction: bool,
+}
+
+impl StreamPoint {
+    pub(super) fn of(position: &Position) -> Self {
+        Self { offset: position.offset, database: position.database, ..Self::default() }
+    }
+
+    pub(super) fn apply_to(self, position: &mut Position) {
+        (position.offset, position.database) = (self.offset, self.database);
+        position.has_field_times |= self.has_field_times;
+        position.notes.iter_mut().for_each(|notes| notes.lacks_changes = self.is_in_transaction);
+    }
+}
+
+/// One command of the stream: the changes that have its effect, and the point after it.
+pub(super) struct Unit {
+    pub(super) changes: Vec<Change>,
+    pub(super) end: StreamPoint,
+    /// Whether it asks for an acknowledgement.
+    pub(super) asks: bool,
+}
+
+impl Unit {
+    pub(super) fn memory_bytes(&self) -> usize {
+        let words = self.changes.iter().flat_map(|change| &change.words);
+        2 * BYTES_PER_WORD + words.map(|word| word.len() + BYTES_PER_WORD).sum::<usize>()
+    }
+}
+
+/// Reads the command that begins at a point.
+pub(super) fn read_unit(input: &mut impl BufRead, start: StreamPoint, holding: Holding) -> io::Result<Unit> {
+    let (mut changes, mut end, mut asks) = (Vec::new(), start, false);
+    let mut words = read_command(input, &mut end.offset)?;
+    words[0].make_ascii_uppercase();
+    match &words[0][..] {
+        b"MULTI" => end.is_in_transaction = true,
+        b"EXEC" => end.is_in_transaction = false,
+        b"SELECT" => end.database = words.get(1).and_then(|word| number(word)).ok_or_else(malformed)?,
+        b"REPLCONF" => asks = true,
+        // The subscribers of the source have got its messages.
+        b"PING" | b"PUBLISH" | b"SPUBLISH" => {}
+        _ => {
+            end.has_field_times |= hold_in_command(holding, &mut words);
+            changes = vec![Change { database: end.database, words }];
         }
     }
+    Ok(Unit { changes, end, asks })
 }
 
 fn malformed() -> io::Error {
@@ -100,10 +143,13 @@ mod tests {
 
     /// The units before the first error, and the kind of that.
     fn units(mut bytes: &[u8]) -> (Vec<Unit>, io::ErrorKind) {
-        let (mut all, first) =
-            (Vec::new(), Position { id: "id".into(), offset: 0, database: 0, has_field_times: false });
+        let mut all = Vec::new();
         loop {
-            match read_unit(&mut bytes, all.last().map_or(&first, |unit: &Unit| &unit.end)) {
+            match read_unit(
+                &mut bytes,
+                all.last().map(|unit: &Unit| unit.end).unwrap_or_default(),
+                Holding::FORMAT_2,
+            ) {
                 Ok(unit) => all.push(unit),
                 Err(error) => return (all, error.kind()),
             }
@@ -111,12 +157,13 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_one_unit_and_a_stream_that_is_cut_has_no_part_of_one() {
-        let (stream, databases) =
-            (stream(), |unit: &Unit| unit.changes.iter().map(|it| it.database).collect());
+    fn commands_know_their_databases_and_transactions_and_a_stream_that_is_cut_has_no_part_of_one() {
+        let stream = stream();
         let (all, _) = units(&stream);
-        assert_eq!(all.iter().map(databases).collect::<Vec<Vec<_>>>(), [&[][..], &[], &[3], &[3, 1]]);
-        assert_eq!((all[3].end.offset, all[3].end.has_field_times), (stream.len() as u64, true));
+        let place = |unit: &Unit| Some((unit.changes.first()?.database, unit.end.is_in_transaction));
+        assert_eq!(all.iter().filter_map(place).collect::<Vec<_>>(), [(3, false), (3, true), (1, true)]);
+        let StreamPoint { offset, has_field_times, is_in_transaction, .. } = all[8].end;
+        assert_eq!((offset, has_field_times, is_in_transaction), (stream.len() as u64, true, false));
         for length in 0..stream.len() {
             let (some, error) = units(&stream[..length]);
             assert_eq!(error, io::ErrorKind::UnexpectedEof);

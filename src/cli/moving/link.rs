@@ -1,17 +1,20 @@
 //! The connection on which this process is a replica of its source.
 //!
-//! Invariant: the source hears only of offsets that the target has stored, so its WAIT counts the target truly. A
+//! Invariant: the source hears only of commands that the target has stored, so its WAIT counts the target truly. A
 //! thread reads ahead of the target, up to a limit, because a source drops a replica whose buffer there grows too long.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use super::changes::{Unit, read_unit};
+use super::ahead::{AheadReader, BytesAhead};
+use super::changes::{StreamPoint, Unit, read_unit};
+use super::held::Holding;
 use super::position::Position;
 use super::server::Server;
+use super::showing::Reached;
 use crate::cli::clock::{now, pause};
 use crate::cli::output::CliError;
 use crate::client::CommandClient;
@@ -33,7 +36,7 @@ const MARK_BYTES: usize = 40;
 /// The socket. Its reads send acknowledgements, once `stored` is set.
 struct Wire {
     client: CommandClient,
-    stored: Option<Arc<AtomicU64>>,
+    stored: Option<(Arc<Reached>, Arc<BytesAhead>)>,
     /// The last acknowledgement, and its time.
     told: Option<(u64, Instant)>,
 }
@@ -47,7 +50,14 @@ impl Wire {
     }
 
     fn acknowledge(&mut self) -> io::Result<()> {
-        let Some(offset) = self.stored.as_ref().map(|it| it.load(Ordering::Relaxed)) else { return Ok(()) };
+        let Some((reached, ahead)) = &self.stored else { return Ok(()) };
+        // The thread of the link has two references, and the feed has the third.
+        if Arc::strong_count(ahead) < 3 {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
+        // FAILOVER chooses a replica whose offset equals that of the source, and WAIT counts one that has at least as
+        // much. No command is one byte long, so this process is counted truly and is never chosen.
+        let offset = reached.offset.load(Ordering::Relaxed) + 1;
         let is_due = |(told, at)| now() >= at + if told == offset { ACKNOWLEDGE_EVERY } else { TICK };
         if self.told.is_none_or(is_due) {
             self.told = Some((offset, now()));
@@ -86,6 +96,8 @@ pub(super) struct Link {
     input: BufReader<Wire>,
     /// Where its stream begins.
     pub(super) start: Position,
+    /// The id with which it goes on there, if that is another one.
+    next_id: Option<String>,
 }
 
 impl Link {
@@ -96,9 +108,12 @@ impl Link {
         let greetings = ["REPLCONF capa eof capa psync2", "REPLCONF version 9.0.0"];
         session.call_all(&greetings.map(|line| line.split(' ').map(str::as_bytes).collect()))?;
         let wire = Wire { client: session.client, stored: None, told: None };
-        let unknown = Position { id: "?".into(), offset: 0, database: 0, has_field_times: false };
-        let mut link =
-            Self { input: BufReader::with_capacity(1 << 16, wire), start: from.cloned().unwrap_or(unknown) };
+        let unknown = Position { id: "?".into(), ..Position::default() };
+        let mut link = Self {
+            input: BufReader::with_capacity(1 << 16, wire),
+            start: from.cloned().unwrap_or(unknown),
+            next_id: None,
+        };
         let next = from.map_or("-1".into(), |from| (from.offset + 1).to_string());
         let sent = link.input.get_mut().send(&["PSYNC", &link.start.id, &next]);
         let failed = |error| CliError::NotDone(format!("{}: {error}", source.name));
@@ -106,7 +121,7 @@ impl Link {
         Ok(match line.split(' ').collect::<Vec<_>>()[..] {
             ["+CONTINUE"] => Attached::Continues(link),
             ["+CONTINUE", id] => {
-                link.start.id = id.into();
+                link.next_id = Some(id.into());
                 Attached::Continues(link)
             }
             ["+FULLRESYNC", id, offset] if let Ok(offset) = offset.parse() => {
@@ -153,27 +168,32 @@ impl Link {
         Ok(())
     }
 
-    /// Starts the thread that reads the stream. `stored` is the offset that the target has.
-    pub(super) fn read_ahead(self, stored: Arc<AtomicU64>) -> io::Result<Feed> {
-        let Self { mut input, start: mut position } = self;
-        let ((sender, units), ahead) = (mpsc::channel(), Arc::new(AtomicU64::new(0)));
-        let feed = Feed { units, ahead: Arc::clone(&ahead) };
-        input.get_mut().stored = Some(stored);
-        let mut read = move || {
-            while ahead.load(Ordering::Relaxed) > AHEAD_BYTES_MAX && Arc::strong_count(&ahead) > 1 {
-                input.get_mut().acknowledge()?;
-                pause(TICK);
+    /// Starts the thread that reads the stream, and tells the source what the target has `reached`.
+    pub(super) fn read_ahead(self, reached: Arc<Reached>) -> io::Result<Feed> {
+        let (Self { mut input, start, next_id }, ahead) = (self, BytesAhead::create(AHEAD_BYTES_MAX)?);
+        let feed = Feed {
+            input: BufReader::with_capacity(1 << 16, AheadReader(Arc::clone(&ahead))),
+            id: next_id.unwrap_or_else(|| start.id.clone()),
+            point: StreamPoint::of(&start),
+            holding: start.holding(),
+            start,
+        };
+        input.get_mut().stored = Some((reached, Arc::clone(&ahead)));
+        let mut read = move |ahead: &BytesAhead| match input.fill_buf()? {
+            [] => Err(io::ErrorKind::UnexpectedEof.into()),
+            bytes => {
+                let count = ahead.add(bytes)?;
+                input.consume(count);
+                if count == 0 {
+                    pause(TICK);
+                }
+                input.get_mut().acknowledge()
             }
-            let unit = read_unit(&mut input, &position)?;
-            position.clone_from(&unit.end);
-            ahead.fetch_add(unit.bytes, Ordering::Relaxed);
-            Ok(unit)
         };
         std::thread::Builder::new().name("source".into()).spawn(move || {
             loop {
-                let unit: io::Result<Unit> = read();
-                if unit.is_err() | sender.send(unit).is_err() {
-                    return;
+                if let Err(error) = read(&ahead) {
+                    return ahead.end(&error);
                 }
             }
         })?;
@@ -181,21 +201,29 @@ impl Link {
     }
 }
 
-/// The units that have arrived.
+/// The commands that have arrived. The link ends when this is dropped.
 pub(super) struct Feed {
-    units: mpsc::Receiver<io::Result<Unit>>,
-    ahead: Arc<AtomicU64>,
+    input: BufReader<AheadReader>,
+    start: Position,
+    /// The replication id of its commands.
+    pub(super) id: String,
+    point: StreamPoint,
+    holding: Holding,
 }
 
 impl Feed {
-    /// The next unit, if one arrives in time. An error ends the feed.
-    pub(super) fn next(&self, patience: Duration) -> io::Result<Option<Unit>> {
-        let unit = match self.units.recv_timeout(patience) {
-            Ok(unit) => unit?,
-            Err(mpsc::RecvTimeoutError::Timeout) => return Ok(None),
-            Err(mpsc::RecvTimeoutError::Disconnected) => return Err(io::ErrorKind::NotConnected.into()),
-        };
-        self.ahead.fetch_sub(unit.bytes, Ordering::Relaxed);
+    /// Whether a position is one of this stream. Another process may have followed another history.
+    pub(super) fn passes(&self, position: &Position) -> bool {
+        position.id == self.id || (&position.id, position.offset) == (&self.start.id, self.start.offset)
+    }
+
+    /// The next command, if it begins to arrive in time. An error ends the feed.
+    pub(super) fn next(&mut self, patience: Duration) -> io::Result<Option<Unit>> {
+        if self.input.buffer().is_empty() && !self.input.get_ref().0.is_readable(patience) {
+            return Ok(None);
+        }
+        let unit = read_unit(&mut self.input, self.point, self.holding)?;
+        self.point = unit.end;
         Ok(Some(unit))
     }
 }

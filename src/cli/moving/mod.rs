@@ -7,19 +7,32 @@
 //! Annulus ── CAPTURE ──► feeding ──► receiver ── RESTORE ──► Redis, Valkey or Annulus
 //! ```
 
+mod ahead;
 mod applying;
+mod batch;
 mod changes;
+mod committing;
 mod export;
 mod feeding;
+mod finish;
+mod first_copy;
 pub(super) mod follow;
 mod held;
+mod lineage;
 mod link;
+mod listing;
 mod position;
 mod receiver;
+mod release;
 mod server;
+mod shards;
+mod showing;
 mod snapshot;
 mod states;
+mod users;
 mod verify;
+mod witness;
 
 pub use export::Export;
+pub(super) use position::has_unfinished_import;
 pub use verify::Verify;

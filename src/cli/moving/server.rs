@@ -23,6 +23,8 @@ pub(super) struct Server {
     options: ClientOptions,
     /// The slots that it has, if it is a shard.
     pub(super) slots: Vec<RangeInclusive<u16>>,
+    /// Its id, if it is a node of a cluster.
+    pub(super) node_id: String,
 }
 
 impl Server {
@@ -52,13 +54,13 @@ impl Server {
             ..ClientOptions::default()
         };
         let addresses = address.resolve().map_err(CliError::NotDone)?;
-        Ok(Self { name: address.name, addresses, options, slots: Vec::new() })
+        Ok(Self { name: address.name, addresses, options, slots: Vec::new(), node_id: String::new() })
     }
 
     /// The nodes of `--target`.
     pub(super) fn of_target(target: &Target) -> Result<Self, CliError> {
         let (addresses, options) = (target.addresses()?, target.options()?);
-        Ok(Self { name: "the target".into(), addresses, options, slots: Vec::new() })
+        Ok(Self { name: "the target".into(), addresses, options, slots: Vec::new(), node_id: String::new() })
     }
 
     /// Has the next connection begin with another address.
@@ -81,6 +83,24 @@ impl Server {
 
     /// The servers that have its keys, in the order of their slots: itself, or the primaries of its cluster.
     pub(super) fn shards(&self) -> Result<Vec<Self>, CliError> {
+        let mut shards = self.nodes()?;
+        shards.retain(|node| node.node_id.is_empty() || !node.slots.is_empty());
+        shards.sort_by_key(|shard| shard.slots.iter().map(|range| *range.start()).min());
+        let none = || CliError::NotDone(format!("{}: no node of its cluster has slots", self.name));
+        if shards.is_empty() { Err(none()) } else { Ok(shards) }
+    }
+
+    /// Another server, which is reached with the same password and certificates.
+    pub(super) fn beside(&self, host: &str, port: &str) -> Result<Self, CliError> {
+        let name = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let address = name
+            .parse::<TargetAddress>()
+            .map_err(|why| CliError::NotDone(format!("{}: {why}", self.name)))?;
+        Ok(Self { name, addresses: address.resolve().map_err(CliError::NotDone)?, ..self.clone() })
+    }
+
+    /// Itself, or all nodes of its cluster.
+    pub(super) fn nodes(&self) -> Result<Vec<Self>, CliError> {
         let mut session = self.connect()?;
         let info = session.info("default")?;
         // Each node of Annulus answers for all keys, except in one mode.
@@ -92,10 +112,10 @@ impl Server {
             return Ok(vec![self.clone()]);
         }
         let nodes = session.ask(&[b"CLUSTER", b"NODES"])?;
-        let mut shards = Vec::new();
+        let mut all = Vec::new();
         for line in String::from_utf8_lossy(nodes.bytes()).lines() {
             let words: Vec<&str> = line.split(' ').collect();
-            let Some(([_, address, flags, ..], slots @ [_, ..])) = words.split_first_chunk::<8>() else {
+            let Some(([id, address, flags, ..], slots)) = words.split_first_chunk::<8>() else {
                 continue;
             };
             let range = |text: &&str| {
@@ -103,21 +123,16 @@ impl Server {
                 first.parse().ok().zip(last.parse().ok()).map(|(first, last)| first..=last)
             };
             let moving = || session.failure(&"slots are being moved: wait for the end of that");
-            let slots = slots.iter().map(range).collect::<Option<_>>().ok_or_else(moving)?;
-            // A node may not know its own address, or the one by which it is reached from here.
-            if flags.contains("myself") {
-                shards.push(Self { slots, ..self.clone() });
-                continue;
-            }
+            let slots = slots.iter().map(range).collect::<Option<Vec<_>>>().ok_or_else(moving)?;
             let (host, port) =
                 address.split('@').next().and_then(|it| it.rsplit_once(':')).unwrap_or_default();
-            let name = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-            let address = name.parse::<TargetAddress>().map_err(|why| session.failure(&why))?;
-            let addresses = address.resolve().map_err(CliError::NotDone)?;
-            shards.push(Self { name, addresses, options: self.options.clone(), slots });
+            // A node may not know its own address, or the one by which it is reached from here.
+            let node = if flags.contains("myself") { Ok(self.clone()) } else { self.beside(host, port) };
+            if node.is_ok() || !slots.is_empty() {
+                all.push(Self { slots, node_id: (*id).into(), ..node? });
+            }
         }
-        shards.sort_by_key(|shard| shard.slots.iter().map(|range| *range.start()).min());
-        if shards.is_empty() { Err(session.failure(&"no node of its cluster has slots")) } else { Ok(shards) }
+        Ok(all)
     }
 }
 
@@ -212,11 +227,21 @@ impl Session {
     pub(super) fn scan(
         &mut self,
         command: &[&[u8]],
+        each: impl FnMut(&mut Self, Vec<&[u8]>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        self.scan_with(command, &[], each)
+    }
+
+    /// Scans with further options.
+    pub(super) fn scan_with(
+        &mut self,
+        command: &[&[u8]],
+        options: &[&[u8]],
         mut each: impl FnMut(&mut Self, Vec<&[u8]>) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let mut cursor = b"0".to_vec();
         loop {
-            let page = self.ask(&[command, &[&cursor, b"COUNT", b"500"]].concat())?;
+            let page = self.ask(&[command, &[&cursor, b"COUNT", b"500"], options].concat())?;
             each(self, page.item(1).items().iter().map(CommandReply::bytes).collect())?;
             cursor = page.item(0).bytes().into();
             if cursor == b"0" {

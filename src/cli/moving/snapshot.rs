@@ -7,9 +7,12 @@ use std::fs::File;
 use std::io::{BufReader, Seek};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::held::{HELD_MS, NEAR_MS, hold};
+use super::held::{Holding, NEAR_MS};
+use super::position::KEY_PREFIX;
 use super::server::Session;
-use crate::backup::{Existing, FileEntry, Limit, RdbReader, Restorer, restore_libraries};
+use crate::backup::{
+    Existing, FileEntry, Limit, PassedOver, RdbReader, Restorer, restore_libraries, restore_scripts,
+};
 use crate::cli::backup::omissions::Omissions;
 use crate::cli::output::CliError;
 use crate::cli::target::Target;
@@ -38,6 +41,8 @@ impl Room {
 pub(super) struct Findings {
     pub(super) keys: u64,
     pub(super) has_field_times: bool,
+    /// Whether it has the positions of an earlier import, which are left out.
+    pub(super) has_positions: bool,
 }
 
 pub(super) struct Snapshot(pub(super) File);
@@ -68,6 +73,9 @@ impl Snapshot {
         let (mut file, mut findings) = (self.open()?, Findings::default());
         while let Some(entry) = file.read_entry().map_err(unreadable)? {
             match entry {
+                FileEntry::Key(saved) if saved.key.starts_with(KEY_PREFIX.as_bytes()) => {
+                    findings.has_positions = true
+                }
                 FileEntry::Key(saved) => {
                     findings.keys += 1;
                     findings.has_field_times |= times::are_in(saved.value_type, &saved.value);
@@ -83,24 +91,26 @@ impl Snapshot {
                     done.fetch_add(1, Ordering::Relaxed);
                 }
                 FileEntry::LeftOut { why, database, name } => omissions.add(why, &name, Some(database)),
+                FileEntry::Library(_) | FileEntry::PassedOver(PassedOver::Script, _) => {}
                 FileEntry::PassedOver(what, name) => omissions.add(what, &name, None),
-                FileEntry::Library(_) => {}
             }
         }
         Ok(findings)
     }
 
-    /// Writes its keys, with held times, and its libraries. Returns what the target has refused.
+    /// Writes its keys, with held times, its libraries and its scripts. Returns what the target has refused.
     pub(super) fn load(&self, target: &Target, done: &AtomicU64) -> Result<Omissions, CliError> {
         let (mut file, mut client) = (self.open()?, target.connect()?.with_level(Level::Quorum));
-        file.delay_fields(WallTime(NEAR_MS), HELD_MS);
+        file.delay_fields(WallTime(NEAR_MS), Holding::FORMAT_2.by_ms);
+        file.scripts = Some(Vec::new());
         let (mut restorer, mut libraries) =
             (Restorer::new(&mut client, Existing::Replace, WallTime(0)), Vec::new());
         let failed = |error: crate::backup::RestoreError| CliError::Part(error.to_string());
         while let Some(entry) = file.read_entry().map_err(unreadable)? {
             match entry {
+                FileEntry::Key(saved) if saved.key.starts_with(KEY_PREFIX.as_bytes()) => {}
                 FileEntry::Key(mut saved) => {
-                    saved.expires_at = saved.expires_at.map(|at| WallTime(hold(at.0)));
+                    saved.expires_at = saved.expires_at.map(|at| WallTime(Holding::FORMAT_2.hold(at.0)));
                     restorer.add(saved).map_err(failed)?;
                     done.fetch_add(1, Ordering::Relaxed);
                 }
@@ -113,6 +123,9 @@ impl Snapshot {
         restorer.take_too_large().iter().for_each(|(limit, key)| refused.add_key(limit, key));
         for (name, error) in restore_libraries(&client, &libraries, Existing::Replace).failed {
             refused.add(format_args!("library of functions ({error})"), name.as_bytes(), None);
+        }
+        if let Err(error) = restore_scripts(&client, &file.scripts.unwrap_or_default()) {
+            refused.add(format_args!("loaded script ({error})"), b"", None);
         }
         Ok(refused)
     }

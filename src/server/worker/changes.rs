@@ -189,12 +189,20 @@ fn answer_survey(
     // The seed of key hashes is only for users who may run all of CLUSTER.
     survey.cluster.hash_seed.clear();
     let user = connections.slab.client(requester.client).and_then(|it| it.session.restricted_user());
-    if user.is_some_and(|user| !user.reads_all_keys()) {
+    let reads_keys = user.is_none_or(|user| user.reads_all_keys());
+    if !reads_keys {
         for culprits in survey.culprits.values_mut() {
             *culprits = Culprits { blocked_clients: culprits.blocked_clients, ..Culprits::default() };
         }
     }
     let mut value = serde_json::json!(survey);
+    // The position of an import is a key, and a node of a large ring has only some keys.
+    let has_all = survey.cluster.mirror.is_some()
+        || survey.cluster.nodes.len() <= survey.cluster.settings.replication_factor as usize;
+    value["unfinished_import"] = match engine.shared.store.has_unfinished_import() {
+        false if reads_keys && !has_all => serde_json::Value::Null,
+        is_unfinished => is_unfinished.into(),
+    };
     value["health"] = serde_json::json!(health);
     let text = value.to_string();
     connections

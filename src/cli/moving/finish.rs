@@ -1,0 +1,262 @@
+//! `annulus import --finish`: has the target leave its source, and lets its keys expire.
+//!
+//! Invariant: with a source, it succeeds only if every shard continues the history that the target has, keeps its
+//! slots, has no more keys than the target, and is quiet throughout. Until that is seen, the target keeps following.
+//! Clients are told to start only when no time is held any more.
+
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use super::held::Holding;
+use super::lineage::other_history;
+use super::listing::TargetKeys;
+use super::position::{
+    Standing, connect_in_order, key_of, must_begin_again, record_gap, standings, store_all,
+};
+use super::release::TimeRelease;
+use super::server::{Server, Session};
+use super::shards::{SLOTS_MOVED, SourceShards};
+use super::showing::{Phase, Shown};
+use super::users::carry_users;
+use super::witness::SwitchWitness;
+use crate::cli::clock::{now, pause};
+use crate::cli::output::{CliError, note};
+use crate::space::DATABASES;
+
+/// The source must be quiet for so long before the target leaves it. The writers pause meanwhile.
+const QUIET_BEFORE: Duration = Duration::from_millis(250);
+
+/// The command watches the source for at least so long, to notice a writer that comes seldom.
+const QUIET_IN_ALL: Duration = Duration::from_secs(2);
+
+const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
+
+/// The command gives up if the target comes no nearer for so long.
+const STALLED_MAX: Duration = Duration::from_secs(60);
+
+/// For so many seconds a finished target keeps its positions, so that a process which still follows learns of the end.
+const FINISHED_S: &[u8] = b"10";
+
+pub(super) struct Finishing<'a> {
+    pub(super) target: &'a Server,
+    pub(super) shown: &'a Shown,
+}
+
+fn check_all(witnesses: &mut [SwitchWitness]) -> Result<(), CliError> {
+    witnesses.iter_mut().try_for_each(SwitchWitness::check)
+}
+
+fn may_lack_writes(error: &CliError) -> CliError {
+    CliError::Part(format!(
+        "{error}; the target has left it, and may lack writes: `annulus verify` names the keys"
+    ))
+}
+
+/// Watches the source for the rest of the time after the target has left it.
+fn watch(witnesses: &mut [SwitchWitness], begun: Instant) -> Result<(), CliError> {
+    loop {
+        let is_last = now() >= begun + QUIET_IN_ALL;
+        for witness in &mut *witnesses {
+            match witness.check() {
+                // The operator may stop the source as soon as the clients can start.
+                Err(error) if witness.has_seen_write => return Err(may_lack_writes(&error)),
+                Ok(()) | Err(_) => {}
+            }
+        }
+        if is_last {
+            return Ok(());
+        }
+        pause(BETWEEN_LOOKS * 5);
+    }
+}
+
+impl Finishing<'_> {
+    /// Finishes an import whose changes are being applied. `ended` tells if that cannot go on. Like the other two ways,
+    /// it returns the number of the times that were released.
+    pub(super) fn with_proof(
+        &self,
+        shards: &SourceShards,
+        ended: &Receiver<Result<(), CliError>>,
+    ) -> Result<u64, CliError> {
+        let mut target = connect_in_order(self.target)?;
+        let (mut witnesses, found) = self.prove(&mut target, shards, ended).map_err(|error| match error {
+            CliError::NotDone(why) => CliError::NotDone(format!(
+                "{why}; the target has not left the source: stop all writers, and repeat the command"
+            )),
+            error => error,
+        })?;
+        let begun = now() - QUIET_BEFORE;
+        leave(&mut target, &found, true)?;
+        carry_users(&shards.get(0), &mut target);
+        let count = self.release(&found, || check_all(&mut witnesses).map_err(|it| may_lack_writes(&it)))?;
+        if witnesses.iter().any(|witness| witness.last.scripts() > 0) {
+            note(SCRIPTS_STAY);
+        }
+        watch(&mut witnesses, begun).map(|()| count)
+    }
+
+    /// Completes what an earlier command has begun, and checks that the source was not written since.
+    pub(super) fn again(&self, shards: &SourceShards, found: &[Standing]) -> Result<u64, CliError> {
+        let mut target = connect_in_order(self.target)?;
+        leave(&mut target, found, false)?;
+        carry_users(&shards.get(0), &mut target);
+        let check = |(source, standing): (&Server, &Standing)| {
+            SwitchWitness::begin(source, standing.position())?.check()
+        };
+        let verdict = || match shards.match_standings(found)? && !shards.have_moved()? {
+            true => shards.all().iter().zip(found).try_for_each(check),
+            false => Err(CliError::NotDone(SLOTS_MOVED.into())),
+        };
+        self.release(found, || verdict().map_err(|error| may_lack_writes(&error)))
+    }
+
+    /// Keeps what the target has, without a word from the source.
+    pub(super) fn rescue(&self, found: &[Standing]) -> Result<u64, CliError> {
+        let mut target = connect_in_order(self.target)?;
+        let is_short =
+            |it: &Standing| it.position().and_then(|it| it.notes.as_ref()).is_some_and(|it| it.lacks_changes);
+        let short = found
+            .iter()
+            .any(is_short)
+            .then_some("the import has stopped before a change of the source, or within one");
+        let gap = found.iter().find_map(Standing::gap).or(short);
+        let lacking =
+            |why| CliError::Part(format!("the expiry times are released, but data is missing: {why}"));
+        if found.is_empty() {
+            return match (TimeRelease { holding: Holding::FORMAT_2, with_fields: true })
+                .pass(&mut TargetKeys::connect(self.target)?, drop)?
+            {
+                0 => Err(nothing_to_finish()),
+                _ => Err(lacking("the target has lost its position")),
+            };
+        }
+        leave(&mut target, found, false)?;
+        self.release(found, || gap.map_or(Ok(()), |why| Err(lacking(why))))
+    }
+
+    /// Waits until the target has all that a quiet source has, and returns its standings.
+    fn prove(
+        &self,
+        target: &mut Session,
+        shards: &SourceShards,
+        ended: &Receiver<Result<(), CliError>>,
+    ) -> Result<(Vec<SwitchWitness>, Vec<Standing>), CliError> {
+        let sources = shards.all();
+        let mut witnesses =
+            sources.iter().map(|it| SwitchWitness::begin(it, None)).collect::<Result<Vec<_>, _>>()?;
+        let (begun, mut advanced) = (now(), (0, now()));
+        let found = loop {
+            ended.try_iter().collect::<Result<(), _>>()?;
+            let (found, is_late) = (standings(target)?, now() >= begun + QUIET_BEFORE);
+            let positions: Vec<_> = found.iter().filter_map(Standing::position).collect();
+            if positions.len() != sources.len() {
+                let why = found.iter().find_map(Standing::gap).unwrap_or("the target has lost its position");
+                return Err(record_gap(self.target, why));
+            }
+            let behind: u64 = positions
+                .iter()
+                .zip(&witnesses)
+                .map(|(at, it)| it.first.offset.saturating_sub(at.offset))
+                .sum();
+            check_all(&mut witnesses)?;
+            if let Some(shard) = (0..sources.len()).find(|it| !witnesses[*it].last.continues(positions[*it]))
+            {
+                return Err(record_gap(self.target, &other_history(&sources[shard].name)));
+            } else if behind == 0 && is_late {
+                break found;
+            } else if behind != advanced.0 {
+                advanced = (behind, now());
+            } else if behind > 0 && now() >= advanced.1 + STALLED_MAX {
+                return Err(CliError::NotDone("the last changes of the source do not arrive".into()));
+            }
+            pause(BETWEEN_LOOKS);
+        };
+        if shards.have_moved()? {
+            return Err(record_gap(self.target, SLOTS_MOVED));
+        }
+        let has_all =
+            |it: &Standing| it.position().and_then(|it| it.notes.as_ref()).is_some_and(|it| !it.has_skipped);
+        if found.iter().all(has_all) {
+            self.compare_counts(&mut witnesses)?;
+        }
+        // Another process may have met a gap meanwhile.
+        let gap = standings(target)?.iter().find_map(Standing::gap).map(must_begin_again);
+        gap.map_or(Ok((witnesses, found)), Err)
+    }
+
+    /// Finds keys that the target has lost by itself. It is counted first, because keys of the source still expire.
+    fn compare_counts(&self, witnesses: &mut [SwitchWitness]) -> Result<(), CliError> {
+        let mut keys = TargetKeys::connect(self.target)?;
+        for database in 0..DATABASES.into() {
+            let wanted =
+                |witnesses: &[SwitchWitness]| witnesses.iter().map(|it| it.last.keys(database)).sum::<u64>();
+            if wanted(witnesses) == 0 {
+                continue;
+            }
+            let positions = if database == 0 { witnesses.len() as u64 } else { 0 };
+            let mut has = keys.estimate(database)?.saturating_sub(positions);
+            check_all(witnesses)?;
+            if has < wanted(witnesses) {
+                has = keys.count(database)?;
+                check_all(witnesses)?;
+            }
+            if let missing @ 1.. = wanted(witnesses).saturating_sub(has) {
+                return Err(record_gap(
+                    self.target,
+                    &format!("the target lacks {missing} keys of database {database}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases all times, and tells the clients to start if `verdict` agrees then.
+    fn release(
+        &self,
+        found: &[Standing],
+        verdict: impl FnOnce() -> Result<(), CliError>,
+    ) -> Result<u64, CliError> {
+        self.shown.enter(Phase::Releasing);
+        let with_fields =
+            found.iter().any(|it| it.position().is_none_or(|position| position.has_field_times));
+        let release = TimeRelease { holding: found[0].holding(), with_fields };
+        let failed =
+            |error| CliError::Part(format!("{error}; some keys do not expire yet: repeat the command"));
+        let seen = |keys| _ = self.shown.done.fetch_add(keys, Ordering::Relaxed);
+        let keys = &mut TargetKeys::connect(self.target).map_err(failed)?;
+        let mut count = release.pass(keys, seen).map_err(failed)?;
+        let verdict = verdict().and_then(|()| {
+            self.shown.say("left", "the target has left the source, and its clients can start")
+        });
+        // A client that has started too early may have renamed a key into the part that the scan had passed.
+        while let more @ 1.. = release.pass(keys, seen).map_err(failed)? {
+            count += more;
+        }
+        // The first connection may have been idle for long.
+        let target = &mut connect_in_order(self.target).map_err(failed)?;
+        for shard in (0..found.len()).rev() {
+            target.ask(&[b"EXPIRE", &key_of(shard), FINISHED_S]).map_err(failed)?;
+        }
+        verdict.map(|()| count)
+    }
+}
+
+pub(super) const SCRIPTS_STAY: &str = "loaded scripts are carried over only as far as the source replicates them, which ends with Redis 6.2: clients get \
+     NOSCRIPT, and must load them again";
+
+pub(super) fn nothing_to_finish() -> CliError {
+    CliError::NotDone("the target follows no source, so there is nothing to finish".into())
+}
+
+/// Ends the applying of changes, in every process.
+fn leave(target: &mut Session, found: &[Standing], was_quiet: bool) -> Result<(), CliError> {
+    let left = |standing: &Standing| match standing.clone() {
+        Standing::Following(mut position) => {
+            position.notes.iter_mut().for_each(|notes| notes.was_quiet = was_quiet);
+            Standing::Finished(position)
+        }
+        other => other,
+    };
+    store_all(target, &found.iter().map(left).collect::<Vec<_>>())
+}

@@ -1,0 +1,131 @@
+//! The beginning of an import: copies the snapshots of all shards into the empty target.
+//!
+//! Invariant: nothing is written until all snapshots are checked. The target counts as incomplete until it has them.
+
+use std::sync::Arc;
+use std::thread;
+
+use super::applying::Applying;
+use super::finish::SCRIPTS_STAY;
+use super::lineage::Lineage;
+use super::link::{Attached, Feed, Link};
+use super::position::{
+    Position, PositionNotes, Standing, connect_in_order, is_unfinished, key_of, must_begin_again, store_all,
+};
+use super::server::Session;
+use super::showing::{Phase, Shown};
+use super::snapshot::Snapshot;
+use super::users::announce_users;
+use crate::backup::FileDraft;
+use crate::cli::backup::omissions::Omissions;
+use crate::cli::output::{CliError, note};
+use crate::cli::target::Target;
+
+/// Below this backlog, a source under load forgets its changes within a second.
+const BACKLOG_BYTES_LOW: u64 = 64 << 20;
+
+pub(super) struct FirstCopy<'a> {
+    pub(super) applying: &'a Applying,
+    pub(super) target: &'a Target,
+    pub(super) shown: &'a Shown,
+}
+
+impl FirstCopy<'_> {
+    /// Refuses a target that would not end up with the keys of the source.
+    fn check_target(&self, target: &mut Session) -> Result<(), CliError> {
+        if target.info("memory")?.get("maxmemory_policy") != Some("noeviction") {
+            let why =
+                "it evicts keys, which a copy must not: set maxmemory-policy to noeviction until the end";
+            return Err(target.failure(&why));
+        }
+        self.applying.target.shards()?.iter().try_for_each(|shard| shard.connect()?.check_is_empty(true))
+    }
+
+    /// Receives the snapshot of a shard, and begins to read its stream.
+    fn receive(&self, shard: usize) -> Result<(Snapshot, Position, Feed), CliError> {
+        let (shards, source) = (&self.applying.shards, &self.applying.shards.get(shard));
+        let mut session = source.connect()?;
+        let backlog = session.setting("repl-backlog-size").and_then(|digits| digits.parse().ok());
+        if backlog.is_some_and(|bytes: u64| bytes < BACKLOG_BYTES_LOW) {
+            note(&format!(
+                "{}: with so small a repl-backlog-size, a broken link may mean beginning again",
+                source.name
+            ));
+        }
+        if shard == 0 && Lineage::ask(&mut session).is_ok_and(|it| it.scripts() > 0) {
+            note(SCRIPTS_STAY);
+        }
+        let mut link = match Link::attach(source, None)? {
+            Attached::Begins(link) => link,
+            Attached::Continues(_) => return Err(session.failure(&"it sends no snapshot")),
+            Attached::Refuses(why) => {
+                let advice = "the source must be a Redis or Valkey that allows PSYNC and REPLCONF";
+                return Err(session.failure(&format_args!("{why}; {advice}")));
+            }
+        };
+        let directory = std::env::temp_dir();
+        let mut receive = || {
+            let file = FileDraft::create(&directory)?.file()?;
+            link.receive_snapshot(file.try_clone()?, &self.shown.done).map(|()| file)
+        };
+        let failed =
+            |error| format!("cannot receive its snapshot into {} (TMPDIR): {error}", directory.display());
+        let file = receive().map_err(|error| session.failure(&failed(error)))?;
+        let snapshot = Snapshot(file);
+        link.start.database = snapshot.stream_database()?;
+        let (source, slots) = (shards.named.name.clone(), shards.digest());
+        link.start.notes = Some(PositionNotes { source, slots, ..PositionNotes::default() });
+        Ok((snapshot, link.start.clone(), link.read_ahead(Arc::clone(&self.shown.reached[shard]))?))
+    }
+
+    /// Returns the streams that follow the snapshots.
+    pub(super) fn run(&self, target: &mut Session) -> Result<Vec<Feed>, CliError> {
+        let Applying { shards, target: server, room, skips_other } = self.applying;
+        self.check_target(target)?;
+        announce_users(&shards.get(0));
+        let mut received = thread::scope(|scope| {
+            let threads: Vec<_> =
+                (0..shards.count()).map(|it| scope.spawn(move || self.receive(it))).collect();
+            threads.into_iter().map(|it| it.join().expect("it does not panic")).collect::<Result<Vec<_>, _>>()
+        })?;
+        self.shown.enter(Phase::Checking);
+        let (mut omissions, mut keys) = (Omissions::default(), 0);
+        for (snapshot, start, _) in &mut received {
+            let found = snapshot.check(room, &mut omissions, &self.shown.done)?;
+            start.has_field_times = found.has_field_times;
+            start.notes.iter_mut().for_each(|notes| notes.has_skipped = *skips_other || found.has_positions);
+            keys += found.keys;
+        }
+        let lines = omissions.lines("cannot be carried over");
+        if !omissions.is_empty() && !skips_other {
+            return Err(CliError::NotDone(format!(
+                "nothing was written; --skip-other leaves these out:{lines}"
+            )));
+        }
+        lines.lines().skip(1).for_each(note);
+        // The first connection has been idle for long.
+        let target = &mut connect_in_order(server)?;
+        let incomplete = Standing::Lost("the first copy of the keys has not ended".into()).to_string();
+        if target.ask(&[b"SET", &key_of(0), incomplete.as_bytes(), b"NX"])?.bytes() != b"OK" {
+            return Err(target.failure(&"another import has begun meanwhile"));
+        }
+        self.shown.enter(Phase::Loading { keys });
+        for (snapshot, ..) in &received {
+            let refused = snapshot.load(self.target, &self.shown.done).map_err(must_begin_again)?;
+            if !refused.is_empty() && !skips_other {
+                return Err(must_begin_again(format_args!(
+                    "the target has refused some{}",
+                    refused.lines("missing")
+                )));
+            }
+            refused.lines("missing").lines().skip(1).for_each(note);
+        }
+        let target = &mut connect_in_order(server).map_err(must_begin_again)?;
+        if !is_unfinished(target).map_err(must_begin_again)? {
+            return Err(must_begin_again("the target was emptied or finished meanwhile"));
+        }
+        let all: Vec<_> = received.iter().map(|(_, start, _)| Standing::Following(start.clone())).collect();
+        store_all(target, &all).map_err(must_begin_again)?;
+        Ok(received.into_iter().map(|(.., feed)| feed).collect())
+    }
+}

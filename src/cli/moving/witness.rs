@@ -1,0 +1,132 @@
+//! Watches a shard of the source at the switch, to show that nobody writes to it any more.
+//!
+//! Invariant: it reads the stream on a link of its own, so it sees every change, whichever process applies them. An
+//! expiry looks like a client's removal there, so removals pass only as far as the source has counted expiries.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::changes::Change;
+use super::lineage::{Lineage, other_history};
+use super::link::{Attached, Feed, Link};
+use super::position::Position;
+use super::server::{Server, Session};
+use crate::cli::output::{CliError, note};
+
+/// A primary pings its replicas every ten seconds by default.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Maximum length of a chain of replicas.
+const REPLICAS_MAX: usize = 4;
+
+pub(super) struct SwitchWitness {
+    name: String,
+    session: Session,
+    feed: Feed,
+    /// What the source has said at the beginning, and at the last check.
+    pub(super) first: Lineage,
+    pub(super) last: Lineage,
+    /// Up to where the stream was read.
+    offset: u64,
+    /// Whether the removals before the beginning may have been expiries.
+    was_quiet: bool,
+    keys_removed: u64,
+    fields_removed: u64,
+    pub(super) has_seen_write: bool,
+}
+
+impl SwitchWitness {
+    /// Watches from now on, or from the position at which the target has left. A replica may be behind, so its primary
+    /// is watched if that lets this user in.
+    pub(super) fn begin(source: &Server, from: Option<&Position>) -> Result<Self, CliError> {
+        let mut witness = Self::attach(source, from)?;
+        for _ in 0..REPLICAS_MAX {
+            let Some((host, port)) = witness.first.primary() else { break };
+            match source.beside(host, port).and_then(|primary| Self::attach(&primary, from)) {
+                Ok(primary) if primary.first.id == witness.first.id => witness = primary,
+                _ => break,
+            }
+        }
+        if witness.first.primary().is_some() {
+            note(&format!(
+                "{} is a replica whose primary cannot be asked: waiting for its next ping",
+                witness.name
+            ));
+            witness.read_until(witness.first.offset + 1)?;
+        }
+        Ok(witness)
+    }
+
+    fn attach(source: &Server, from: Option<&Position>) -> Result<Self, CliError> {
+        let mut session = source.connect()?;
+        let (first, last) = (Lineage::ask(&mut session)?, Lineage::ask(&mut session)?);
+        let present = Position { id: first.id.clone(), offset: first.offset, ..Position::default() };
+        let from = from.unwrap_or(&present);
+        if !first.continues(from) {
+            return Err(CliError::NotDone(other_history(&source.name)));
+        }
+        let feed = match first.remembers(from).then(|| Link::attach(source, Some(from))).transpose()? {
+            Some(Attached::Continues(link)) => link.read_ahead(Arc::default())?,
+            Some(Attached::Refuses(why)) => return Err(session.failure(&why)),
+            Some(Attached::Begins(_)) | None => {
+                return Err(session.failure(&"it has forgotten its last changes"));
+            }
+        };
+        let (name, offset) = (source.name.clone(), from.offset);
+        let was_quiet = from.notes.as_ref().is_none_or(|notes| notes.was_quiet);
+        Ok(Self {
+            name,
+            session,
+            feed,
+            first,
+            last,
+            offset,
+            was_quiet,
+            keys_removed: 0,
+            fields_removed: 0,
+            has_seen_write: false,
+        })
+    }
+
+    fn written(&mut self, what: &str) -> CliError {
+        self.has_seen_write = true;
+        CliError::NotDone(format!("{} is still being written ({what})", self.name))
+    }
+
+    fn read_until(&mut self, offset: u64) -> Result<(), CliError> {
+        while self.offset < offset {
+            let unit = self.feed.next(SILENCE_MAX).map_err(|error| self.session.failure(&error))?;
+            let unit = unit.ok_or_else(|| self.session.failure(&"its stream is silent"))?;
+            self.offset = unit.end.offset;
+            for change @ Change { words, .. } in &unit.changes {
+                match &words[0][..] {
+                    b"DEL" | b"UNLINK" | b"HDEL" if self.offset <= self.first.offset && self.was_quiet => {}
+                    b"DEL" | b"UNLINK" => self.keys_removed += words.len() as u64 - 1,
+                    b"HDEL" => self.fields_removed += words.len().saturating_sub(2) as u64,
+                    // Readers cause these.
+                    b"PFCOUNT" | b"SCRIPT" => {}
+                    _ => return Err(self.written(&change.to_string())),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless it is the same server in the same role, and has changed only by expiries since the beginning.
+    pub(super) fn check(&mut self) -> Result<(), CliError> {
+        self.last = Lineage::ask(&mut self.session)?;
+        if (&self.last.id, self.last.primary()) != (&self.first.id, self.first.primary()) {
+            return Err(self.session.failure(&"it has failed over meanwhile"));
+        }
+        self.read_until(self.last.offset)?;
+        let ((keys, fields), (keys_before, fields_before)) = (self.last.expired(), self.first.expired());
+        // A hash is removed with its last field. A replica counts no expiries.
+        let are_expiries = self.fields_removed + fields_before <= fields
+            && self.keys_removed + keys_before <= keys + self.fields_removed;
+        if are_expiries || self.first.primary().is_some() {
+            Ok(())
+        } else {
+            Err(self.written("keys or fields are removed or evicted"))
+        }
+    }
+}
