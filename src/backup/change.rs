@@ -61,7 +61,7 @@ pub enum Torn {
     #[error("the nodes run an earlier release")]
     EarlierRelease,
     /// The user may not send it.
-    #[error("that needs +capture, and the right to read all keys")]
+    #[error("that needs +capture, and the right to read all keys with SCAN, GET and DUMP")]
     NotPermitted,
     /// These nodes of a ring cannot be asked for their changes.
     #[error("{} cannot be reached at their --advertise, which with TLS must name that port", .0.join(", "))]
@@ -95,7 +95,8 @@ pub enum BackupError {
     /// The last changes of a ring could not be read while its writes were held.
     #[error(
         "the cluster changes too fast to read its last changes while writes are held for 200 ms: try again when it is \
-         quieter, or give --allow-torn for a backup that is not the state of one moment"
+         quieter, or give --allow-torn for a backup that is not the state of one moment. A user without \
+         +capture|hold holds no writes"
     )]
     TooFast,
     /// Whoever gets the keys has refused one.

@@ -83,10 +83,13 @@ struct Job {
     torn: Option<Torn>,
     /// Whether the user may not read the libraries of functions.
     lacks_libraries: bool,
+    /// The same for the loaded scripts.
+    lacks_scripts: bool,
     progress: Progress,
 }
 
 const NO_LIBRARIES: &str = "\nlibraries of functions were not saved: that needs +function|dump";
+const NO_SCRIPTS: &str = "\nloaded scripts were not saved: that needs +script|show";
 
 impl Job {
     /// Fixes the moment, and completes the description. Temporary files lie in `scratch`.
@@ -167,10 +170,10 @@ impl Backup {
             CliError::NotDone(format!("the backup is not complete{left}: {error}{advice}"))
         })?;
         let (mut remarks, misses_moment) = (job.remark_on_moment(), job.misses_moment());
-        let Job { description, rescued, progress, lacks_libraries, .. } = job;
+        let Job { description, rescued, progress, lacks_libraries, lacks_scripts, .. } = job;
         drop(progress);
         remarks.extend(rescued.map(|rescued| survivors::remarks(&rescued, &description.nodes)));
-        self.report(&destination, copied, (&description, lacks_libraries), &remarks)?;
+        self.report(&destination, copied, (&description, lacks_libraries, lacks_scripts), &remarks)?;
         if let (Some(keep), Destination::New(path)) = (self.keep, &destination) {
             rotation::remove_old(path, keep, self.allow_smaller)?;
         }
@@ -206,18 +209,19 @@ impl Backup {
             settings: settings::read(&self.target, cluster.as_ref()),
         };
         let mut progress = Progress::until_signal(self.target.json)?;
-        let mut rescued = None;
+        let (mut rescued, mut lacks_scripts) = (None, false);
         if let Some(cluster) = cluster.as_ref().filter(|_| self.accept_loss) {
             let (merged, names) = survivors::read_nodes(cluster, &self.target, &mut progress)?;
             (description.nodes, description.missing_permille) = (names, merged.missing_permille);
             description.scripts.clone_from(&merged.scripts);
             rescued = Some(merged);
         } else {
-            description.scripts = read_scripts(&client, cluster.as_ref());
+            let scripts = read_scripts(&client, cluster.as_ref());
+            (lacks_scripts, description.scripts) = (scripts.is_none(), scripts.unwrap_or_default());
         }
         let (named, torn) =
             (self.target.addresses()?.first().copied(), self.allow_torn.then_some(Torn::Allowed));
-        Ok(Job { client, named, description, rescued, torn, lacks_libraries: false, progress })
+        Ok(Job { client, named, description, rescued, torn, lacks_libraries: false, lacks_scripts, progress })
     }
 
     fn write(&self, job: &mut Job, destination: &Destination) -> Result<Copied, BackupError> {
@@ -245,7 +249,7 @@ impl Backup {
         &self,
         destination: &Destination,
         Copied { keys, bytes, written_bytes }: Copied,
-        (description, lacks_libraries): (&BackupDescription, bool),
+        (description, lacks_libraries, lacks_scripts): (&BackupDescription, bool, bool),
         remarks: &str,
     ) -> Result<(), CliError> {
         let file = if let Destination::New(path) = destination { path } else { &self.file }.to_string_lossy();
@@ -259,6 +263,7 @@ impl Backup {
             "users": users,
             "libraries": libraries,
             "scripts": description.scripts.len(),
+            "lacks_scripts": lacks_scripts,
             "settings": description.settings,
             "made_at": description.made_at,
             "moment": description.moment,
@@ -274,6 +279,7 @@ impl Backup {
             Some(count) => format!("\n{count} libraries of functions"),
         };
         let scripts = match description.scripts.len() {
+            _ if lacks_scripts => NO_SCRIPTS.into(),
             0 => String::new(),
             count => format!("\n{count} loaded scripts"),
         };

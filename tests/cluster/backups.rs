@@ -2,6 +2,7 @@
 
 mod locks;
 mod moments;
+mod rights;
 mod survivors;
 mod undo;
 

@@ -36,7 +36,12 @@ impl AllowedDatabases {
         self.0.as_ref().is_none_or(|numbers| (0..DATABASES).all(|number| numbers.contains(&number.into())))
     }
 
-    fn has(&self, space: Space) -> bool {
+    /// Whether a rule names them.
+    pub(super) const fn are_named(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(super) fn has(&self, space: Space) -> bool {
         self.0.as_ref().is_none_or(|numbers| space.is_database() && numbers.contains(&space.number().into()))
     }
 

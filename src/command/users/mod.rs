@@ -6,6 +6,7 @@
 
 pub(crate) mod actions;
 pub(crate) mod categories;
+mod copies;
 pub(crate) mod databases;
 pub(crate) mod error;
 mod foreign;
@@ -16,7 +17,7 @@ use crate::command::budget::Budget;
 use crate::command::error::{CommandError, WrongWord};
 use crate::command::level::Leveled;
 use crate::command::role::ChannelUse;
-use crate::command::spec::{CommandId, KeyAccess, Subject, entry, named};
+use crate::command::spec::{CommandId, KeyAccess, NodeCommand, Subject, entry, named};
 use crate::command::users::databases::NeededDatabases;
 use crate::command::users::error::{Forbidden, RuleError, UserError};
 use crate::command::users::password::{PasswordHash, Salt};
@@ -285,7 +286,11 @@ impl User {
         };
         let needs =
             Needs { databases: NeededDatabases::of(spec, arguments, space), channels, ..Needs::NOTHING };
-        self.check_keys(command, arguments.get(1), &spec.accessed_keys(arguments), needs, level, budget)
+        self.check_keys(command, arguments.get(1), &spec.accessed_keys(arguments), needs, level, budget)?;
+        match spec.subject {
+            Subject::Node(NodeCommand::Capture) => self.check_capture(arguments.get(1).unwrap_or_default()),
+            _ => Ok(()),
+        }
     }
 
     /// Whether one selector allows both a command without channels, and reading every key.

@@ -18,6 +18,7 @@ use crate::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
 use crate::config::work::STEPS_PER_PATTERN;
 use crate::message::peer::Subscription;
 use crate::protocol::resp::request::Arguments;
+use crate::space::Space;
 
 /// A pattern of keys, and what may be done with their values; or a pattern of channels.
 #[derive(Clone, Debug)]
@@ -111,7 +112,35 @@ impl Selector {
 
     /// Whether GET is allowed for every key of every database.
     pub(crate) fn reads_all_keys(&self) -> bool {
-        self.allowed.has(Action::of(named("get"))) && self.databases.are_all() && self.has_all_keys_to_read()
+        self.allowed.has(Action::of(named("get"))) && self.covers_all_keys()
+    }
+
+    /// Whether its commands may read every key of every database.
+    pub(super) fn covers_all_keys(&self) -> bool {
+        self.databases.are_all() && self.has_all_keys_to_read()
+    }
+
+    /// Whether this `command` or `command|subcommand` is allowed, with any first argument.
+    pub(crate) fn allows(&self, name: &str) -> bool {
+        Action::named(name.as_bytes()).is_some_and(|action| self.allowed.has(action))
+    }
+
+    /// Whether this is one of its rules about commands, and no later rule has undone it.
+    pub(super) fn has_rule(&self, rule: &str) -> bool {
+        let is_in_force = |action| self.allowed.has(action) == rule.starts_with('+');
+        self.command_rules.iter().any(|it| **it == *rule)
+            && Action::named(&rule.as_bytes()[1..]).is_none_or(is_in_force)
+    }
+
+    /// Whether SELECT of this database is allowed, or a rule names the database.
+    pub(super) fn selects(&self, space: Space) -> bool {
+        let select = const { named("select") };
+        let is_its_number =
+            |(of, number): &(_, Box<str>)| *of == select && number.parse() == Ok(space.number());
+        self.databases.has(space)
+            && (self.allowed.has(Action::of(select))
+                || self.databases.are_named()
+                || self.first_arguments.iter().any(is_its_number))
     }
 
     fn has_all_keys_to_read(&self) -> bool {

@@ -10,15 +10,13 @@ use bytes::Bytes;
 use crate::command::error::capitals;
 use crate::command::parse::integer;
 use crate::command::saving_error::SavingError;
-use crate::command::users::User;
-use crate::command::users::error::{Forbidden, UserError};
 use crate::command::{CommandError, Reply};
 use crate::config::capture::{HOLD, PAGE_BYTES, REPLY_BYTES_MAX};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
+use crate::server::admin::copy_rights::check_page;
 use crate::server::execute::context::Context;
 use crate::server::execute::query::Query;
-use crate::server::session::Session;
 use crate::server::session::capturing::Capturing;
 use crate::server::shared::client_pause::Paused;
 use crate::space::Space;
@@ -56,17 +54,8 @@ pub(crate) fn capture_needs_primary(arguments: &Arguments<'_>) -> bool {
     matches!(verb(arguments), Some(Verb::Begin | Verb::Follow | Verb::Mark | Verb::Scripts))
 }
 
-/// Refuses a user that may not read all keys.
-pub(super) fn check_reads_all(session: &Session) -> Result<(), CommandError> {
-    match session.restricted_user().is_none_or(User::reads_all_keys) {
-        true => Ok(()),
-        false => Err(CommandError::User(UserError::Forbidden(Forbidden::Key(b"*".into())))),
-    }
-}
-
 pub(super) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let verb = verb(arguments).ok_or(CommandError::Syntax)?;
-    check_reads_all(context.session)?;
     let shared = &*context.engine.shared;
     match verb {
         Verb::Begin | Verb::Follow if shared.ring().is_some() => begin(context, CaptureKind::Names, None),
@@ -146,6 +135,7 @@ fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
         (page, *is_read) =
             store.captured_page(capture, PAGE_BYTES).map_err(|_| SavingError::CaptureOverrun)?;
         unsent.extend(page.into_parts());
+        check_page(context.session, unsent.make_contiguous())?;
     }
     let (mut parts, mut bytes) = (Vec::new(), 0);
     while let Some(first) = unsent.front_mut().filter(|_| bytes < REPLY_BYTES_MAX) {

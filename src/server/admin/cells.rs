@@ -9,7 +9,7 @@ use crate::message::topology::{Topology, UserTable};
 use crate::protocol::record::Record;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
-use crate::server::admin::capture::check_reads_all;
+use crate::server::admin::copy_rights::check_reads_all;
 use crate::server::execute::context::Context;
 use crate::store::Records;
 use crate::types::Token;

@@ -10,6 +10,7 @@ mod clients;
 mod cluster;
 mod command_docs;
 mod config;
+mod copy_rights;
 mod documentation;
 pub(crate) mod in_script;
 pub(crate) mod info;

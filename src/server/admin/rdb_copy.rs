@@ -10,7 +10,7 @@ use crate::command::rdb::{RdbFile, RdbFormat};
 use crate::command::saving_error::SavingError;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
-use crate::server::admin::capture::check_reads_all;
+use crate::server::admin::copy_rights::check_reads_all;
 use crate::server::execute::context::Context;
 use crate::server::execute::pause::Pause;
 use crate::server::execute::rdb_copy::RdbCopy;
