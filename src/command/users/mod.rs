@@ -454,7 +454,9 @@ fn of_request(user: &User, envelope: &Envelope<'_>, level: Level, budget: &mut B
         _ => NeededDatabases::Some { selected, named: None },
     };
     let (keys, needs) = (name.map(|name| (access, name)).into_iter(), Needs { databases, ..Needs::NOTHING });
-    user.check_keys(command, None, &keys, needs, envelope.level.unwrap_or(level), budget).err()
+    let checked = user.check_keys(command, None, &keys, needs, envelope.level.unwrap_or(level), budget);
+    // A scan needs no SELECT, because every backup scans all databases, also the empty ones.
+    checked.and_then(|()| selected.map_or(Ok(()), |space| user.check_selects(space))).err()
 }
 
 /// The access that a native write needs. If a condition does not hold, the error contains the present version.

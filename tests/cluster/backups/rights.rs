@@ -84,3 +84,16 @@ fn a_capture_has_no_key_of_a_database_that_its_user_cannot_select() {
     converse(&mut Client::connect(node.address), &[("SELECT 2", "+OK"), ("SET c v", "+OK")]);
     assert_says(&as_user(&node, &["backup", &scratch.path("three")]), 1, "'select'");
 }
+
+#[test]
+fn a_native_request_uses_no_key_of_a_database_that_its_user_cannot_select() {
+    let (node, scratch) = (Process::start(&[]), Scratch::new());
+    converse(&mut Client::connect(node.address), &[("SELECT 2", "+OK"), ("SET c hidden", "+OK")]);
+    for rules in ["+select", "+select|2", "db=2"] {
+        user(&node, &format!("~* +@all -select {rules}"));
+        assert_says(&as_user(&node, &["get", "c", "-n", "2"]), 0, "hidden");
+    }
+    user(&node, "~* +@all -select +select|1");
+    assert_says(&as_user(&node, &["get", "c", "-n", "2"]), 1, "'select'");
+    assert_says(&as_user(&node, &["backup", &scratch.path("torn"), "--allow-torn"]), 1, "'select'");
+}
