@@ -39,7 +39,7 @@ use crate::message::settings::row::{SettingRow, Unit};
 use crate::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
 use crate::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
 use crate::server::machine::memory;
-use crate::tls::Identity;
+use crate::tls::{ClientCertificates, Identity};
 use crate::types::WORKERS_MAX;
 
 pub use error::OptionsError;
@@ -158,6 +158,11 @@ pub struct Options {
     /// nodes only.
     #[arg(long, value_name = "FILE")]
     tls_client_ca: Option<PathBuf>,
+
+    /// Whether clients with TLS need a certificate beside their password: yes, optional or no, as in Redis. With user,
+    /// a certificate is optional and logs in the user that it names [default: user].
+    #[arg(long, value_name = "MODE", value_parser = ClientCertificates::named)]
+    tls_auth_clients: Option<ClientCertificates>,
 
     /// Name of this node in its cluster. Without it, the node is standalone. The first node creates a new cluster.
     #[arg(long, value_name = "NAME")]

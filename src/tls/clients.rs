@@ -17,27 +17,63 @@ use super::identity::server;
 use super::tickets::Tickets;
 use super::{IdentityError, cheap_cryptography, cryptography};
 
+/// What the certificates of clients mean. All but the first are as in Redis.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ClientCertificates {
+    /// A certificate is optional, and logs in the user that it names.
+    LogIn,
+    Unasked,
+    Optional,
+    Required,
+}
+
+impl ClientCertificates {
+    /// The meaning of a value of `--tls-auth-clients`.
+    pub(crate) fn named(name: &str) -> Result<Self, &'static str> {
+        match &name.trim().to_ascii_lowercase()[..] {
+            "user" => Ok(Self::LogIn),
+            "no" => Ok(Self::Unasked),
+            "optional" => Ok(Self::Optional),
+            "yes" => Ok(Self::Required),
+            _ => Err("expected user, yes, optional or no"),
+        }
+    }
+}
+
 /// What all sessions with clients have in common, until the identity is renewed.
 #[derive(Clone)]
 pub(super) struct ClientSessions {
     /// The settings that suit every client: all groups, and no tickets.
     pub(super) general: Arc<ServerConfig>,
+    pub(super) authorities: Arc<RootCertStore>,
+    pub(super) certificates: ClientCertificates,
     cheap: Arc<CryptoProvider>,
     verifier: Arc<dyn ClientCertVerifier>,
     ticket_keys: Arc<dyn ProducesTickets>,
 }
 
 impl ClientSessions {
-    /// Accepts clients without a certificate, and those with one of these authorities.
+    /// Accepts the certificates of these authorities.
     pub(super) fn new(
         chain: &[CertificateDer<'static>],
         key: &PrivateKeyDer<'static>,
         authorities: Arc<RootCertStore>,
+        certificates: ClientCertificates,
     ) -> Result<Self, IdentityError> {
-        let verifier = WebPkiClientVerifier::builder_with_provider(authorities, Arc::new(cryptography()));
-        let verifier = verifier.allow_unauthenticated().build().map_err(|_| IdentityError::NoAuthority)?;
+        let builder =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities), Arc::new(cryptography()));
+        let verifier = match certificates {
+            ClientCertificates::Unasked => Ok(WebPkiClientVerifier::no_client_auth()),
+            ClientCertificates::Required => builder.build(),
+            ClientCertificates::LogIn | ClientCertificates::Optional => {
+                builder.allow_unauthenticated().build()
+            }
+        };
+        let verifier = verifier.map_err(|_| IdentityError::NoAuthority)?;
         Ok(Self {
             general: server(chain, key, Arc::clone(&verifier))?,
+            authorities,
+            certificates,
             cheap: Arc::new(cheap_cryptography()),
             verifier,
             ticket_keys: Ticketer::new().map_err(IdentityError::Unusable)?,
@@ -50,7 +86,7 @@ impl ClientSessions {
         hello: &[u8],
         expires_at_s: Option<i64>,
     ) -> Result<ServerConfig, Error> {
-        let Self { general, cheap, verifier, ticket_keys } = self.clone();
+        let Self { general, cheap, verifier, ticket_keys, .. } = self.clone();
         let is_cheap = offers_group_of(&cheap, hello) == Some(true);
         let provider = if is_cheap { cheap } else { Arc::clone(general.crypto_provider()) };
         let now = general.time_provider.current_time().ok_or(Error::FailedToGetCurrentTime)?;

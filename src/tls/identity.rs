@@ -12,8 +12,8 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, Error, ServerConfig, ServerConnection};
 
 use super::authority::{Authority, Secret};
-use super::certificate::{Fields, dns_names};
-use super::clients::ClientSessions;
+use super::certificate::{Fields, client_names, dns_names};
+use super::clients::{ClientCertificates, ClientSessions};
 use super::expiry::first_expiry_s;
 use super::{
     CertificateVerifier, IdentityError, any_name, certificates_in, chain_and_key, cheap_cryptography,
@@ -100,8 +100,25 @@ impl Identity {
         let authorities = certificates_in(authorities).map_err(|_| IdentityError::NoAuthority)?;
         let client_issuers = authorities.iter().map(|authority| Fields::of(authority).subject).collect();
         let own = self.credentials();
-        let serves = ClientSessions::new(&own.chain, &own.key, trusted(authorities)?)?;
+        let serves =
+            ClientSessions::new(&own.chain, &own.key, trusted(authorities)?, own.serves.certificates)?;
         Ok(Self::new(Credentials { serves, client_issuers, ..Credentials::clone(&own) }))
+    }
+
+    /// The same identity, for which the certificates of clients have this meaning.
+    pub(crate) fn with_client_certificates(
+        &self,
+        meaning: ClientCertificates,
+    ) -> Result<Self, IdentityError> {
+        let own = self.credentials();
+        let serves = ClientSessions::new(&own.chain, &own.key, Arc::clone(&own.serves.authorities), meaning)?;
+        Ok(Self::new(Credentials { serves, ..Credentials::clone(&own) }))
+    }
+
+    /// The names of the users as whom a client's verified chain may log in, the most specific first.
+    pub(crate) fn client_names(&self, certificates: &[CertificateDer<'_>]) -> Vec<String> {
+        let logs_in = self.credentials().serves.certificates == ClientCertificates::LogIn;
+        if logs_in { client_names(certificates) } else { Vec::new() }
     }
 
     /// An identity from a shared secret. Nodes that use one of the `others` are trusted too.
@@ -223,7 +240,7 @@ impl Credentials {
         let provider = Arc::new(cheap_cryptography());
         let expires_at_s = is_named.then(|| first_expiry_s(&chain, &authorities)).flatten();
         let trusted = trusted(authorities)?;
-        let serves = ClientSessions::new(&chain, &key, Arc::clone(&trusted))?;
+        let serves = ClientSessions::new(&chain, &key, Arc::clone(&trusted), ClientCertificates::LogIn)?;
         let nodes = Arc::new(CertificateVerifier::new(trusted, None, &provider));
         let accepts = server(&chain, &key, Arc::clone(&nodes) as Arc<dyn ClientCertVerifier>)?;
         let mut connects = ClientConfig::builder_with_provider(provider)

@@ -24,7 +24,7 @@ use std::fmt;
 use std::sync::Arc;
 
 #[cfg(feature = "node")]
-pub(crate) use certificate::client_names;
+pub(crate) use clients::ClientCertificates;
 #[cfg(feature = "node")]
 pub(crate) use identity::CurrentIdentity;
 #[cfg(feature = "node")]

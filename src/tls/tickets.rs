@@ -77,6 +77,10 @@ impl ProducesTickets for Tickets {
 }
 
 impl ClientCertVerifier for Tickets {
+    fn offer_client_auth(&self) -> bool {
+        self.verifier.offer_client_auth()
+    }
+
     fn client_auth_mandatory(&self) -> bool {
         self.verifier.client_auth_mandatory()
     }

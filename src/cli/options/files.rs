@@ -73,6 +73,12 @@ impl Options {
         let Self { cluster_secret_file, tls_cert, tls_key, tls_ca, .. } = self;
         let own =
             identity(cluster_secret_file.as_deref(), [tls_cert, tls_key, tls_ca].map(Option::as_deref))?;
+        let own = match (own, self.tls_auth_clients.zip(tls_ca.as_ref())) {
+            (Some(own), Some((meaning, path))) => {
+                Some(own.with_client_certificates(meaning).map_err(|it| unusable("--tls-ca", path, &it))?)
+            }
+            (own, _) => own,
+        };
         let Some(path) = &self.tls_client_ca else { return Ok(own) };
         let own = own.filter(|_| tls_cert.is_some()).ok_or(OptionsError::NeedsCertificate(CLIENT_CA))?;
         let authorities = read_file(CLIENT_CA, path)?;

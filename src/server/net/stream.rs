@@ -12,7 +12,7 @@ use crate::server::machine::sockets::{BlockingStream, TcpStream, receive_into};
 use crate::server::net::tap::Tap;
 pub(crate) use crate::server::net::tls::explain;
 use crate::server::net::tls::{Tls, explained};
-use crate::tls::{Identity, Principal, client_names};
+use crate::tls::{Identity, Principal};
 
 /// A non-blocking socket, and its TLS session if it has one.
 pub(crate) struct Stream {
@@ -135,9 +135,9 @@ impl Stream {
         self.tls().is_some_and(|tls| !tls.certificates().is_empty())
     }
 
-    /// The names in the client's certificate, the most specific first.
+    /// The names in the client's certificate, the most specific first; none if certificates log nobody in.
     pub(crate) fn client_names(&self) -> Vec<String> {
-        self.tls().map_or_else(Vec::new, |tls| client_names(tls.certificates()))
+        self.tls().map_or_else(Vec::new, Tls::client_names)
     }
 
     /// The authenticated identity of the other end. Valid once data was received.

@@ -111,6 +111,10 @@ impl Tls {
         Ok(tls)
     }
 
+    pub(super) fn client_names(&self) -> Vec<String> {
+        self.identity.client_names(self.certificates())
+    }
+
     pub(super) fn is_handshaking(&self) -> bool {
         match &self.session {
             Session::Client(session) => session.is_handshaking(),
