@@ -12,6 +12,7 @@
 
 mod collections;
 mod commands;
+mod converted;
 mod derived;
 mod descriptions;
 mod dialogues;

@@ -159,7 +159,7 @@ impl User {
     }
 
     /// For the default user, to have no password stands for `nopass`, as it does in the files of earlier releases.
-    fn has_nopass(&self) -> bool {
+    pub(crate) fn has_nopass(&self) -> bool {
         self.needs_no_password || &*self.name == DEFAULT_USER && self.passwords.is_empty()
     }
 
@@ -465,7 +465,7 @@ const fn access_of_write(condition: Condition) -> KeyAccess {
 }
 
 /// Joins the rules between parentheses to one each.
-fn join_selectors(rules: &[String]) -> Result<Vec<String>, CommandError> {
+pub(crate) fn join_selectors(rules: &[String]) -> Result<Vec<String>, CommandError> {
     let mut joined: Vec<String> = Vec::new();
     let mut open = None;
     for rule in rules {

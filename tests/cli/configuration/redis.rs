@@ -72,6 +72,79 @@ fn a_line_that_is_wrong_or_not_carried_over_is_named() {
 }
 
 #[test]
+fn a_node_listens_no_further_than_redis_served() {
+    let directory = directory("from-redis-addresses");
+    for (lines, wanted, listen, guard) in [
+        ("", 0, "127.0.0.1:6379", ""),
+        ("protected-mode no", 0, "0.0.0.0:6379", "insecure"),
+        ("protected-mode no\nuser default off\nuser a on >p +acl", 0, "0.0.0.0:6379", "password-file"),
+        ("user default off nopass\nuser a on >p +acl", 0, "127.0.0.1:6379", "password-file"),
+        ("requirepass p\naclfile users.acl", 5, "127.0.0.1:6379", "password-file"),
+        ("bind 10.0.0.1", 5, "127.0.0.1:7400", "password-file"),
+        ("bind \"\"", 5, "127.0.0.1:7400", "password-file"),
+        ("bind 10.0.0.1 127.0.0.1", 0, "127.0.0.1:6379", ""),
+        ("bind 127.0.0.1 10.0.0.1\nrequirepass p", 5, "10.0.0.1:6379", "password-file"),
+        ("bind ::\nprotected-mode no", 5, "[::1]:6379", ""),
+        ("bind \"* ::*\"\nrequirepass p", 0, "[::]:6379", "password-file"),
+        ("unixsocket /s\nunixsocket \"\"", 0, "127.0.0.1:6379", ""),
+        ("unixsocket /s\nunixsocketperm 770", 0, "127.0.0.1:6379", "unix-listen unix-permissions"),
+        ("unixsocket /s\nunixsocketperm 770\nunixsocketgroup web", 5, "127.0.0.1:6379", "unix-listen"),
+    ] {
+        let (code, converted, _) = convert(&directory, lines.as_bytes(), &[]);
+        assert!(code == Some(wanted) && converted.contains(&format!("listen = \"{listen}\"")), "{converted}");
+        for option in ["insecure", "password-file", "unix-listen", "unix-permissions"] {
+            assert_eq!(converted.contains(&format!("\n{option} =")), guard.contains(option), "{converted}");
+        }
+    }
+}
+
+#[test]
+fn no_output_has_a_password_wherever_it_stands() {
+    let directory = directory("from-redis-passwords");
+    for (lines, wanted) in [
+        ("user a on sesame", 2),
+        ("user a on >open sesame", 2),
+        ("user a on #sesame", 2),
+        ("user a on (>sesame +get)", 2),
+        ("user a on (>sesame", 2),
+        ("user >sesame on", 2),
+        ("user a on >sesame\nuser a off", 2),
+        ("user a on >sesame\naclfile users.acl", 2),
+        ("requirepass open sesame", 2),
+        ("requirepass open\nsesame", 2),
+        ("requirepass open\nsesame now", 5),
+        ("requirepass \"open\\nsesame\"", 5),
+        ("user default on >open >sesame ~* +@all", 5),
+        ("masterauth sesame\ntls-key-file-pass sesame", 0),
+    ] {
+        for options in [&[][..], &["--json"]] {
+            let (code, converted, said) = convert(&directory, lines.as_bytes(), options);
+            assert!(code == Some(wanted) && !(converted + &said).contains("sesame"), "{lines}: {said}");
+        }
+    }
+}
+
+#[test]
+fn files_are_found_as_redis_finds_them_and_no_command_of_annulus_gets_around_a_ban() {
+    let directory = directory("from-redis-files");
+    std::fs::create_dir_all(directory.join("data/more")).expect("there is space");
+    for (name, text) in [
+        ("data/users.acl", "user inner on nopass ~* +@read -dump"),
+        ("data/more/a.conf", "port 1"),
+        ("data/more/b.conf", "port 2"),
+        ("data/more/.hidden.conf", "protected-mode no"),
+    ] {
+        std::fs::write(directory.join(name), text).expect("there is space");
+    }
+    let (_, converted, _) = convert(&directory, b"aclfile users.acl\ndir data\ninclude m*/*.conf", &[]);
+    for part in ["\"127.0.0.1:2\"", "SETUSER inner", "-dump -dumpblocks"] {
+        assert!(converted.contains(part), "no {part} in {converted}");
+    }
+    assert_eq!(convert(&directory, b"include data/*.conf", &[]).0, Some(0));
+    assert_eq!(convert(&directory, b"include /elsewhere/*.cnf", &[]).0, Some(2));
+}
+
+#[test]
 fn the_flags_and_the_files_of_redis_are_answered_with_what_to_do() {
     let directory = directory("habits-of-redis");
     ["redis.conf", "dump.rdb"].iter().for_each(|it| std::fs::write(directory.join(it), FILE).expect("space"));
