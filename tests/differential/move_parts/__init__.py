@@ -1,0 +1,1 @@
+"""The parts of the programs `moves` and `tool_memory`."""
