@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};
 
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::space::Space;
@@ -20,8 +21,15 @@ const NAME_BYTES_MAX: usize = 256;
 #[derive(Clone, Default, Debug)]
 struct Group {
     count: u64,
-    /// The first names, each with its database if it is that of a key.
-    names: Vec<(String, Option<u64>)>,
+    /// The first names.
+    names: Vec<Named>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct Named {
+    /// Only a key has one.
+    database: Option<u64>,
+    name: String,
 }
 
 /// What is left out, by reason.
@@ -34,9 +42,7 @@ impl Omissions {
         let group = self.0.entry(why.to_string()).or_default();
         group.count += 1;
         if group.names.len() < KEPT_MAX && (database.is_some() || !name.is_empty()) {
-            let cut = &name[..name.len().min(NAME_BYTES_MAX)];
-            let text = str::from_utf8(cut).map_or_else(|_| cut.escape_ascii().to_string(), str::to_owned);
-            group.names.push((if cut.len() < name.len() { text + "…" } else { text }, database));
+            group.names.push(Named { database, name: shown_name(name) });
         }
     }
 
@@ -66,13 +72,31 @@ impl Omissions {
 
     /// The same for programs.
     pub(crate) fn json(&self) -> Value {
-        let name = |(name, database): &(String, Option<u64>)| json!({ "name": name, "database": database });
-        let group = |(why, Group { count, names }): (&String, &Group)| {
-            let names: Value = names.iter().map(name).collect();
-            json!({ "reason": why, "count": count, "names": names })
-        };
-        self.0.iter().map(group).collect()
+        json!(self)
     }
+}
+
+impl Serialize for Omissions {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Listed<'o> {
+            count: u64,
+            names: &'o [Named],
+            reason: &'o str,
+        }
+        serializer.collect_seq(self.0.iter().map(|(reason, Group { count, names })| Listed {
+            count: *count,
+            names,
+            reason,
+        }))
+    }
+}
+
+/// A name as text of a bounded length.
+pub(crate) fn shown_name(name: &[u8]) -> String {
+    let cut = &name[..name.len().min(NAME_BYTES_MAX)];
+    let text = str::from_utf8(cut).map_or_else(|_| cut.escape_ascii().to_string(), str::to_owned);
+    if cut.len() < name.len() { text + "…" } else { text }
 }
 
 impl Display for Group {
@@ -81,7 +105,7 @@ impl Display for Group {
             return write!(out, "{}", self.count);
         }
         let printed = &self.names[..self.names.len().min(PRINTED_MAX)];
-        for (place, (name, database)) in printed.iter().enumerate() {
+        for (place, Named { name, database }) in printed.iter().enumerate() {
             write!(out, "{}{name:?}", if place == 0 { "" } else { ", " })?;
             if let Some(database @ 1..) = database {
                 write!(out, " of database {database}")?;
