@@ -26,6 +26,7 @@ mod servers;
 mod tree;
 mod users;
 mod valkey;
+mod verifying;
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -102,8 +102,13 @@ impl Server {
 
     /// Starts Annulus, with the limits that redis-server has.
     pub(crate) fn annulus() -> Self {
+        Self::annulus_with(&["--value-max", "512MiB"])
+    }
+
+    pub(crate) fn annulus_with(options: &[&str]) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_annulus"))
-            .args(["node", "--listen", "127.0.0.1:0", "--value-max", "512MiB", "--workers", "2"])
+            .args(["node", "--listen", "127.0.0.1:0", "--workers", "2"])
+            .args(options)
             .stdout(Stdio::piped())
             .spawn()
             .expect("annulus starts");

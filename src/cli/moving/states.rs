@@ -1,13 +1,10 @@
 //! Reads the states of keys from a server, in a form in which equal keys of any two servers are equal.
 //!
-//! Invariant: it uses the commands of clients, and no payload, so a fault in the reading of RDB files cannot hide. What
-//! servers keep differently is left out: the order of hashes and sets, the times of consumers, and the cached estimate
-//! of a HyperLogLog.
+//! Invariant: it uses the commands of clients, and no payload, so a fault in the reading of RDB files cannot hide. A
+//! key is present if the server serves it, whatever its expiry time. One [page](super::walk) is in memory at a time.
 
-use xxhash_rust::xxh3::Xxh3;
-
-use super::held::released;
 use super::server::{Server, Session};
+use super::walk::{Part, PartKind, TimeRules, Walk, number_in};
 use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
 use crate::client::CommandReply;
@@ -16,8 +13,11 @@ use crate::protocol::resp::slot::slot_of;
 /// Before version 7 a server tells only the time that a key has left, which gives its expiry time within so much.
 const INEXACT_MS: u64 = 2000;
 
-/// Number of the fields whose times are asked for in one command.
-const FIELDS_AT_ONCE: usize = 1000;
+/// The sockets have room for requests with so many bytes of names, even if the server waits until its replies are read.
+const NAME_BYTES_HIGH: usize = 32 << 10;
+
+/// Bounds the replies that are expected of one pipeline, and the names that walks keep.
+const PIPELINE_BYTES_HIGH: usize = 8 << 20;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum State {
@@ -29,17 +29,56 @@ pub(super) enum State {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Value {
-    value_type: String,
-    digest: u128,
-    expires_ms: Option<u64>,
+    pub(super) value_type: String,
+    pub(super) sums: Sums,
+    pub(super) expires_ms: Option<u64>,
     /// By how much that may be wrong.
     doubt_ms: u64,
-    /// The digest of the expiry times of its fields.
-    field_times: u128,
+    is_in_annulus: bool,
+}
+
+/// The sums of the digests of a value's parts, which do not depend on their order.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct Sums {
+    pub(super) value: u64,
+    field_times: u64,
+    /// Of the consumers of a stream, and its counts of deliveries.
+    consumption: u64,
+    /// These two are numbers, not digests.
+    consumers: u64,
+    deliveries: u64,
+}
+
+impl Sums {
+    fn add(&mut self, part: &Part<'_>) {
+        let add = |sum: &mut u64, number| *sum = sum.wrapping_add(number);
+        match part.kind {
+            kind if kind.is_of_value() => return add(&mut self.value, part.digest()),
+            PartKind::FieldTime => return add(&mut self.field_times, part.digest()),
+            PartKind::Consumers => add(&mut self.consumers, number_in(part.content)),
+            PartKind::Deliveries => add(&mut self.deliveries, number_in(part.content)),
+            _ => {}
+        }
+        add(&mut self.consumption, part.digest());
+    }
+}
+
+impl Value {
+    pub(super) fn expires_with(&self, other: &Self) -> bool {
+        let is_near = |(own, others): (u64, u64)| own.abs_diff(others) <= self.doubt_ms + other.doubt_ms;
+        self.expires_ms == other.expires_ms || self.expires_ms.zip(other.expires_ms).is_some_and(is_near)
+    }
+
+    /// Redis tells no replica of a consumer that has found nothing, or has read its pending entries again. So it may
+    /// have more consumers and deliveries than its copy, but never fewer.
+    fn is_ahead_of(&self, copy: &Self) -> bool {
+        let [own, copied] = [self, copy].map(|it| (it.sums.consumers, it.sums.deliveries));
+        !self.is_in_annulus && own != copied && own.0 >= copied.0 && own.1 >= copied.1
+    }
 }
 
 impl State {
-    /// How this state of A differs from that of B, if it does.
+    /// How this state of A differs from that of B in what Redis replicates, if it does.
     pub(super) fn difference(&self, other: &Self) -> Option<String> {
         let (a, b) = match (self, other) {
             (Self::Unread(why), _) | (_, Self::Unread(why)) => return Some(why.clone()),
@@ -48,16 +87,19 @@ impl State {
             (Self::Absent, _) => return Some("only in B".into()),
             (Self::Present(a), Self::Present(b)) => (a, b),
         };
-        let is_near = |(one, other): (u64, u64)| one.abs_diff(other) <= a.doubt_ms + b.doubt_ms;
+        let has_other_consumption = a.sums.consumption != b.sums.consumption && !self.has_unreplicated(other);
         Some(match () {
             () if a.value_type != b.value_type => format!("{} in A, {} in B", a.value_type, b.value_type),
-            () if a.digest != b.digest => "other value".into(),
-            () if a.expires_ms != b.expires_ms && !a.expires_ms.zip(b.expires_ms).is_some_and(is_near) => {
-                "other expiry time".into()
-            }
-            () if a.field_times != b.field_times => "other expiry times of fields".into(),
+            () if a.sums.value != b.sums.value || has_other_consumption => "other value".into(),
+            () if !a.expires_with(b) => "other expiry time".into(),
+            () if a.sums.field_times != b.sums.field_times => "other expiry times of fields".into(),
             () => return None,
         })
+    }
+
+    /// Whether one of the two has consumers or deliveries that it may have told no replica of.
+    pub(super) fn has_unreplicated(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::Present(a), Self::Present(b)) if a.is_ahead_of(b) || b.is_ahead_of(a))
     }
 }
 
@@ -66,14 +108,17 @@ struct Reader {
     session: Session,
     /// The selected database, unless the server lacks the one that was asked for.
     database: Option<u64>,
+    is_annulus: bool,
     has_exact_times: bool,
-    has_field_times: bool,
+    rules: TimeRules,
 }
 
 /// One of the two servers.
 pub(super) struct Side {
     pub(super) shards: Vec<Server>,
     readers: Vec<Reader>,
+    /// Whether an importer writes to one of the two.
+    is_followed: bool,
 }
 
 impl Side {
@@ -85,10 +130,22 @@ impl Side {
             let replies =
                 session.call_all(&probes.map(|line| line.split(' ').map(str::as_bytes).collect()))?;
             let knows = |place: usize| !replies[place].bytes().starts_with(b"ERR unknown command");
-            Ok(Reader { session, database: Some(0), has_exact_times: knows(1), has_field_times: knows(2) })
+            let is_annulus = session.info("server")?.get("annulus_version").is_some();
+            let rules = TimeRules { has_field_times: knows(2), may_be_held: false, gone_until_ms: 0 };
+            Ok(Reader { session, database: Some(0), is_annulus, has_exact_times: knows(1), rules })
         };
         let shards = server.shards()?;
-        Ok(Self { readers: shards.iter().map(reader).collect::<Result<_, CliError>>()?, shards })
+        Ok(Self {
+            readers: shards.iter().map(reader).collect::<Result<_, CliError>>()?,
+            shards,
+            is_followed: false,
+        })
+    }
+
+    /// Reads times from now on as is right while one of the two servers has an unfinished import.
+    pub(super) fn allow_for_import(&mut self, is_followed: bool) {
+        self.is_followed = is_followed;
+        self.readers.iter_mut().for_each(|reader| reader.rules.may_be_held = true);
     }
 
     /// The connections to its shards, with database 0 selected.
@@ -96,27 +153,65 @@ impl Side {
         self.readers.iter_mut().map(|reader| reader.select(0).map(|_| &mut reader.session))
     }
 
-    /// The states of some keys of a database. Without `with_values`, they tell only whether a key exists.
-    pub(super) fn read(
+    /// One of them, if it is Annulus.
+    pub(super) fn annulus(&mut self) -> Result<Option<&mut Session>, CliError> {
+        if self.readers[0].is_annulus { self.sessions().next().transpose() } else { Ok(None) }
+    }
+
+    /// The states of some keys of a database.
+    pub(super) fn read(&mut self, database: u64, keys: &[&[u8]]) -> Result<Vec<State>, CliError> {
+        self.read_parts(database, keys, &mut |_| {})
+    }
+
+    /// The same, but each part of their values is passed on too.
+    pub(super) fn read_parts(
         &mut self,
         database: u64,
         keys: &[&[u8]],
-        with_values: bool,
+        each: &mut dyn FnMut(Part<'_>),
+    ) -> Result<Vec<State>, CliError> {
+        // To read an expired key makes a source remove it, but an expired field can stay there, unseen, for long.
+        let gone_until_ms = if self.is_followed { wall_time().0 } else { 0 };
+        self.distribute(database, keys, |reader, keys| {
+            reader.rules.gone_until_ms = gone_until_ms;
+            let mut states = reader.read_heads(keys)?;
+            reader.read_values(keys, &mut states, each).map(|()| states)
+        })
+    }
+
+    /// States that tell only whether the keys exist.
+    pub(super) fn read_heads(&mut self, database: u64, keys: &[&[u8]]) -> Result<Vec<State>, CliError> {
+        self.distribute(database, keys, Reader::read_heads)
+    }
+
+    /// Has each shard read its own keys.
+    fn distribute(
+        &mut self,
+        database: u64,
+        keys: &[&[u8]],
+        mut read: impl FnMut(&mut Reader, &[&[u8]]) -> Result<Vec<State>, CliError>,
     ) -> Result<Vec<State>, CliError> {
         let mut states = vec![State::Absent; keys.len()];
         for (Server { slots, .. }, reader) in self.shards.iter().zip(&mut self.readers) {
             let is_own = |place: &usize| {
                 slots.is_empty() || slots.iter().any(|it| it.contains(&slot_of(keys[*place])))
             };
-            let places: Vec<usize> = (0..keys.len()).filter(is_own).collect();
-            if !places.is_empty() && reader.select(database)? {
-                let read =
-                    reader.read(&places.iter().map(|place| keys[*place]).collect::<Vec<_>>(), with_values)?;
-                places.into_iter().zip(read).for_each(|(place, state)| states[place] = state);
+            let mut places: Vec<usize> = (0..keys.len()).filter(is_own).collect();
+            while !places.is_empty() && reader.select(database)? {
+                let count = fitting(places.iter().map(|place| keys[*place].len()), NAME_BYTES_HIGH);
+                let some =
+                    read(reader, &places[..count].iter().map(|place| keys[*place]).collect::<Vec<_>>())?;
+                places.drain(..count).zip(some).for_each(|(place, state)| states[place] = state);
             }
         }
         Ok(states)
     }
+}
+
+/// How many of the first sizes fit into a bound together. One always does.
+fn fitting(sizes: impl Iterator<Item = usize>, bound: usize) -> usize {
+    let room = sizes.scan(bound, |room, size| room.checked_sub(size).map(|rest| *room = rest));
+    room.count().max(1)
 }
 
 /// Selects a database, and returns whether the server has it.
@@ -138,158 +233,72 @@ impl Reader {
         Ok(self.database.is_some())
     }
 
-    fn read(&mut self, keys: &[&[u8]], with_values: bool) -> Result<Vec<State>, CliError> {
+    fn read_heads(&mut self, keys: &[&[u8]]) -> Result<Vec<State>, CliError> {
         let time: &[u8] = if self.has_exact_times { b"PEXPIRETIME" } else { b"PTTL" };
         let commands: Vec<_> =
             keys.iter().flat_map(|key| [vec![&b"TYPE"[..], key], vec![time, key]]).collect();
         let (heads, now) = (self.session.call_all(&commands)?, wall_time().0);
+        let (base, doubt_ms) = if self.has_exact_times { (0, 0) } else { (now, INEXACT_MS) };
         let head = |[value_type, time]: &[CommandReply; 2]| match (value_type, time.parse::<i64>()) {
             (CommandReply::Error(text), _) => State::Unread(text.clone()),
             (_, None) => State::Unread(String::from_utf8_lossy(time.bytes()).into()),
-            (_, Some(ms)) => {
-                let (base, doubt_ms) = if self.has_exact_times { (0, 0) } else { (now, INEXACT_MS) };
-                let expires_ms = u64::try_from(ms).ok().map(|ms| released(base + ms));
-                let value_type = String::from_utf8_lossy(value_type.bytes()).into_owned();
-                if value_type == "none" || expires_ms.is_some_and(|ms| ms <= now) {
-                    return State::Absent;
-                }
-                State::Present(Value { value_type, digest: 0, expires_ms, doubt_ms, field_times: 0 })
-            }
+            (_, Some(ms)) if ms == -2 || value_type.bytes() == b"none" => State::Absent,
+            (_, Some(ms)) => State::Present(Value {
+                value_type: String::from_utf8_lossy(value_type.bytes()).into(),
+                sums: Sums::default(),
+                expires_ms: u64::try_from(ms).ok().map(|ms| self.rules.meant(base + ms)),
+                doubt_ms,
+                is_in_annulus: self.is_annulus,
+            }),
         };
-        let mut states: Vec<State> = heads.as_chunks().0.iter().map(head).collect();
-        if with_values {
-            self.read_values(keys, &mut states)?;
-        }
-        Ok(states)
+        Ok(heads.as_chunks().0.iter().map(head).collect())
     }
 
-    fn read_values(&mut self, keys: &[&[u8]], states: &mut [State]) -> Result<(), CliError> {
-        let command = |place: usize| match &states[place] {
-            State::Present(value) => Some((place, listing(&value.value_type, keys[place])?)),
-            _ => None,
-        };
-        let (places, commands): (Vec<_>, Vec<_>) = (0..keys.len()).filter_map(command).unzip();
-        let (mut places, mut hashes) = (places.into_iter(), Vec::new());
-        self.session.call_each(&commands, |reply| {
-            let place = places.next().expect("each reply has its command");
-            match (&mut states[place], reply) {
-                (state, CommandReply::Error(text)) => *state = State::Unread(text),
-                (State::Present(value), reply) if value.value_type == "hash" => hashes.push((place, reply)),
-                (State::Present(value), reply) => value.digest = digest_of(&value.value_type, &reply),
-                _ => {}
-            }
-        })?;
-        self.read_hashes(keys, states, &hashes)
-    }
-
-    /// Completes the states of hashes, each of which is given with its fields and values.
-    fn read_hashes(
+    /// Completes the states. Each pipeline has the next command of several walks.
+    fn read_values(
         &mut self,
         keys: &[&[u8]],
         states: &mut [State],
-        hashes: &[(usize, CommandReply)],
+        each: &mut dyn FnMut(Part<'_>),
     ) -> Result<(), CliError> {
-        let counts: Vec<String> = (0..=FIELDS_AT_ONCE).map(|count| count.to_string()).collect();
-        let mut commands = Vec::new();
-        for (place, hash) in hashes.iter().filter(|_| self.has_field_times) {
-            for pairs in hash.items().chunks(2 * FIELDS_AT_ONCE) {
-                let head =
-                    [&b"HPEXPIRETIME"[..], keys[*place], b"FIELDS", counts[pairs.len() / 2].as_bytes()];
-                commands
-                    .push(head.into_iter().chain(pairs.iter().step_by(2).map(CommandReply::bytes)).collect());
-            }
-        }
-        let mut replies = Vec::new();
-        for some in commands.chunks(100) {
-            replies.extend(self.session.call_all(some)?);
-        }
-        let (mut replies, now) = (replies.iter(), wall_time().0);
-        for (place, hash) in hashes {
-            let mut fields = Vec::new();
-            for pairs in hash.items().chunks(2 * FIELDS_AT_ONCE) {
-                let times = replies.next().unwrap_or(&CommandReply::Null);
-                let time = |number| times.item(number).parse::<u64>().map(released);
-                let timed = pairs
-                    .as_chunks()
-                    .0
-                    .iter()
-                    .enumerate()
-                    .map(|(number, [field, value])| (field.bytes(), value.bytes(), time(number)));
-                fields.extend(timed.filter(|(.., at)| at.is_none_or(|at| at > now)));
-            }
-            fields.sort_unstable();
-            match &mut states[*place] {
-                State::Present(value) if !fields.is_empty() => {
-                    value.digest = digest(fields.iter().flat_map(|(field, value, _)| [field, value]));
-                    value.field_times = digest(fields.iter().map(|(.., at)| at.unwrap_or(0).to_le_bytes()));
+        let walk = |place: usize| match &states[place] {
+            State::Present(value) => Some((place, Walk::new(keys[place], &value.value_type)?)),
+            _ => None,
+        };
+        let mut walks: Vec<(usize, Walk<'_>)> = (0..keys.len()).filter_map(walk).collect();
+        while !walks.is_empty() {
+            // Walks that keep names go on first, so that no others add to them.
+            walks.sort_by_key(|(_, walk)| !walk.keeps_names());
+            let keep_names = walks[0].1.keeps_names();
+            let alike = walks.iter().take_while(|(_, walk)| walk.keeps_names() == keep_names);
+            let count = fitting(alike.map(|(_, walk)| walk.expected_bytes), PIPELINE_BYTES_HIGH);
+            let count = fitting(walks[..count].iter().map(|(_, walk)| walk.asked_bytes()), NAME_BYTES_HIGH);
+            let words: Vec<_> = walks[..count].iter().map(|(_, walk)| walk.command()).collect();
+            let commands: Vec<Vec<&[u8]>> =
+                words.iter().map(|it| it.iter().map(AsRef::as_ref).collect()).collect();
+            let (mut waiting, mut kept_bytes) = (walks.iter_mut(), 0);
+            self.session.call_each(&commands, |reply| {
+                let (place, walk) = waiting.next().expect("each reply has its command");
+                let State::Present(value) = &mut states[*place] else { unreachable!("an error ends a walk") };
+                if kept_bytes > PIPELINE_BYTES_HIGH {
+                    return walk.postpone(&reply);
                 }
-                state => *state = State::Absent,
-            }
+                let handled = walk.handle(&reply, self.rules, &mut |part| {
+                    value.sums.add(&part);
+                    each(part);
+                });
+                kept_bytes += if keep_names { 0 } else { walk.kept_bytes() };
+                match handled {
+                    Err(why) => states[*place] = State::Unread(why),
+                    // It has no part: it has gone meanwhile, or all its fields have expired.
+                    Ok(()) if walk.has_ended() && value.sums == Sums::default() => {
+                        states[*place] = State::Absent
+                    }
+                    Ok(()) => {}
+                }
+            })?;
+            walks.retain(|(_, walk)| !walk.has_ended());
         }
         Ok(())
     }
-}
-
-/// The command that returns a whole value of this type. The values of modules are compared by their type alone.
-fn listing<'k>(value_type: &str, key: &'k [u8]) -> Option<Vec<&'k [u8]>> {
-    let line = match value_type {
-        "string" => "GET _",
-        "hash" => "HGETALL _",
-        "set" => "SMEMBERS _",
-        "zset" => "ZRANGE _ 0 -1 WITHSCORES",
-        "list" => "LRANGE _ 0 -1",
-        "stream" => "XINFO STREAM _ FULL COUNT 0",
-        _ => return None,
-    };
-    Some(line.split(' ').map(|word| if word == "_" { key } else { word.as_bytes() }).collect())
-}
-
-fn digest(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u128 {
-    let mut digest = Xxh3::new();
-    for part in parts {
-        digest.update(&(part.as_ref().len() as u64).to_le_bytes());
-        digest.update(part.as_ref());
-    }
-    digest.digest128()
-}
-
-fn digest_of(value_type: &str, reply: &CommandReply) -> u128 {
-    let mut items: Vec<&[u8]> = reply.items().iter().map(CommandReply::bytes).collect();
-    match (value_type, reply.bytes()) {
-        ("string", sketch) if sketch.starts_with(b"HYLL") && sketch.len() >= 16 => {
-            digest([&sketch[..8], &sketch[16..]])
-        }
-        ("string", bytes) => digest([bytes]),
-        ("stream", _) => digest(parts_of_stream(reply)),
-        ("set", _) => {
-            items.sort_unstable();
-            digest(items)
-        }
-        ("zset", _) => {
-            // Servers write a score with different digits. To add 0 turns -0 into it.
-            let scores =
-                reply.items().iter().skip(1).step_by(2).map(|it| it.parse::<f64>().unwrap_or(f64::NAN) + 0.0);
-            digest(items.iter().step_by(2)) ^ digest(scores.map(f64::to_le_bytes)).rotate_left(1)
-        }
-        _ => digest(items),
-    }
-}
-
-/// The entries of a stream, and its groups with their consumers and pending entries.
-fn parts_of_stream(stream: &CommandReply) -> Vec<Vec<u8>> {
-    fn add(parts: &mut Vec<Vec<u8>>, reply: &CommandReply) {
-        parts.push(reply.parse::<String>().map_or_else(|| reply.bytes().into(), String::into_bytes));
-        parts.push(reply.items().len().to_le_bytes().into());
-        reply.items().iter().for_each(|item| add(parts, item));
-    }
-    let mut parts = Vec::new();
-    ["last-generated-id", "entries"].into_iter().for_each(|name| add(&mut parts, stream.field(name)));
-    for group in stream.field("groups").items() {
-        ["name", "last-delivered-id"].into_iter().for_each(|name| add(&mut parts, group.field(name)));
-        for pending in group.field("pending").items() {
-            [0, 1, 3].into_iter().for_each(|place| add(&mut parts, pending.item(place)));
-        }
-        group.field("consumers").items().iter().for_each(|consumer| add(&mut parts, consumer.field("name")));
-    }
-    parts
 }

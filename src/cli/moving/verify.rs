@@ -2,7 +2,7 @@
 //!
 //! Invariant: a key counts as equal once both servers have shown the same state of it, and as different only after both
 //! have kept different states for `--lag`. A key that does neither is reported as undecided. Memory is bounded by the
-//! number of suspects that are settled together.
+//! suspects that are settled together, and does not grow with the size of a value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -10,21 +10,28 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::json;
 
-use super::position::{KEY_PREFIX, Standing, standings};
+use super::details::details;
+use super::findings::{Findings, KeyDetails};
+use super::position::KEY_PREFIX;
 use super::server::Server;
 use super::states::{Side, State, select_if_present};
-use crate::cli::backup::omissions::Omissions;
+use super::unfinished::{CatchUp, UnfinishedImport};
+use crate::cli::backup::omissions::shown_name;
 use crate::cli::backup::progress::Progress;
 use crate::cli::clock::{now, pause};
-use crate::cli::output::{CliError, EXIT_NO, print};
+use crate::cli::output::CliError;
 use crate::cli::target::{GivenAddress, TlsTarget};
 use crate::cli::values::Seconds;
 use crate::space::DATABASES;
 
-/// Suspects are settled when there are so many.
-const SUSPECTS_HIGH: usize = 100_000;
+/// Suspects are settled when they take so much memory.
+const SUSPECTS_BYTES_HIGH: usize = 16 << 20;
+
+/// Of so many keys, the output says in what they differ. That takes two more readings of each.
+const DETAILED_MAX: usize = 100;
+
+const NOT_REPLICATED: &str = "more consumers or deliveries in Redis, which does not replicate all of them";
 
 /// Number of the suspects that are read together. Few of them change in the short time that this takes.
 const READ_AT_ONCE: usize = 100;
@@ -65,6 +72,8 @@ pub struct Verify {
 struct Suspect {
     states: [State; 2],
     since: Instant,
+    /// Whether the importer of B had not applied all changes of A then.
+    was_behind: bool,
 }
 
 struct Comparison {
@@ -73,10 +82,9 @@ struct Comparison {
     progress: Progress,
     /// The suspects of the present database.
     suspects: BTreeMap<Vec<u8>, Suspect>,
-    /// The numbers of keys that the scans of A and B have returned.
-    keys: [u64; 2],
-    different: Omissions,
-    undecided: Omissions,
+    suspects_bytes: usize,
+    catch_up: CatchUp,
+    findings: Findings,
 }
 
 impl Verify {
@@ -89,41 +97,40 @@ impl Verify {
             lag: self.lag.duration(),
             progress: Progress::new(self.json),
             suspects: BTreeMap::new(),
-            keys: [0; 2],
-            different: Omissions::default(),
-            undecided: Omissions::default(),
+            suspects_bytes: 0,
+            catch_up: CatchUp::default(),
+            findings: Findings::default(),
         };
+        comparison.read_imports()?;
         for database in comparison.databases()? {
             comparison.scan(0, database)?;
             comparison.scan(1, database)?;
             comparison.settle(database)?;
         }
-        let Comparison { keys: [in_a, in_b], different, undecided, progress, .. } = comparison;
-        drop(progress);
-        let value = json!({
-            "keys_a": in_a,
-            "keys_b": in_b,
-            "different": different.json(),
-            "undecided": undecided.json(),
-        });
-        print(self.json, &value, || {
-            let verdict = if different.is_empty() {
-                "no difference".into()
-            } else {
-                format!("{} differ", different.count())
-            };
-            let lines = different.lines("different") + &undecided.lines("undecided");
-            format!("{in_a} keys in A, {in_b} in B: {verdict}{lines}")
-        })?;
-        Ok(match (different.is_empty(), undecided.is_empty()) {
-            (false, _) => EXIT_NO.into(),
-            (true, false) => CliError::Unknown(String::new()).code().into(),
-            (true, true) => ExitCode::SUCCESS,
-        })
+        // An importer may have ended meanwhile. It would take seconds to see once more that none runs.
+        if ![comparison.findings.import_a, comparison.findings.import_b]
+            .contains(&Some(UnfinishedImport::Stopped))
+        {
+            comparison.read_imports()?;
+        }
+        comparison.progress.erase();
+        comparison.findings.print(self.json)
     }
 }
 
 impl Comparison {
+    fn read_imports(&mut self) -> Result<(), CliError> {
+        let [a, b] = self.sides.each_mut().map(UnfinishedImport::of);
+        let imports = [a?, b?];
+        [self.findings.import_a, self.findings.import_b] = imports;
+        if imports.iter().flatten().any(|import| *import != UnfinishedImport::Unknown) {
+            for side in &mut self.sides {
+                side.allow_for_import(imports.contains(&Some(UnfinishedImport::Following)));
+            }
+        }
+        Ok(())
+    }
+
     /// The databases that may have keys. INFO of a ring knows only those of one node.
     fn databases(&mut self) -> Result<BTreeSet<u64>, CliError> {
         let mut all: BTreeSet<u64> = (0..DATABASES as u64).collect();
@@ -143,19 +150,27 @@ impl Comparison {
             }
             session.scan(&[b"SCAN"], |_, mut keys| {
                 keys.retain(|key| database != 0 || !key.starts_with(KEY_PREFIX.as_bytes()));
-                self.keys[side] += keys.len() as u64;
-                let _ = self.progress.note(["of A compared", "of B compared"][side], self.keys[side], None);
+                let count = if side == 0 { &mut self.findings.keys_a } else { &mut self.findings.keys_b };
+                *count += keys.len() as u64;
+                let _ = self.progress.note(["of A compared", "of B compared"][side], *count, None);
                 if side == 1 {
-                    let mut in_a = self.sides[0].read(database, &keys, false)?.into_iter();
+                    let mut in_a = self.sides[0].read_heads(database, &keys)?.into_iter();
                     keys.retain(|_| !matches!(in_a.next(), Some(State::Present(_))));
                 }
-                let [in_a, in_b] = self.sides.each_mut().map(|side| side.read(database, &keys, true));
-                for ((key, a), b) in
-                    keys.iter().zip(in_a?).zip(in_b?).filter(|((_, a), b)| a.difference(b).is_some())
-                {
-                    self.suspects.insert(key.to_vec(), Suspect { states: [a, b], since: now() });
+                let [in_a, in_b] = self.sides.each_mut().map(|side| side.read(database, &keys));
+                for ((key, a), b) in keys.iter().zip(in_a?).zip(in_b?) {
+                    if a.difference(&b).is_some() {
+                        // The nodes of the map may be half empty, and the keys are copied once.
+                        self.suspects_bytes += 2 * (size_of::<(Vec<u8>, Suspect)>() + key.len());
+                        self.suspects.insert(
+                            key.to_vec(),
+                            Suspect { states: [a, b], since: now(), was_behind: false },
+                        );
+                    } else if a.has_unreplicated(&b) {
+                        self.findings.not_replicated.add(NOT_REPLICATED, key, Some(database));
+                    }
                 }
-                if self.suspects.len() >= SUSPECTS_HIGH { self.settle(database) } else { Ok(()) }
+                if self.suspects_bytes >= SUSPECTS_BYTES_HIGH { self.settle(database) } else { Ok(()) }
             })?;
         }
         Ok(())
@@ -173,22 +188,25 @@ impl Comparison {
             }
             looks += 1;
         }
-        for (key, Suspect { states, .. }) in std::mem::take(&mut self.suspects) {
+        self.suspects_bytes = 0;
+        for (key, Suspect { states, was_behind, .. }) in std::mem::take(&mut self.suspects) {
             let unread = states
                 .iter()
                 .find_map(|state| if let State::Unread(why) = state { Some(&why[..]) } else { None });
-            self.undecided.add(unread.unwrap_or("changes too often"), &key, Some(database));
+            let why = if was_behind { "the importer of B is behind A" } else { "changes too often" };
+            self.findings.undecided.add(unread.unwrap_or(why), &key, Some(database));
         }
         Ok(())
     }
 
     fn look_again(&mut self, database: u64, keys: &[&[u8]]) -> Result<(), CliError> {
-        let before = self.sides[0].read(database, keys, true)?;
-        let has_caught_up = self.let_b_catch_up()?;
-        let in_b = self.sides[1].read(database, keys, true)?;
-        let after = self.sides[0].read(database, keys, true)?;
+        let before = self.sides[0].read(database, keys)?;
+        let has_caught_up = self.findings.import_b != Some(UnfinishedImport::Following)
+            || self.catch_up.wait(&mut self.sides, self.lag)?;
+        let in_b = self.sides[1].read(database, keys)?;
+        let after = self.sides[0].read(database, keys)?;
         for (((key, before), b), after) in keys.iter().zip(before).zip(in_b).zip(after) {
-            let Some(Suspect { states: [last_a, last_b], since }) = self.suspects.remove(*key) else {
+            let Some(Suspect { states: [last_a, last_b], since, .. }) = self.suspects.remove(*key) else {
                 continue;
             };
             let Some(why) = before.difference(&b).and(last_a.difference(&b)).and(after.difference(&b)) else {
@@ -199,48 +217,29 @@ impl Comparison {
                     .iter()
                     .all(|(one, next)| one.difference(next).is_none());
             if is_steady && now() >= since + self.lag {
-                self.different.add(why, key, Some(database));
+                self.add_different(&why, (database, key), &[after, b])?;
             } else {
                 let since = if is_steady { since } else { now() };
-                self.suspects.insert(key.to_vec(), Suspect { states: [after, b], since });
+                self.suspects
+                    .insert(key.to_vec(), Suspect { states: [after, b], since, was_behind: !has_caught_up });
             }
         }
         Ok(())
     }
 
-    /// If B follows A with `import --follow`, waits until it has what A has now. Returns `false` if it advances and is
-    /// still behind.
-    fn let_b_catch_up(&mut self) -> Result<bool, CliError> {
-        let [a, b] = &mut self.sides;
-        let Some(target) = b.sessions().next().transpose()? else { return Ok(true) };
-        let mut offsets = || {
-            let offset =
-                |standing| if let Standing::Following(it) = standing { Some(it.offset) } else { None };
-            standings(target)
-                .map_or_else(|_| Vec::new(), |all| all.into_iter().map_while(offset).collect::<Vec<_>>())
-        };
-        let first = offsets();
-        if first.len() != a.shards.len() {
-            return Ok(true);
-        }
-        let goals = a.sessions().map(|session| session?.offset()).collect::<Result<Vec<_>, _>>()?;
-        let deadline = now() + self.lag;
-        loop {
-            let present = offsets();
-            if present.iter().zip(&goals).all(|(offset, goal)| offset >= goal) {
-                return Ok(true);
+    fn add_different(
+        &mut self,
+        why: &str,
+        (database, key): (u64, &[u8]),
+        states: &[State; 2],
+    ) -> Result<(), CliError> {
+        self.findings.different.add(why, key, Some(database));
+        if self.findings.details.len() < DETAILED_MAX {
+            let differences = details(&mut self.sides, (database, key), states)?;
+            if !differences.is_empty() {
+                self.findings.details.push(KeyDetails { name: shown_name(key), database, differences });
             }
-            if now() >= deadline {
-                return if present == first {
-                    Err(CliError::NotDone(
-                        "B is behind A, and nothing brings it nearer: start `annulus import --follow` again"
-                            .into(),
-                    ))
-                } else {
-                    Ok(false)
-                };
-            }
-            pause(Duration::from_millis(1));
         }
+        Ok(())
     }
 }
