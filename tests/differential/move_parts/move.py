@@ -155,3 +155,7 @@ class Move:
         theirs = contents([server.port for server in self.other.primaries], scope)
         self.outcome.keys = len({path[:2] for path in theirs})
         self.outcome.faults += differences(theirs, contents([self.port], scope), scope)
+        # The times that Redis 6 has replicated are late by the lag of the link, which `verify` rightly finds.
+        verify = ["verify", self.other.primaries[0].url, self.address]
+        if not self.outcome.faults and not self.plan.is_redis_6 and Tool(self.site, verify).code():
+            self.outcome.faults.append("`verify` fails although the data are equal")

@@ -19,8 +19,8 @@ def forms(text: str) -> list[list[str]]:
     return [form.split() for line in text.strip().splitlines() for form in line.split(";")]
 
 
-# `@type` is a key, `$name` is one of `Workload.word`, and `A|B` is a choice, which may be empty. No form reads the
-# history of a consumer, which raises counts of deliveries that Redis does not replicate.
+# `@type` is a key, `$name` is one of `Workload.word`, and `A|B` is a choice, which may be empty. Left out is what
+# Redis does not replicate: reading the history of a consumer, and a BITFIELD that fails but extends its string.
 GROWING = forms("""
 SET @string $value; SET @string $value PX $ms; INCRBY @number $index; SETBIT @string $offset 1
 HSET @hash $name $value $name $value $name $value; RPUSH @list $value $name $name; SADD @set $name $name $count
@@ -34,7 +34,7 @@ GETEX @string PERSIST; MSET|MSETNX @string $value @string $value; MSETEX 2 @stri
 SET @string $value IFEQ|IFNE $name; DELIFEQ @string $name; DELEX @string IFEQ|IFNE $name; APPEND @string $value
 SETRANGE @string $offset $name; INCR|DECR @number; INCRBYFLOAT @number 0.1|-2.5|1e3; BITOP NOT @string @string
 BITOP AND|OR|XOR|DIFF|DIFF1|ANDOR|ONE @string @string @string
-BITFIELD @string OVERFLOW WRAP|SAT|FAIL INCRBY i5|u9 $offset $offset
+BITFIELD @string OVERFLOW WRAP|SAT INCRBY i5|u9 $offset $offset
 DEL|UNLINK @any @any; RENAME|RENAMENX @any @any; COPY @any @any REPLACE|; PERSIST @any; EXISTS @any; PUBLISH news $name
 PEXPIRE @any $ms; PEXPIRE @any $ms NX|XX|GT|LT; EXPIRE @any $s; PEXPIREAT @any $at
 PEXPIREAT @any 1|253402300800000; RESTORE @any 0|$ms $payload REPLACE; RESTORE @any $at $payload REPLACE ABSTTL
