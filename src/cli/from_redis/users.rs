@@ -171,11 +171,15 @@ fn hashed(rule: &str) -> String {
 /// The user with these rules, whose selectors allow neither the `hidden` commands nor the twins of forbidden ones.
 fn user_of(rules: &[String], hidden: &[&str]) -> Result<User, CommandError> {
     let user = User::new("").changed(rules, &mut Default::default)?;
+    let rules_name_select = user.describe().contains("+select|");
     let mut rules = vec!["clearselectors".to_owned()];
     for (place, selector) in user.selectors().iter().enumerate() {
         let lacks = |name| !selector.allows(name) || hidden.contains(&name);
         let twins = TWINS.iter().filter(|(own, other)| selector.allows(own) && lacks(*other));
-        let bans = hidden.iter().chain(twins.map(|(own, _)| own)).map(|name| format!("-{name}"));
+        // Only this rule keeps clients of the native protocol out of the other databases.
+        let select = (place == 0 && !selector.allows("select") && !rules_name_select).then_some(&"select");
+        let bans =
+            hidden.iter().chain(twins.map(|(own, _)| own)).chain(select).map(|name| format!("-{name}"));
         if place == 0 {
             rules.extend(bans);
         } else {

@@ -456,7 +456,10 @@ fn of_request(user: &User, envelope: &Envelope<'_>, level: Level, budget: &mut B
     let (keys, needs) = (name.map(|name| (access, name)).into_iter(), Needs { databases, ..Needs::NOTHING });
     let checked = user.check_keys(command, None, &keys, needs, envelope.level.unwrap_or(level), budget);
     // A scan needs no SELECT, because every backup scans all databases, also the empty ones.
-    checked.and_then(|()| selected.map_or(Ok(()), |space| user.check_selects(space))).err()
+    // Native clients never send that command, so only a rule that names it keeps them in database 0.
+    let is_banned =
+        |space: &Space| *space != Space::DEFAULT && user.selectors.iter().any(Selector::limits_select);
+    checked.and_then(|()| selected.filter(is_banned).map_or(Ok(()), |space| user.check_selects(space))).err()
 }
 
 /// The access that a native write needs. If a condition does not hold, the error contains the present version.

@@ -132,6 +132,11 @@ impl Selector {
             && Action::named(&rule.as_bytes()[1..]).is_none_or(is_in_force)
     }
 
+    /// Whether a rule forbids SELECT by its name, or allows it for some databases.
+    pub(super) fn limits_select(&self) -> bool {
+        self.command_rules.iter().any(|rule| **rule == *"-select" || rule.starts_with("+select|"))
+    }
+
     /// Whether SELECT of this database is allowed, or a rule names the database.
     pub(super) fn selects(&self, space: Space) -> bool {
         let select = const { named("select") };

@@ -93,6 +93,8 @@ fn a_native_request_uses_no_key_of_a_database_that_its_user_cannot_select() {
         user(&node, &format!("~* +@all -select {rules}"));
         assert_says(&as_user(&node, &["get", "c", "-n", "2"]), 0, "hidden");
     }
+    user(&node, "~* +@all -@connection");
+    assert_says(&as_user(&node, &["get", "c", "-n", "2"]), 0, "hidden");
     user(&node, "~* +@all -select +select|1");
     assert_says(&as_user(&node, &["get", "c", "-n", "2"]), 1, "'select'");
     assert_says(&as_user(&node, &["backup", &scratch.path("torn"), "--allow-torn"]), 1, "'select'");
