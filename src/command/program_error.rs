@@ -106,6 +106,8 @@ pub(crate) enum ProgramError {
     NotInScript,
     #[error("ERR ACL failure in script: {0}")]
     ForbiddenInScript(String),
+    #[error("EXECABORT a command of an import has failed: {0}")]
+    InImport(String),
 }
 
 impl ProgramError {

@@ -14,6 +14,7 @@ use crate::command::demand::Purpose;
 use crate::command::elements::check_elements;
 use crate::command::events::Events;
 use crate::command::functions::concerns_libraries;
+use crate::command::keyspace::held::begins_import;
 use crate::command::keyspace::parse::is_memory_task;
 use crate::command::level::Leveled;
 use crate::command::parse::{Bounds, database, parse};
@@ -454,6 +455,22 @@ impl Run<'_> {
         };
         if let Err(error) = result {
             reply::error(out, error.text(spec.name));
+            self.end_if_imported(spec, arguments, &error);
+        }
+    }
+
+    /// Ends a transaction of an import in which a command has failed, so that its position never passes that command.
+    #[cold]
+    fn end_if_imported(&mut self, spec: &Spec, arguments: &Arguments<'_>, error: &CommandError) {
+        if self.program.setting.is_block
+            && self.program.commands.iter().next().is_some_and(|it| begins_import(&it))
+        {
+            let key = arguments.get(1).map_or(&[][..], |key| &key[..key.len().min(256)]).escape_ascii();
+            self.end(ProgramError::InImport(format!(
+                "{} {key}: {}",
+                spec.name,
+                error.text(spec.name).escape_ascii()
+            )));
         }
     }
 

@@ -63,6 +63,11 @@ impl BytesAhead {
         self.has_grown.notify_one();
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        let state = self.lock();
+        state.added == state.taken
+    }
+
     /// Whether a read returns at once, after at most so long a wait.
     pub(super) fn is_readable(&self, patience: Duration) -> bool {
         let is_empty = |state: &mut AheadState| state.added == state.taken && state.end.is_none();

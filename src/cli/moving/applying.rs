@@ -26,8 +26,17 @@ use crate::space::DATABASES;
 /// How long it waits for a command before it looks at the target again, and before it tries again after a failure.
 const PATIENCE: Duration = Duration::from_millis(100);
 
+/// A batch without a reply is halved as if it had at least so many commands.
+const UNITS_AFTER_DOUBT_MIN: usize = 200;
+
 /// The commands with which a shard takes or gives up slots.
 const OF_SLOTS: [&str; 4] = ["RESTORE-ASKING", "CLUSTER", "TRIMSLOTS", "SFLUSH"];
+
+const NO_POSITION: &str = "the target has no position any more: unless another command has finished the import, it has lost its keys, \
+ and the import must begin again";
+
+/// Tells for each applier that the target has left its shard, or why it cannot go on.
+pub(super) type AppliersEnded = std::sync::mpsc::Receiver<Result<(), CliError>>;
 
 /// What the appliers of all shards have in common.
 #[derive(Clone)]
@@ -68,7 +77,11 @@ impl Applier {
             let mut step = || {
                 let target = match &mut connection {
                     Some(target) => target,
-                    none => none.insert(Committer::connect(&self.common.target, self.shard)?),
+                    none => none.insert(Committer::connect(
+                        &self.common.target,
+                        self.shard,
+                        self.common.skips_other,
+                    )?),
                 };
                 self.step(target)
             };
@@ -111,11 +124,19 @@ impl Applier {
     fn step(&mut self, target: &mut Committer) -> Result<bool, Setback> {
         let position = match target.watch()? {
             Some(Standing::Following(position)) => position,
-            Some(Standing::Finished(_)) => return Ok(true),
-            other => {
-                let why = other.as_ref().and_then(Standing::gap);
-                return Err(Setback::Gap(why.unwrap_or("the target has lost its position").into()));
+            Some(Standing::Finished(Position { offset, notes, .. })) => {
+                self.waiting.drop_until(offset);
+                return match notes.is_some_and(|it| {
+                    !it.was_quiet && (it.lacks_changes || self.waiting.has_changes_after(0))
+                }) {
+                    true => {
+                        Err(Setback::Final("the target has left the source without its last changes".into()))
+                    }
+                    false => Ok(true),
+                };
             }
+            Some(lost) => return Err(Setback::Gap(lost.gap().unwrap_or_default().into())),
+            None => return Err(Setback::Final(NO_POSITION.into())),
         };
         if position.offset < self.reached.offset.swap(position.offset, Ordering::Relaxed) {
             return Err(Setback::Source("the target has lost its last changes".into()));
@@ -145,6 +166,8 @@ impl Applier {
         if let Some(notes) = &mut end.notes {
             // A skipped error is known only after its commit.
             notes.has_skipped |= self.common.skips_other || !self.skipped.is_empty();
+            notes.lacks_changes |= self.waiting.has_changes_after(batch.len())
+                || !self.waiting.wants_more() && self.feed.as_ref().is_some_and(Feed::has_bytes);
             notes.beat += 1;
         }
         let changes: Vec<&Change> = batch.iter().flat_map(|unit| &unit.changes).collect();
@@ -156,6 +179,11 @@ impl Applier {
         match committed {
             // The transaction may have exceeded a limit.
             Err(Setback::Refused(_)) if count > 1 => self.waiting.was_refused(count),
+            Err(Setback::Target(why)) => {
+                // It may have taken too long.
+                self.waiting.was_refused(count.max(UNITS_AFTER_DOUBT_MIN));
+                return Err(Setback::Target(why));
+            }
             committed => {
                 let errors = committed?.unwrap_or_default();
                 self.waiting.was_taken();
@@ -237,9 +265,8 @@ impl Applier {
                 ),
             }
         };
-        // Another process may have read these changes, and a cluster may promote a replica that has them.
-        let may_pass = lineage.continues(position) || self.common.shards.is_cluster();
-        if may_pass && advances(&mut target.session, self.shard, position)? {
+        // Another process may have these changes or a promoted replica, and a cluster may be promoting one.
+        if advances(&mut target.session, self.shard, position)? {
             return Err(Setback::Source("another process follows the source".into()));
         }
         let has_failed_over = self.common.shards.get(self.shard).node_id != self.source.node_id;

@@ -44,6 +44,11 @@ impl WaitingUnits {
         self.units.back().is_some_and(|unit| !unit.end.is_in_transaction)
     }
 
+    /// Whether changes wait behind the first `count` commands.
+    pub(super) fn has_changes_after(&self, count: usize) -> bool {
+        self.units.iter().skip(count).any(|unit| !unit.changes.is_empty())
+    }
+
     pub(super) fn wants_more(&self) -> bool {
         self.bytes < self.bytes_max
             && (!self.is_closed() || self.units.len() < UNITS_HIGH && self.bytes < BYTES_HIGH)

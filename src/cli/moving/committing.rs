@@ -1,6 +1,7 @@
 //! The transactions with which the changes of one shard reach the target.
 //!
-//! Invariant: each takes effect only if the position that was watched before it is still stored.
+//! Invariant: each takes effect only if the position that was watched before it is still stored. One that begins by
+//! storing a position has no effect if any command fails, so not even a lost reply hides a failure.
 
 use super::changes::Change;
 use super::listing::TargetKeys;
@@ -41,11 +42,17 @@ pub(super) struct Committer {
     server: Server,
     pub(super) session: Session,
     key: Vec<u8>,
+    skips_other: bool,
 }
 
 impl Committer {
-    pub(super) fn connect(server: &Server, shard: usize) -> Result<Self, CliError> {
-        Ok(Self { server: server.clone(), session: connect_in_order(server)?, key: key_of(shard) })
+    pub(super) fn connect(server: &Server, shard: usize, skips_other: bool) -> Result<Self, CliError> {
+        Ok(Self {
+            server: server.clone(),
+            session: connect_in_order(server)?,
+            key: key_of(shard),
+            skips_other,
+        })
     }
 
     pub(super) fn watch(&mut self) -> Result<Option<Standing>, Setback> {
@@ -59,6 +66,9 @@ impl Committer {
         let (key, standing) = (&self.key[..], Standing::Following(end).to_string());
         let numbers: Vec<String> = (0..DATABASES).map(|number| number.to_string()).collect();
         let (mut commands, mut selected): (Vec<Vec<&[u8]>>, _) = (vec![vec![&b"MULTI"[..]]], 0);
+        if !self.skips_other && !changes.is_empty() && changes.iter().all(|it| it.words[0] != b"FUNCTION") {
+            commands.push(vec![b"SET", key, standing.as_bytes()]);
+        }
         // SWAPDB would take the key along.
         commands.extend(changes.iter().any(|it| it.words[0] == b"SWAPDB").then(|| vec![&b"DEL"[..], key]));
         let mut places = Vec::with_capacity(changes.len());
@@ -127,7 +137,7 @@ impl Committer {
         }
         let mut next = position.clone();
         next.notes.iter_mut().for_each(|notes| (notes.lacks_changes, notes.beat) = (true, notes.beat + 1));
-        let words = [&b"UNLINK"[..]].iter().chain(keys).map(|word| word.to_vec()).collect();
+        let words = [&b"DEL"[..]].iter().chain(keys).map(|word| word.to_vec()).collect();
         let is_too_large = match self.commit(&[&Change { database, words }], next.clone()) {
             Ok(Some(errors)) if errors.is_empty() => {
                 *position = next;

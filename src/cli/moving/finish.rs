@@ -5,14 +5,14 @@
 //! Clients are told to start only when no time is held any more.
 
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
+use super::applying::AppliersEnded;
 use super::held::Holding;
 use super::lineage::other_history;
 use super::listing::TargetKeys;
 use super::position::{
-    Standing, connect_in_order, key_of, must_begin_again, record_gap, standings, store_all,
+    COPYING, Standing, advances, connect_in_order, key_of, must_begin_again, record_gap, standings, store_all,
 };
 use super::release::TimeRelease;
 use super::server::{Server, Session};
@@ -32,6 +32,9 @@ const QUIET_IN_ALL: Duration = Duration::from_secs(2);
 
 const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
 
+/// The command applies the changes itself if the target comes no nearer for so long. Two processes hinder each other.
+const OTHERS_AWAITED: Duration = Duration::from_secs(1);
+
 /// The command gives up if the target comes no nearer for so long.
 const STALLED_MAX: Duration = Duration::from_secs(60);
 
@@ -41,6 +44,12 @@ const FINISHED_S: &[u8] = b"10";
 pub(super) struct Finishing<'a> {
     pub(super) target: &'a Server,
     pub(super) shown: &'a Shown,
+}
+
+const SHORT: &str = "the source has had changes that the target has not taken";
+
+fn is_short(standing: &Standing) -> bool {
+    standing.position().and_then(|it| it.notes.as_ref()).is_some_and(|notes| notes.lacks_changes)
 }
 
 fn check_all(witnesses: &mut [SwitchWitness]) -> Result<(), CliError> {
@@ -72,15 +81,15 @@ fn watch(witnesses: &mut [SwitchWitness], begun: Instant) -> Result<(), CliError
 }
 
 impl Finishing<'_> {
-    /// Finishes an import whose changes are being applied. `ended` tells if that cannot go on. Like the other two ways,
-    /// it returns the number of the times that were released.
+    /// Finishes an import that still follows. `apply` starts to apply changes, if no other process does. Like the other
+    /// two ways, it returns the number of the times that were released.
     pub(super) fn with_proof(
         &self,
         shards: &SourceShards,
-        ended: &Receiver<Result<(), CliError>>,
+        apply: impl FnOnce() -> Result<AppliersEnded, CliError>,
     ) -> Result<u64, CliError> {
         let mut target = connect_in_order(self.target)?;
-        let (mut witnesses, found) = self.prove(&mut target, shards, ended).map_err(|error| match error {
+        let (mut witnesses, found) = self.prove(&mut target, shards, apply).map_err(|error| match error {
             CliError::NotDone(why) => CliError::NotDone(format!(
                 "{why}; the target has not left the source: stop all writers, and repeat the command"
             )),
@@ -89,11 +98,20 @@ impl Finishing<'_> {
         let begun = now() - QUIET_BEFORE;
         leave(&mut target, &found, true)?;
         carry_users(&shards.get(0), &mut target);
-        let count = self.release(&found, || check_all(&mut witnesses).map_err(|it| may_lack_writes(&it)))?;
+        let released = self.release(&found, || check_all(&mut witnesses).map_err(|it| may_lack_writes(&it)));
         if witnesses.iter().any(|witness| witness.last.scripts() > 0) {
             note(SCRIPTS_STAY);
         }
-        watch(&mut witnesses, begun).map(|()| count)
+        let result = released.and_then(|count| watch(&mut witnesses, begun).map(|()| count));
+        if witnesses.iter().any(|witness| witness.has_seen_write)
+            && let Some(mut position) = found[0].position().cloned()
+        {
+            position.notes.iter_mut().for_each(|notes| notes.lacks_changes = true);
+            let text = Standing::Finished(position).to_string();
+            // This run fails in any case. The mark keeps the next one from succeeding.
+            let _ = target.ask(&[b"SET", &key_of(0), text.as_bytes(), b"XX", b"KEEPTTL"]);
+        }
+        result
     }
 
     /// Completes what an earlier command has begun, and checks that the source was not written since.
@@ -105,6 +123,7 @@ impl Finishing<'_> {
             SwitchWitness::begin(source, standing.position())?.check()
         };
         let verdict = || match shards.match_standings(found)? && !shards.have_moved()? {
+            true if found.iter().any(is_short) => Err(CliError::NotDone(SHORT.into())),
             true => shards.all().iter().zip(found).try_for_each(check),
             false => Err(CliError::NotDone(SLOTS_MOVED.into())),
         };
@@ -114,13 +133,16 @@ impl Finishing<'_> {
     /// Keeps what the target has, without a word from the source.
     pub(super) fn rescue(&self, found: &[Standing]) -> Result<u64, CliError> {
         let mut target = connect_in_order(self.target)?;
-        let is_short =
-            |it: &Standing| it.position().and_then(|it| it.notes.as_ref()).is_some_and(|it| it.lacks_changes);
-        let short = found
-            .iter()
-            .any(is_short)
-            .then_some("the import has stopped before a change of the source, or within one");
-        let gap = found.iter().find_map(Standing::gap).or(short);
+        // A process that still follows may have the last changes of a lost source.
+        let (mut found, deadline) = (found.to_vec(), now() + STALLED_MAX);
+        self.shown.enter(Phase::Comparing);
+        while let Some(shard) = found.iter().position(is_short).filter(|_| now() < deadline)
+            && matches!(&found[shard], Standing::Following(from) if advances(&mut target, shard, from)?)
+        {
+            found = standings(&mut target)?;
+        }
+        let found = &found[..];
+        let gap = found.iter().find_map(Standing::gap).or(found.iter().any(is_short).then_some(SHORT));
         let lacking =
             |why| CliError::Part(format!("the expiry times are released, but data is missing: {why}"));
         if found.is_empty() {
@@ -140,15 +162,16 @@ impl Finishing<'_> {
         &self,
         target: &mut Session,
         shards: &SourceShards,
-        ended: &Receiver<Result<(), CliError>>,
+        apply: impl FnOnce() -> Result<AppliersEnded, CliError>,
     ) -> Result<(Vec<SwitchWitness>, Vec<Standing>), CliError> {
         let sources = shards.all();
         let mut witnesses =
             sources.iter().map(|it| SwitchWitness::begin(it, None)).collect::<Result<Vec<_>, _>>()?;
         let (begun, mut advanced) = (now(), (0, now()));
+        let (mut apply, mut ended) = (Some(apply), None);
         let found = loop {
-            ended.try_iter().collect::<Result<(), _>>()?;
-            let (found, is_late) = (standings(target)?, now() >= begun + QUIET_BEFORE);
+            ended.iter().flat_map(AppliersEnded::try_iter).collect::<Result<(), _>>()?;
+            let (found, is_late) = (self.read_standings(target)?, now() >= begun + QUIET_BEFORE);
             let positions: Vec<_> = found.iter().filter_map(Standing::position).collect();
             if positions.len() != sources.len() {
                 let why = found.iter().find_map(Standing::gap).unwrap_or("the target has lost its position");
@@ -169,6 +192,11 @@ impl Finishing<'_> {
                 advanced = (behind, now());
             } else if behind > 0 && now() >= advanced.1 + STALLED_MAX {
                 return Err(CliError::NotDone("the last changes of the source do not arrive".into()));
+            } else if behind > 0
+                && now() >= advanced.1 + OTHERS_AWAITED
+                && let Some(apply) = apply.take()
+            {
+                ended = Some(apply()?);
             }
             pause(BETWEEN_LOOKS);
         };
@@ -183,6 +211,18 @@ impl Finishing<'_> {
         // Another process may have met a gap meanwhile.
         let gap = standings(target)?.iter().find_map(Standing::gap).map(must_begin_again);
         gap.map_or(Ok((witnesses, found)), Err)
+    }
+
+    /// Reads them again if a long transaction or a failover of the target is in the way.
+    fn read_standings(&self, target: &mut Session) -> Result<Vec<Standing>, CliError> {
+        let deadline = now() + STALLED_MAX;
+        loop {
+            match standings(target) {
+                Err(_) if now() < deadline => pause(BETWEEN_LOOKS * 10),
+                found => return found,
+            }
+            *target = connect_in_order(self.target)?;
+        }
     }
 
     /// Finds keys that the target has lost by itself. It is counted first, because keys of the source still expire.
@@ -253,8 +293,14 @@ pub(super) fn nothing_to_finish() -> CliError {
 fn leave(target: &mut Session, found: &[Standing], was_quiet: bool) -> Result<(), CliError> {
     let left = |standing: &Standing| match standing.clone() {
         Standing::Following(mut position) => {
-            position.notes.iter_mut().for_each(|notes| notes.was_quiet = was_quiet);
+            position.notes.iter_mut().for_each(|notes| {
+                (notes.was_quiet, notes.lacks_changes) = (was_quiet, notes.lacks_changes && !was_quiet)
+            });
             Standing::Finished(position)
+        }
+        // A first copy that still runs notices the other text.
+        Standing::Lost(why) if why == COPYING => {
+            Standing::Lost("it was finished during the first copy".into())
         }
         other => other,
     };

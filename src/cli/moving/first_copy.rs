@@ -10,7 +10,7 @@ use super::finish::SCRIPTS_STAY;
 use super::lineage::Lineage;
 use super::link::{Attached, Feed, Link};
 use super::position::{
-    Position, PositionNotes, Standing, connect_in_order, is_unfinished, key_of, must_begin_again, store_all,
+    COPYING, Position, PositionNotes, Standing, connect_in_order, key_of, must_begin_again, store_all,
 };
 use super::server::Session;
 use super::showing::{Phase, Shown};
@@ -105,7 +105,7 @@ impl FirstCopy<'_> {
         lines.lines().skip(1).for_each(note);
         // The first connection has been idle for long.
         let target = &mut connect_in_order(server)?;
-        let incomplete = Standing::Lost("the first copy of the keys has not ended".into()).to_string();
+        let incomplete = Standing::Lost(COPYING.into()).to_string();
         if target.ask(&[b"SET", &key_of(0), incomplete.as_bytes(), b"NX"])?.bytes() != b"OK" {
             return Err(target.failure(&"another import has begun meanwhile"));
         }
@@ -121,7 +121,7 @@ impl FirstCopy<'_> {
             refused.lines("missing").lines().skip(1).for_each(note);
         }
         let target = &mut connect_in_order(server).map_err(must_begin_again)?;
-        if !is_unfinished(target).map_err(must_begin_again)? {
+        if target.ask(&[b"GET", &key_of(0)]).map_err(must_begin_again)?.bytes() != incomplete.as_bytes() {
             return Err(must_begin_again("the target was emptied or finished meanwhile"));
         }
         let all: Vec<_> = received.iter().map(|(_, start, _)| Standing::Following(start.clone())).collect();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use super::applying::{Applier, Applying};
+use super::applying::{Applier, AppliersEnded, Applying};
 use super::finish::{Finishing, nothing_to_finish};
 use super::first_copy::FirstCopy;
 use super::lineage::{Lineage, other_history};
@@ -146,19 +146,16 @@ impl Move {
             check_is_same(shards, &found, &server)?;
             found.iter().map(|_| None).collect()
         };
-        let ended = self.follow(feeds, &applying)?;
         if self.finishes {
-            return finishing.with_proof(shards, &ended).map(Some);
+            self.shown.enter(Phase::Comparing);
+            return finishing.with_proof(shards, || self.follow(feeds, &applying)).map(Some);
         }
+        let ended = self.follow(feeds, &applying)?;
         ended.iter().take(shards.count()).collect::<Result<(), _>>().map(|()| None)
     }
 
-    /// Starts to apply the streams of all shards. Each tells when the target has left it, or why it cannot go on.
-    fn follow(
-        &self,
-        feeds: Vec<Option<Feed>>,
-        applying: &Applying,
-    ) -> Result<mpsc::Receiver<Result<(), CliError>>, CliError> {
+    /// Starts to apply the streams of all shards.
+    fn follow(&self, feeds: Vec<Option<Feed>>, applying: &Applying) -> Result<AppliersEnded, CliError> {
         self.shown.enter(Phase::Following);
         let (sender, ended) = mpsc::channel();
         for (shard, feed) in feeds.into_iter().enumerate() {
@@ -187,8 +184,8 @@ fn check_is_same(shards: &SourceShards, found: &[Standing], target: &Server) -> 
     let lineages: Vec<_> = sources.iter().map(|source| Lineage::ask(&mut source.connect()?)).collect();
     let is_related =
         lineages.iter().flatten().any(|lineage| positions.iter().any(|it| lineage.is_related(it)));
-    let first = positions[0].notes.as_ref().map(|notes| &notes.source);
-    if let Some(first) = first.filter(|first| !is_related && **first != shards.named.name) {
+    let first = positions[0].notes.as_ref().map_or("the server", |notes| &notes.source);
+    if !is_related && first != shards.named.name {
         lineages.into_iter().collect::<Result<Vec<_>, _>>()?;
         let why = other_history(&shards.named.name);
         return Err(must_begin_again(format_args!(

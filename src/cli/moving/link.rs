@@ -217,6 +217,10 @@ impl Feed {
         position.id == self.id || (&position.id, position.offset) == (&self.start.id, self.start.offset)
     }
 
+    pub(super) fn has_bytes(&self) -> bool {
+        !self.input.buffer().is_empty() || !self.input.get_ref().0.is_empty()
+    }
+
     /// The next command, if it begins to arrive in time. An error ends the feed.
     pub(super) fn next(&mut self, patience: Duration) -> io::Result<Option<Unit>> {
         if self.input.buffer().is_empty() && !self.input.get_ref().0.is_readable(patience) {

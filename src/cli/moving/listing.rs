@@ -34,11 +34,12 @@ impl TargetKeys {
         self.0.iter_mut().all(|session| session.ask(&[b"SCAN", b"0", option]).is_ok())
     }
 
-    /// The number of keys in a database, with the positions. That of a ring is exact only while its replicas agree.
+    /// The number of keys in a database, with the positions. That of a ring is exact only while its replicas agree,
+    /// and it is 0 for a user who may not ask.
     pub(super) fn estimate(&mut self, database: u64) -> Result<u64, CliError> {
         let size = |session: &mut Session| {
             session.select(database)?;
-            Ok(session.ask(&[b"DBSIZE"])?.parse().unwrap_or(0))
+            Ok(session.call_all(&[vec![b"DBSIZE"]])?[0].parse().unwrap_or(0))
         };
         self.0.iter_mut().map(size).sum()
     }

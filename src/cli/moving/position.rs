@@ -25,6 +25,9 @@ pub(super) const BEAT_EVERY: Duration = Duration::from_millis(500);
 const STAYS_MAX: Duration = Duration::from_secs(5);
 const STAYS_MAX_IN_FORMAT_1: Duration = Duration::from_secs(12);
 
+/// The reason for which a target counts as lost at first.
+pub(super) const COPYING: &str = "the first copy of the keys has not ended";
+
 /// A place in the stream of a source.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Position {
@@ -48,7 +51,7 @@ pub(super) struct PositionNotes {
     pub(super) slots: u64,
     /// Whether something was left out on purpose.
     pub(super) has_skipped: bool,
-    /// Whether the source is known to have more: the rest of a transaction or a flush, or a refused change.
+    /// Whether the source is known to have changes that the target has not taken.
     pub(super) lacks_changes: bool,
     /// Whether the source was quiet when the target left it.
     pub(super) was_quiet: bool,
@@ -228,7 +231,7 @@ pub(super) fn is_followed(target: &mut Session) -> Result<bool, CliError> {
 }
 
 /// Whether the target has an import whose times are not all released.
-pub(super) fn is_unfinished(target: &mut Session) -> Result<bool, CliError> {
+fn is_unfinished(target: &mut Session) -> Result<bool, CliError> {
     Ok(target.ask(&[b"PTTL", FIRST_KEY])?.parse() == Some(-1))
 }
 

@@ -104,9 +104,12 @@ impl Server {
         let mut session = self.connect()?;
         let info = session.info("default")?;
         // Each node of Annulus answers for all keys, except in one mode.
-        let is_divided = match info.get("annulus_version") {
-            Some(_) => session.setting("cluster-redis-mode").as_deref() == Some("sharded"),
-            None => info.get("cluster_enabled") == Some("1"),
+        let is_divided = match (info.get("annulus_version"), info.get("cluster_sharded")) {
+            _ if info.get("cluster_enabled") != Some("1") => false,
+            (None, _) => true,
+            (_, Some(flag)) => flag == "1",
+            // Release 0.6.4 tells the mode only to some users. To ask all nodes misses no key in any mode.
+            (_, None) => session.setting("cluster-redis-mode").is_none_or(|mode| mode == "sharded"),
         };
         if !is_divided {
             return Ok(vec![self.clone()]);

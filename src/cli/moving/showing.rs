@@ -28,6 +28,7 @@ pub(super) enum Phase {
         keys: u64,
     },
     Following,
+    Comparing,
     Releasing,
 }
 
@@ -82,6 +83,7 @@ impl Shown {
             Phase::Receiving => progress.show(|| format!("{} of the snapshot received so far", size(done))),
             Phase::Checking => progress.note("checked", done, None),
             Phase::Loading { keys } => progress.note("restored", done, Some(keys)),
+            Phase::Comparing => progress.show(|| "waiting for the last changes of the source".into()),
             Phase::Releasing => progress.note("looked at for expiry times", done, None),
             Phase::Following => match self.bytes_behind(progress, lag) {
                 Ok(bytes) => progress.show(|| format!("following, {} behind", size(bytes))),
@@ -92,7 +94,7 @@ impl Shown {
             _ if shown.is_continue() => Ok(()),
             Phase::Receiving | Phase::Checking => Err(CliError::NotDone("it was interrupted".into())),
             Phase::Loading { .. } => Err(must_begin_again("it was interrupted")),
-            Phase::Following | Phase::Releasing => Err(CliError::Part(
+            Phase::Following | Phase::Comparing | Phase::Releasing => Err(CliError::Part(
                 "it was interrupted: repeat the command to go on, because no key expires before --finish"
                     .into(),
             )),

@@ -32,6 +32,8 @@ pub(super) struct SwitchWitness {
     was_quiet: bool,
     keys_removed: u64,
     fields_removed: u64,
+    /// The hash whose fields were removed last. It is removed with its last field.
+    last_hash: Option<Vec<u8>>,
     pub(super) has_seen_write: bool,
 }
 
@@ -84,6 +86,7 @@ impl SwitchWitness {
             was_quiet,
             keys_removed: 0,
             fields_removed: 0,
+            last_hash: None,
             has_seen_write: false,
         })
     }
@@ -101,8 +104,12 @@ impl SwitchWitness {
             for change @ Change { words, .. } in &unit.changes {
                 match &words[0][..] {
                     b"DEL" | b"UNLINK" | b"HDEL" if self.offset <= self.first.offset && self.was_quiet => {}
+                    b"DEL" | b"UNLINK" if words[1..] == *self.last_hash.take().as_slice() => {}
                     b"DEL" | b"UNLINK" => self.keys_removed += words.len() as u64 - 1,
-                    b"HDEL" => self.fields_removed += words.len().saturating_sub(2) as u64,
+                    b"HDEL" => {
+                        self.fields_removed += words.len().saturating_sub(2) as u64;
+                        self.last_hash = words.get(1).cloned();
+                    }
                     // Readers cause these.
                     b"PFCOUNT" | b"SCRIPT" => {}
                     _ => return Err(self.written(&change.to_string())),
@@ -120,9 +127,9 @@ impl SwitchWitness {
         }
         self.read_until(self.last.offset)?;
         let ((keys, fields), (keys_before, fields_before)) = (self.last.expired(), self.first.expired());
-        // A hash is removed with its last field. A replica counts no expiries.
-        let are_expiries = self.fields_removed + fields_before <= fields
-            && self.keys_removed + keys_before <= keys + self.fields_removed;
+        // A replica counts no expiries.
+        let are_expiries =
+            self.fields_removed + fields_before <= fields && self.keys_removed + keys_before <= keys;
         if are_expiries || self.first.primary().is_some() {
             Ok(())
         } else {

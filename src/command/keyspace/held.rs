@@ -6,6 +6,7 @@
 use crate::collection::{Collection, CollectionResult, Editor};
 use crate::command::hash::times;
 use crate::patch::{Draft, Edits};
+use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};
 
 /// The keys in database 0 with the positions of an import. The number of a shard follows.
@@ -23,6 +24,11 @@ pub(crate) fn is_position(key: &[u8], value: &[u8]) -> bool {
     key.starts_with(KEY_PREFIX.as_bytes()) && value.starts_with(FORMAT.as_bytes())
 }
 
+/// Whether a transaction that begins with this command is one of an import, which takes effect whole or not at all.
+pub(crate) fn begins_import(first: &Arguments<'_>) -> bool {
+    first.len() == 3 && first[0] == *b"SET" && is_position(&first[1], &first[2])
+}
+
 /// The value with other expiry times for its fields, or `None` if that changes nothing.
 pub(crate) fn with_field_times(
     value_type: ValueType,
@@ -31,6 +37,7 @@ pub(crate) fn with_field_times(
 ) -> Option<Vec<u8>> {
     let edit = || -> CollectionResult<_> {
         let (mut edits, mut is_changed) = (Edits::default(), false);
+        edits.reset(value.len());
         let mut hash = Editor::new(Draft::new(value, &mut edits))?;
         times::visit_soonest(Collection::new(value.into())?, usize::MAX, |field, at| {
             if change(at) == at {

@@ -15,6 +15,7 @@ use crate::config::{Durability, work};
 use crate::message::description::{
     ClusterNode, FollowerDescription, MirrorDescription, ReplicaSetDescription, RoundsDescription,
 };
+use crate::message::topology::RedisMode;
 use crate::message::{self, Counter, OperationStats, Outcome, RequestId, Stats};
 use crate::metrics::{ErrorKind, Histograms, Latencies, Recorder, Stage};
 use crate::protocol::client::encode_response;
@@ -468,6 +469,11 @@ fn cluster(text: &mut String, node: &Facts<'_>) {
     // For clients of Redis Cluster; none is ever redirected.
     line(text, "cluster_enabled", u8::from(!node.shared.is_one_server()));
     let Some(cluster) = node.shared.described(node.now) else { return };
+    line(
+        text,
+        "cluster_sharded",
+        u8::from(cluster.settings.redis_mode == RedisMode::Sharded && cluster.mirror.is_none()),
+    );
     let own = cluster.nodes.iter().find(|node| node.name == cluster.reported_by);
     line(text, "cluster_id", &cluster.id);
     line(text, "node", own.map_or(0, |node| node.number));

@@ -279,7 +279,7 @@ fn describe((KeyCopy { version, state, expires_at }, value_type): &(KeyCopy, Opt
         "bytes": bytes,
         "version": version.to_string(),
         "written_ms": version.stamp.wall().0,
-        "expires_ms": expires_at.filter(|_| !is_locked).map(|at| at.0),
+        "expires_ms": expires_at.filter(|_| !is_locked).map(|at| at.unheld().0),
         "type": value_type.map(ValueType::name),
         "locked": is_locked,
     })

@@ -56,7 +56,6 @@ class Move:
             site.directory / "commands",
             has_field_times=plan.release.has_field_times,
             has_databases=not is_cluster,
-            has_flushes=not (is_cluster and self.is_import),
             has_swaps=not is_cluster and plan.layout != "ring",
             # Redis 6.2.6 crashes if the first member that this command stores is long.
             without=plan.without + ["ZRANGESTORE"] * plan.is_redis_6,

@@ -83,7 +83,6 @@ class Workload:
     log: Path
     has_field_times: bool
     has_databases: bool
-    has_flushes: bool
     has_swaps: bool
     # Steps with any of these words are not sent.
     without: list[str]
@@ -130,7 +129,7 @@ class Workload:
 
     def command(self, connection: Connection, tag: str) -> Command:
         random, chance = self.random, self.random.random()
-        if chance < 0.002 and self.has_flushes:
+        if chance < 0.002:
             return [random.choice(["FLUSHDB", "FLUSHDB", "FLUSHALL"]), random.choice(["SYNC", "ASYNC"])]
         if chance > 0.996 and self.has_swaps:
             return ["SWAPDB", random.choice(DATABASES), random.choice(DATABASES)]

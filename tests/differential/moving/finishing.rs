@@ -117,6 +117,22 @@ fn keys_that_the_target_has_lost_by_itself_are_a_gap() {
 }
 
 #[test]
+fn the_position_never_passes_a_command_that_has_failed() {
+    for target in [Server::annulus, Server::cluster] {
+        let Some(it) = moving_into(target) else { return };
+        let (source, target) = (&mut it.source.client(), &mut it.target.client());
+        drop(it.follow(&[]));
+        run(target, "SET list 1; SET set 1");
+        run(source, "INCR n; RPUSH list a; INCR n; SADD set a");
+        Move::expect(&mut it.line("--finish"), 5, &["rpush list", "can go on later"]);
+        run(target, "DEL list");
+        Move::expect(&mut it.line("--follow"), 5, &["sadd set"]);
+        assert_eq!((call(target, "GET n"), call(target, "LLEN list")), (Reply::bulk("2"), Reply::Integer(1)));
+        assert_says(&it.on_target(&["import", "--finish"]), 5, "data is missing");
+    }
+}
+
+#[test]
 fn clients_backups_and_replayed_commands_have_the_true_times() {
     let Some(it) = moving_into(Server::mirror) else { return };
     let (source, target, _following) = (&mut it.source.client(), &mut it.target.client(), it.follow(&[]));
