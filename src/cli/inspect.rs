@@ -22,7 +22,7 @@ use crate::message::peer::Content;
 use crate::server::disk::locks::resolve_locks;
 use crate::server::{ValuesError, adopt_values, read_values};
 use crate::space::Space;
-use crate::store::Store;
+use crate::store::{Store, Wanted};
 use crate::types::{ValueType, WallTime};
 use collections::{Contents, put_command, shown};
 
@@ -149,8 +149,10 @@ impl Inspect {
         };
         let find = |until| Past::find(std::slice::from_ref(&self.path), until, &mut Progress::new(self.json));
         let past = self.until.as_ref().map(find).transpose()?;
-        let read =
-            past.as_ref().map_or_else(|| read_values(&self.path, self.accept_loss), |past| past.values(0));
+        let read = past.as_ref().map_or_else(
+            || read_values(&self.path, self.accept_loss),
+            |past| past.values(0, &|_| Wanted::Value),
+        );
         let (store, loaded) = read.map_err(failed)?;
         if self.adopt {
             adopt_values(&self.path).map_err(failed)?;

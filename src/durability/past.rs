@@ -4,6 +4,7 @@
 //! change. A cut lies between two groups, or in one group at a flush, so it tears no transaction without a flush.
 //! Nothing is changed, and the last segment may be growing.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, RangeInclusive};
 
@@ -16,7 +17,7 @@ use crate::durability::names::{PART, number_in, segment_name, snapshot_name};
 use crate::durability::rewinds::{Rewinds, steps};
 use crate::protocol::record::Record;
 use crate::space::Spaces;
-use crate::store::{Loader, Store};
+use crate::store::{KeyFilter, Loader, Store};
 use crate::types::{Stamp, WallTime};
 
 /// The records of groups that follow each other have stamps that are at most this far out of order, in milliseconds.
@@ -68,10 +69,10 @@ impl LogCut {
     }
 
     /// The records of a group before and after the cut; `None` if the group lies before it.
-    fn split(self, group: u64, records: &[u8]) -> Option<[Vec<u8>; 2]> {
+    fn split(self, group: u64, records: &[u8]) -> Option<[Cow<'_, [u8]>; 2]> {
         let flush = match self {
             Self::At(time) => {
-                return stamps(records).any(|it| it.wall() > time).then(|| [Vec::new(), records.into()]);
+                return stamps(records).any(|it| it.wall() > time).then(|| [Cow::default(), records.into()]);
             }
             Self::Before(flush) => Some(flush).filter(|flush| flush.group == group)?,
         };
@@ -87,7 +88,7 @@ impl LogCut {
                 .extend_from_slice(&rest[..rest.len() - others.len()]);
             rest = others;
         }
-        Some(sides)
+        Some(sides.map(Cow::Owned))
     }
 }
 
@@ -135,7 +136,7 @@ impl<D: Disk> KeptLog<D> {
                 .replay_segment(&name, is_last, None, each)
                 .map_err(|error| LoadError::of(&name, error))?;
         }
-        Ok(rewinds)
+        Ok(rewinds.finish())
     }
 
     /// The times around a cut of which a mirror's member has no state, because it has had changes of its own.
@@ -277,13 +278,18 @@ impl<D: Disk> KeptLog<D> {
     ///
     /// # Errors
     /// [`LoadError`].
-    pub fn load(&self, cut: LogCut, empty: impl Fn() -> Store) -> Result<Option<Store>, LoadError> {
+    pub fn load(
+        &self,
+        cut: LogCut,
+        filter: KeyFilter<'_>,
+        empty: impl Fn() -> Store,
+    ) -> Result<Option<Store>, LoadError> {
         let (segment, lowest_later) = self.locate(cut)?;
         for base in
             self.bases.iter().rev().filter(|base| base.segment <= segment && base.floor < lowest_later)
         {
             let store = empty();
-            let mut loader = Loader::new(&store, false);
+            let mut loader = Loader::selecting(&store, filter);
             base.parts
                 .iter()
                 .try_for_each(|part| read_part(&self.disk, part, |page| loader.apply_page(page)))?;

@@ -57,6 +57,11 @@ impl Rewinds {
         Record::all(block).any(|record| matches!(record, Some(Record::Position { .. })))
     }
 
+    /// Frees what only further blocks would need.
+    pub(super) fn finish(self) -> Self {
+        Self { recent: VecDeque::new(), ..self }
+    }
+
     fn add_step(&mut self, records: &[u8]) {
         let (before, mut first) = (self.latest, None::<WallTime>);
         for record in Record::all(records).flatten() {

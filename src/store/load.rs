@@ -9,6 +9,7 @@
 mod follow;
 mod lower;
 mod replace;
+mod select;
 
 use std::collections::HashMap;
 
@@ -28,6 +29,7 @@ use crate::store::peer_cell::rank;
 use crate::store::unresolved::is_unresolved;
 use crate::store::{Garbage, Store};
 use crate::types::{KeyHash, Stamp, Token, TokenSpan, Version};
+pub use select::{KeyFilter, Wanted};
 
 /// What a follower's loader remembers from one batch of groups to the next.
 #[derive(Default)]
@@ -40,13 +42,15 @@ pub struct Followed {
 const RECORD_BYTES_USUAL: usize = 48;
 
 /// Why a store is loaded.
-enum Purpose {
+enum Purpose<'s> {
     /// Its node starts. The memory limit is lifted until all is loaded.
     Starting { memory_bytes_max: Option<u64> },
     /// It follows a primary. The keys from this token on are still to come, and flushes leave this garbage.
     Following { missing_from: Option<Token>, garbage: Vec<Garbage> },
     /// It applies the groups that have passed a page of a copy, to the keys of that page only.
     CompletingPage(TokenSpan),
+    /// A tool reads some of its keys.
+    Selecting(KeyFilter<'s>),
 }
 
 /// A store that is being loaded.
@@ -56,7 +60,7 @@ pub struct Loader<'s> {
     reserves: bool,
     /// It loads the shards whose numbers leave the first as the remainder of a division by the second.
     part: (usize, usize),
-    purpose: Purpose,
+    purpose: Purpose<'s>,
     /// The position that the last group has named.
     position: GroupPosition,
     /// The highest stamp of all.
@@ -74,7 +78,25 @@ impl<'s> Loader<'s> {
         Self { reserves, ..Self::for_purpose(store, Purpose::Starting { memory_bytes_max }) }
     }
 
-    fn for_purpose(store: &'s Store, purpose: Purpose) -> Self {
+    /// Begins to load some keys into an empty store that no node will use.
+    #[must_use]
+    pub fn selecting(store: &'s Store, filter: KeyFilter<'s>) -> Self {
+        store.set_memory_bytes_max(None);
+        Self::for_purpose(store, Purpose::Selecting(filter))
+    }
+
+    /// What is to be applied of the record of a key.
+    #[inline]
+    fn selected<'r>(&self, key: &'r [u8], record: Record<'r>) -> Option<Record<'r>> {
+        let Purpose::Selecting(filter) = self.purpose else { return Some(record) };
+        match filter(key) {
+            Wanted::Nothing => None,
+            Wanted::Name => Some(select::without_value(key, record)),
+            Wanted::Value => Some(record),
+        }
+    }
+
+    fn for_purpose(store: &'s Store, purpose: Purpose<'s>) -> Self {
         let (position, unpatched) = (GroupPosition::default(), HashMap::new());
         Self { store, reserves: false, purpose, position, latest: Stamp(0), part: (0, 1), unpatched }
     }
@@ -113,6 +135,7 @@ impl<'s> Loader<'s> {
                 missing_from.is_none_or(|missing| hash.token() < missing)
             }
             Purpose::CompletingPage(span) => (span.first..=span.last).contains(&hash.token()),
+            Purpose::Selecting(_) => true,
         };
         is_own.then_some(hash)
     }
@@ -120,15 +143,20 @@ impl<'s> Loader<'s> {
     fn limit_afterwards(&self) -> Option<u64> {
         match self.purpose {
             Purpose::Starting { memory_bytes_max } => memory_bytes_max,
-            Purpose::Following { .. } | Purpose::CompletingPage(_) => self.store.memory_bytes_max(),
+            Purpose::Following { .. } | Purpose::CompletingPage(_) | Purpose::Selecting(_) => {
+                self.store.memory_bytes_max()
+            }
         }
     }
 
     /// Applies a page of a snapshot, to whichever shards; `None` if it is malformed.
     pub fn apply_page(&mut self, page: &[u8]) -> Option<()> {
         Record::all(page).try_for_each(|record| {
-            let Record::Stored { key, cell } = record? else { return None };
-            self.put(self.store.hash(key), key, &cell);
+            let record @ Record::Stored { key, cell } = record? else { return None };
+            match self.selected(key, record) {
+                Some(Record::Stored { cell, .. }) => self.put(self.store.hash(key), key, &cell),
+                _ => self.latest = self.latest.max(cell.version.stamp),
+            }
             Some(())
         })
     }
@@ -159,6 +187,7 @@ impl<'s> Loader<'s> {
                     spaces.iter().map(Space::place).for_each(|at| cleared[at] = number.max(cleared[at]));
                 }
                 record @ (Record::Stored { key, .. } | Record::Patched { key, .. }) => {
+                    let Some(record) = self.selected(key, record) else { continue };
                     let Some(hash) = self.own_hash(key) else { continue };
                     if changes.len() < SLOTS_AHEAD {
                         self.store.prefetch_slot(hash);

@@ -77,7 +77,7 @@ pub use evict::{Evictor, Pressure, Victim};
 #[cfg(feature = "simulation")]
 pub use journal::swap_thread_state;
 pub use journal::{Journal, Records};
-pub use load::{Followed, Loader};
+pub use load::{Followed, KeyFilter, Loader, Wanted};
 pub use locked_shards::{Entitlement, LockedShards};
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage, Scanner};

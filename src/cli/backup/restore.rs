@@ -93,14 +93,15 @@ impl Restore {
 
     /// Opens and checks the source, and checks that the target can take it.
     fn open(&self) -> Result<(KeySource, FileContents), CliError> {
+        let selection = self.selection();
         let mut source = match &self.until {
-            Some(until) => KeySource::until(&self.file, until, self.target.json)?,
-            None => KeySource::of(&self.file, self.accept_loss, self.target.json)?,
+            Some(until) => KeySource::until(&self.file, until, &selection, self.target.json)?,
+            None => KeySource::of_selected(&self.file, self.accept_loss, &selection, self.target.json)?,
         };
         if self.drop_field_expiry {
             source.drop_field_expiry();
         }
-        let contents = source.check(&self.selection(), self.target.json)?;
+        let contents = source.check(&selection, self.target.json)?;
         if contents.keys == 0 && contents.left_out.is_empty() && !self.patterns.is_empty() {
             return Err(CliError::NotDone("no key of the source matches: nothing was written".into()));
         }

@@ -28,11 +28,14 @@ use crate::cli::times::{TypedTime, in_utc};
 use crate::command::glob::Pattern;
 use crate::message::peer::Cell;
 use crate::space::Space;
-use crate::store::Store;
+use crate::store::{Store, Wanted};
 use crate::types::{Token, ValueType, WallTime};
 
 /// About so many bytes of keys are read while earlier ones are written.
 const AHEAD_BYTES: usize = 256 << 10;
+
+/// Nothing is read while so many bytes are written, so that only one long value is in memory.
+const ALONE_BYTES: usize = 4 << 20;
 
 /// Something with keys.
 pub(crate) enum KeySource {
@@ -89,7 +92,23 @@ impl Selection {
             FileEntry::LeftOut { name, .. } => name,
             FileEntry::Library(_) | FileEntry::PassedOver(..) => return self.patterns.is_empty(),
         };
+        self.matches(name)
+    }
+
+    fn matches(&self, name: &[u8]) -> bool {
         self.patterns.is_empty() || self.patterns.iter().any(|pattern| pattern.matches(name))
+    }
+
+    /// How much must be loaded of a stored key in a node's directory.
+    pub(super) fn needs(&self, key: &[u8]) -> Wanted {
+        match Space::of(key) {
+            // The record of a transaction has the values of locked keys.
+            (Space::RECORDS, _) => Wanted::Value,
+            (space, _) if !space.is_database() && self.patterns.is_empty() => Wanted::Value,
+            (space, name) if !space.is_database() || !self.matches(name) => Wanted::Nothing,
+            (space, _) if self.chosen.is_some_and(|it| it.from != u64::from(space.number())) => Wanted::Name,
+            _ => Wanted::Value,
+        }
     }
 }
 
@@ -162,8 +181,20 @@ fn copy_of(path: &Path, mut pipe: File) -> Result<FileDraft, CliError> {
 impl KeySource {
     /// Opens one file or backup, or reads the directories of any number of nodes.
     pub(crate) fn of(paths: &[PathBuf], accepts_loss: bool, json: bool) -> Result<Self, CliError> {
+        Self::of_selected(paths, accepts_loss, &Selection::default(), json)
+    }
+
+    /// The same, if only this selection will be read.
+    pub(super) fn of_selected(
+        paths: &[PathBuf],
+        accepts_loss: bool,
+        selection: &Selection,
+        json: bool,
+    ) -> Result<Self, CliError> {
         match (paths, paths.iter().find(|path| !is_data_dir(path))) {
-            (_, None) => survivors::read_directories(paths, (accepts_loss, None), &mut Progress::new(json)),
+            (_, None) => {
+                survivors::read_directories(paths, (accepts_loss, None), selection, &mut Progress::new(json))
+            }
             ([path], _) if !accepts_loss => Self::of_file(path),
             (_, Some(path)) => {
                 path.metadata().map_err(|error| unreadable(path, &error))?;
@@ -175,8 +206,13 @@ impl KeySource {
         }
     }
 
-    /// Reads the directories of nodes as they were at an earlier time.
-    pub(crate) fn until(paths: &[PathBuf], until: &TypedTime, json: bool) -> Result<Self, CliError> {
+    /// Reads a selection from the directories of nodes as they were at an earlier time.
+    pub(crate) fn until(
+        paths: &[PathBuf],
+        until: &TypedTime,
+        selection: &Selection,
+        json: bool,
+    ) -> Result<Self, CliError> {
         if let Some(path) = paths.iter().find(|path| !is_data_dir(path)) {
             path.metadata().map_err(|error| unreadable(path, &error))?;
             return Err(CliError::Usage(format!(
@@ -184,7 +220,7 @@ impl KeySource {
                 path.display()
             )));
         }
-        survivors::read_directories(paths, (false, Some(until)), &mut Progress::new(json))
+        survivors::read_directories(paths, (false, Some(until)), selection, &mut Progress::new(json))
     }
 
     /// Opens a backup or an RDB file; `-` is standard input.
@@ -296,9 +332,12 @@ impl KeySource {
                 bytes += key.key.len() + key.value.len();
                 batch.push(key);
                 if bytes >= AHEAD_BYTES {
-                    bytes = 0;
                     // Nobody receives after an error.
                     let Ok(()) = give.send(mem::take(&mut batch)) else { break };
+                    // An empty batch is received only when the one before has been written.
+                    if mem::take(&mut bytes) >= ALONE_BYTES && give.send(Vec::new()).is_err() {
+                        break;
+                    }
                 }
             }
             let _ = give.send(batch);

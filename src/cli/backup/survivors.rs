@@ -1,14 +1,14 @@
 //! Reads what is left of a cluster: the nodes that still answer, or the directories of stopped ones.
 //!
-//! Invariant: nothing is changed, and no quorum is needed. [`Merge`] decides which keys exist; all of them are in
-//! memory afterwards.
+//! Invariant: nothing is changed, and no quorum is needed. [`Merge`] decides which keys exist; all that are selected
+//! are in memory afterwards.
 
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
 use super::progress::Progress;
-use super::source::{KeySource, each_cell, unreadable};
+use super::source::{KeySource, Selection, each_cell, unreadable};
 use super::undo::Past;
 use super::users::read_user_file;
 use crate::backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
@@ -23,8 +23,8 @@ use crate::message::description::Cluster;
 use crate::message::peer::{Cell, Content};
 use crate::message::topology::Topology;
 use crate::protocol::record::Record;
-use crate::server::disk::inspect::{has_stopped, read_manifest, read_removals};
-use crate::server::{ValuesError, read_metadata, read_values};
+use crate::server::disk::inspect::{has_stopped, read_manifest, read_removals, read_selected};
+use crate::server::{ValuesError, read_metadata};
 use crate::types::{NodeNumber, Version, WallTime};
 
 /// A share of the ring in words.
@@ -244,6 +244,7 @@ fn origin_of(directory: &Path, accepts_loss: bool) -> Result<CellOrigin, CliErro
 pub(super) fn read_directories(
     directories: &[PathBuf],
     (accepts_loss, until): (bool, Option<&TypedTime>),
+    selection: &Selection,
     progress: &mut Progress,
 ) -> Result<KeySource, CliError> {
     let names: Vec<String> = directories.iter().map(|path| path.display().to_string()).collect();
@@ -258,24 +259,27 @@ pub(super) fn read_directories(
     let are_alone = origins.iter().all(|origin| matches!(origin, CellOrigin::Alone { .. }));
     let failed = |error: ValuesError| CliError::NotDone(error.to_string());
     let past = until.map(|until| Past::find(directories, until, progress)).transpose()?;
+    let filter = &|key: &[u8]| selection.needs(key);
     for (index, directory) in directories.iter().enumerate() {
-        let (store, _) =
-            match past.as_ref().map_or_else(|| read_values(directory, false), |it| it.values(index)) {
-                Err(ValuesError::Load { .. }) if accepts_loss => {
-                    merge.note_incomplete(index);
-                    read_values(directory, true).map_err(failed)?
+        let (store, _) = match past
+            .as_ref()
+            .map_or_else(|| read_selected(directory, false, filter), |it| it.values(index, filter))
+        {
+            Err(ValuesError::Load { .. }) if accepts_loss => {
+                merge.note_incomplete(index);
+                read_selected(directory, true, filter).map_err(failed)?
+            }
+            intact => {
+                let intact = intact.map_err(failed)?;
+                if directories.len() > 1 && are_alone && past.is_none() {
+                    let tombstone =
+                        |until| Cell { version: Version::last_of(until), content: Content::Tombstone };
+                    read_removals(directory, filter, |key, until| merge.add(index, key, tombstone(until)))
+                        .map_err(failed)?;
                 }
-                intact => {
-                    let intact = intact.map_err(failed)?;
-                    if directories.len() > 1 && are_alone && past.is_none() {
-                        let tombstone =
-                            |until| Cell { version: Version::last_of(until), content: Content::Tombstone };
-                        read_removals(directory, |key, until| merge.add(index, key, tombstone(until)))
-                            .map_err(failed)?;
-                    }
-                    intact
-                }
-            };
+                intact
+            }
+        };
         each_cell(&store, |key, cell| {
             merge.add(index, key, cell);
             cells += 1;

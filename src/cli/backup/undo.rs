@@ -13,7 +13,7 @@ use crate::cli::output::CliError;
 use crate::cli::times::{TypedTime, in_utc};
 use crate::durability::{Loaded, LogCut, LoggedFlush};
 use crate::server::{PastState, PastValues, ValuesError};
-use crate::store::Store;
+use crate::store::{KeyFilter, Store};
 use crate::types::WallTime;
 
 /// The nodes of a ring carry out one flush within so many milliseconds of each other.
@@ -76,12 +76,13 @@ impl Past {
     }
 
     /// The values of the directory with this index.
-    pub(crate) fn values(&self, index: usize) -> Result<(Store, Loaded), ValuesError> {
+    pub(crate) fn values(&self, index: usize, filter: KeyFilter<'_>) -> Result<(Store, Loaded), ValuesError> {
         let Timeline { values, flushes, earliest, .. } = &self.timelines[index];
         let distance = |flush: &&LoggedFlush| flush.time.0.abs_diff(self.time.0);
         let flush =
             flushes.iter().min_by_key(distance).filter(|it| self.is_flush && distance(it) <= SAME_FLUSH_MS);
-        let why = match values.load(flush.map_or(LogCut::At(self.time), |flush| LogCut::Before(*flush)))? {
+        let cut = flush.map_or(LogCut::At(self.time), |flush| LogCut::Before(*flush));
+        let why = match values.load_selected(cut, filter)? {
             PastState::Kept(store) => return Ok((*store, Loaded::default())),
             PastState::TooOld => format!("is not kept any more; {}", self.kept),
             PastState::Gap(gap) => {

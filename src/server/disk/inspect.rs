@@ -21,7 +21,7 @@ use crate::server::disk::files::Directory;
 use crate::server::disk::history::HISTORY;
 use crate::server::machine::files::VALUES;
 use crate::space::Space;
-use crate::store::{Loader, Store};
+use crate::store::{KeyFilter, Loader, Store, Wanted};
 use crate::types::{Stamp, WallTime};
 
 /// A directory of values in which all changes are left out.
@@ -226,6 +226,11 @@ impl PastValues {
     /// # Errors
     /// [`ValuesError`].
     pub fn load(&self, cut: LogCut) -> Result<PastState, ValuesError> {
+        self.load_selected(cut, &|_| Wanted::Value)
+    }
+
+    /// The same for some keys.
+    pub(crate) fn load_selected(&self, cut: LogCut, filter: KeyFilter<'_>) -> Result<PastState, ValuesError> {
         let (earlier, failed) = (&self.logs[..self.logs.len() - 1], |error| unreadable(&self.path, &error));
         let ended = earlier.iter().take_while(|log| log.latest() < cut.time()).count();
         let log = &self.logs[ended];
@@ -237,7 +242,7 @@ impl PastValues {
         if let Some(gap) = log.gap_at(cut) {
             return Ok(PastState::Gap(gap));
         }
-        let store = log.load(cut, || Store::new(&StoreConfig::default())).map_err(failed)?;
+        let store = log.load(cut, filter, || Store::new(&StoreConfig::default())).map_err(failed)?;
         Ok(store.map_or(PastState::TooOld, |store| PastState::Kept(Box::new(store))))
     }
 }
@@ -259,9 +264,18 @@ pub fn adopt_values(data_dir: &Path) -> Result<(), ValuesError> {
 /// # Errors
 /// [`ValuesError`].
 pub fn read_values(data_dir: &Path, accepts_loss: bool) -> Result<(Store, Loaded), ValuesError> {
+    read_selected(data_dir, accepts_loss, &|_| Wanted::Value)
+}
+
+/// The same for some keys. All blocks are checked.
+pub(crate) fn read_selected(
+    data_dir: &Path,
+    accepts_loss: bool,
+    filter: KeyFilter<'_>,
+) -> Result<(Store, Loaded), ValuesError> {
     let disk = ReadOnly::in_data_dir(data_dir)?;
     let store = Store::new(&StoreConfig::default());
-    let mut loader = Loader::new(&store, false);
+    let mut loader = Loader::selecting(&store, filter);
     let loaded = if accepts_loss {
         salvage(&disk, &mut loader).map_err(LoadError::Io)
     } else {
@@ -284,22 +298,26 @@ pub(crate) fn has_stopped(data_dir: &Path) -> bool {
 }
 
 /// Follows which keys a standalone node has, to tell those that it has removed.
-struct Removals<F> {
+struct Removals<'f, F> {
+    filter: KeyFilter<'f>,
     keys: HashSet<Box<[u8]>>,
     removed: F,
 }
 
-impl<F: FnMut(&[u8], Stamp)> Removals<F> {
+impl<F: FnMut(&[u8], Stamp)> Removals<'_, F> {
     fn apply(&mut self, records: &[u8]) -> Option<()> {
+        let is_wanted = |key| (self.filter)(key) != Wanted::Nothing;
         // The records of a group have no order, so a key may be stored after its removal in it.
         for record in Record::all(records) {
-            if let Record::Stored { key, .. } = record? {
+            if let Record::Stored { key, .. } = record?
+                && is_wanted(key)
+            {
                 self.keys.insert(key.into());
             }
         }
         for record in Record::all(records).flatten() {
             match record {
-                Record::Dropped { key, until, .. } => (self.removed)(key, until),
+                Record::Dropped { key, until, .. } if is_wanted(key) => (self.removed)(key, until),
                 Record::Cleared { until, spaces, .. } => {
                     let flushed = self.keys.iter().filter(|key| spaces.contains(Space::of(key).0));
                     flushed.for_each(|key| (self.removed)(key, until));
@@ -311,7 +329,7 @@ impl<F: FnMut(&[u8], Stamp)> Removals<F> {
     }
 }
 
-impl<F: FnMut(&[u8], Stamp)> Replay for Removals<F> {
+impl<F: FnMut(&[u8], Stamp)> Replay for Removals<'_, F> {
     fn replay(&mut self, group: Vec<u8>) -> Option<()> {
         self.apply(&group)
     }
@@ -319,13 +337,17 @@ impl<F: FnMut(&[u8], Stamp)> Replay for Removals<F> {
 
 /// Passes each key that a standalone node has removed since its last snapshot to `removed`, with the stamp up to which
 /// its values are gone. Such a node keeps no tombstones.
-pub(crate) fn read_removals(data_dir: &Path, removed: impl FnMut(&[u8], Stamp)) -> Result<(), ValuesError> {
+pub(crate) fn read_removals(
+    data_dir: &Path,
+    filter: KeyFilter<'_>,
+    removed: impl FnMut(&[u8], Stamp),
+) -> Result<(), ValuesError> {
     let disk = ReadOnly::in_data_dir(data_dir)?;
     // A node of a cluster drops cells that others keep. Its values have a mark, or were set aside within its directory.
     if disk.path.join("whole").exists() || data_dir.join("../metadata").exists() {
         return Ok(());
     }
-    let mut removals = Removals { keys: HashSet::new(), removed };
+    let mut removals = Removals { filter, keys: HashSet::new(), removed };
     let mut read = || {
         let snapshot = newest_snapshot(&disk)?;
         snapshot.parts.iter().try_for_each(|part| read_part(&disk, part, |page| removals.apply(page)))?;

@@ -36,7 +36,7 @@ impl<'s> Loader<'s> {
         self.store.table.note_issued(self.latest);
         let garbage = match self.purpose {
             Purpose::Following { garbage, .. } => garbage,
-            Purpose::Starting { .. } | Purpose::CompletingPage(_) => Vec::new(),
+            Purpose::Starting { .. } | Purpose::CompletingPage(_) | Purpose::Selecting(_) => Vec::new(),
         };
         (Followed { latest: self.latest, unpatched: self.unpatched }, garbage)
     }
