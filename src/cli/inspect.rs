@@ -20,7 +20,8 @@ use super::times::{TypedTime, in_utc};
 use crate::backup::{FileEntry, SavedKey};
 use crate::message::peer::Content;
 use crate::server::disk::locks::resolve_locks;
-use crate::server::{ValuesError, adopt_values, read_values};
+use crate::server::disk::shortfall::Shortfall;
+use crate::server::{ValuesError, adopt_values, read_metadata, read_values};
 use crate::space::Space;
 use crate::store::{Store, Wanted};
 use crate::types::{ValueType, WallTime};
@@ -134,8 +135,8 @@ impl Inspect {
         }
         if self.log || self.key.is_some() {
             let key = self.key.as_ref().map(|name| self.database.unwrap_or_default().key(name.as_bytes()));
-            let (value, words) = log::describe(&self.path, key.as_deref(), self.json)?;
-            return print(self.json, &value, || words);
+            let (value, words, code) = log::describe(&self.path, key.as_deref(), self.json)?;
+            return print(self.json, &value, || words).map(|_| code);
         }
         self.inspect_values()
     }
@@ -154,13 +155,20 @@ impl Inspect {
             |past| past.values(0, &|_| Wanted::Value),
         );
         let (store, loaded) = read.map_err(failed)?;
+        let is_checked = past.is_none() && !self.accept_loss;
+        let shortfall = if is_checked { Shortfall::unless_cut(&self.path).map_err(failed)? } else { None };
         if self.adopt {
+            if let Some(behind @ Shortfall::Behind(_)) = &shortfall {
+                return Err(CliError::NotDone(format!("{behind}; stop the node, and copy its files again")));
+            }
             adopt_values(&self.path).map_err(failed)?;
         }
         if let Some(resolved) = resolve_locks(&store).filter(|_| !self.json) {
             note(&resolved.to_string());
         }
         if let Some(mut format) = self.format() {
+            shortfall.iter().for_each(|shortfall| note(&shortfall.to_string()));
+            past.iter().flat_map(|past| past.doubts.lines().skip(1)).for_each(note);
             let mut out = Vec::new();
             each_key(&store, &mut |key| format.put(&mut out, key))?;
             write(&out)?;
@@ -178,9 +186,11 @@ impl Inspect {
             let values = json!({ "keys": keys, "keys_expiring": expiring, "types": types, "moment": moment });
             return print(self.json, &values, || counted + &past.remark());
         }
+        read_metadata(&self.path).map_err(|error| CliError::NotDone(error.to_string()))?;
         // The old files are no part of the values, so their state does not decide the exit code.
-        let (log, of_log) =
-            log::describe(&self.path, None, self.json).unwrap_or_else(|it| (json!(null), it.to_string()));
+        let described = log::describe(&self.path, None, self.json);
+        let verdict = verdict(loaded.has_ended, shortfall.is_some(), described.is_ok());
+        let (log, of_log) = described.map_or_else(|it| (json!(null), it.to_string()), |it| (it.0, it.1));
         let values = json!({
             "keys": keys,
             "keys_expiring": expiring,
@@ -192,10 +202,9 @@ impl Inspect {
         });
         print(self.json, &values, || {
             format!(
-                "{counted}\nsnapshot: {}, commit log: {}\n{of_log}\nall files are intact; the node {}",
+                "{counted}\nsnapshot: {}, commit log: {}\n{of_log}\n{verdict}",
                 ByteSize(loaded.snapshot.bytes()).display().iec(),
                 ByteSize(loaded.log_bytes).display().iec(),
-                if loaded.has_ended { "was stopped" } else { "was killed or lost power" }
             )
         })
     }
@@ -230,6 +239,17 @@ impl Inspect {
         }
         write(&out)?;
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// The last line about a directory whose values could be loaded.
+fn verdict(has_ended: bool, has_shortfall: bool, has_history: bool) -> String {
+    let intact =
+        if has_history { "all files are intact" } else { "the values can be read, but not their history" };
+    match (has_shortfall, has_ended) {
+        (true, _) => "the files can be read, but the last writes may be missing".into(),
+        (false, true) => format!("{intact}; the node was stopped"),
+        (false, false) => format!("{intact}; the node was killed or lost power"),
     }
 }
 

@@ -339,6 +339,17 @@ impl<F: DiskFile> BlockFile<F> {
         Ok(self.file.length()? == self.offset)
     }
 
+    /// Whether the file ends within a sector, or within the next block, which has this number.
+    pub(super) fn ends_within(&self, number: u64) -> io::Result<bool> {
+        let (length, mut head) = (self.file.length()?, [0; HEAD_BYTES]);
+        if !length.is_multiple_of(SECTOR_BYTES) || length <= self.offset {
+            return Ok(length != self.offset);
+        }
+        self.file.read(self.offset, &mut head)?;
+        let left = length - self.offset - HEAD_BYTES as u64;
+        Ok(BlockHead::decode(&head).is_some_and(|(_, bytes, head)| head.number == number && bytes > left))
+    }
+
     /// Whether a later block says that this group was on disk.
     pub(super) fn knows_saved(&self, group: u64) -> io::Result<bool> {
         let length = self.file.length()?;

@@ -24,6 +24,7 @@ mod salvage;
 mod scrub;
 mod snapshot;
 mod spares;
+mod tail;
 
 pub use block::bytes_on_disk;
 pub use cell_file::{CellFileError, CellFileReader, CellFileWriter, NO_SEGMENT};
@@ -34,9 +35,10 @@ pub use load::{
 };
 pub use log_reader::LogReader;
 pub use manifest::{Manifest, Part};
-pub use names::{backlog_in, backlog_name, segment_in};
+pub use names::{backlog_in, backlog_name, segment_in, segment_name};
 pub use past::{KeptLog, LogCut, LoggedFlush, precedes, snapshot_in, stamp_of};
 pub use salvage::salvage;
 pub use scrub::scrub;
 pub use snapshot::{SnapshotSizes, SnapshotStep, SnapshotWriter};
 pub use spares::{keep_as_spare, remove_spares};
+pub use tail::{LogEnding, LogTail};

@@ -3,7 +3,8 @@
 //! Invariant: a number has one spelling, so no two files have the same.
 
 /// The name of a segment of the commit log.
-pub(super) fn segment_name(number: u64) -> String {
+#[must_use]
+pub fn segment_name(number: u64) -> String {
     format!("log-{number:08}")
 }
 

@@ -1,6 +1,7 @@
 //! Backups and RDB files: what is restored, and what is refused.
 
 mod collections;
+mod cut_copies;
 mod files;
 mod imports;
 

@@ -24,6 +24,7 @@ use crate::message::peer::{Cell, Content};
 use crate::message::topology::Topology;
 use crate::protocol::record::Record;
 use crate::server::disk::inspect::{has_stopped, read_manifest, read_removals, read_selected};
+use crate::server::disk::shortfall::Shortfall;
 use crate::server::{ValuesError, read_metadata};
 use crate::types::{NodeNumber, Version, WallTime};
 
@@ -259,25 +260,28 @@ pub(super) fn read_directories(
     let are_alone = origins.iter().all(|origin| matches!(origin, CellOrigin::Alone { .. }));
     let failed = |error: ValuesError| CliError::NotDone(error.to_string());
     let past = until.map(|until| Past::find(directories, until, progress)).transpose()?;
-    let filter = &|key: &[u8]| selection.needs(key);
+    let (filter, mut doubts) = (&|key: &[u8]| selection.needs(key), String::new());
     for (index, directory) in directories.iter().enumerate() {
-        let (store, _) = match past
-            .as_ref()
-            .map_or_else(|| read_selected(directory, false, filter), |it| it.values(index, filter))
-        {
-            Err(ValuesError::Load { .. }) if accepts_loss => {
+        let read = match &past {
+            Some(past) => past.values(index, filter).map(|(store, _)| (store, None)),
+            None => read_selected(directory, false, filter)
+                .and_then(|(store, _)| Ok((store, Shortfall::unless_cut(directory)?))),
+        };
+        let store = match read {
+            Err(ValuesError::Load { .. } | ValuesError::NotKept(_)) if accepts_loss => {
                 merge.note_incomplete(index);
-                read_selected(directory, true, filter).map_err(failed)?
+                read_selected(directory, true, filter).map_err(failed)?.0
             }
             intact => {
-                let intact = intact.map_err(failed)?;
+                let (store, shortfall) = intact.map_err(failed)?;
+                doubts.extend(shortfall.map(|shortfall| format!("\n{}: {shortfall}", names[index])));
                 if directories.len() > 1 && are_alone && past.is_none() {
                     let tombstone =
                         |until| Cell { version: Version::last_of(until), content: Content::Tombstone };
                     read_removals(directory, filter, |key, until| merge.add(index, key, tombstone(until)))
                         .map_err(failed)?;
                 }
-                intact
+                store
             }
         };
         each_cell(&store, |key, cell| {
@@ -294,7 +298,7 @@ pub(super) fn read_directories(
         }
         None => read_user_file(directories)?,
     };
-    let remarks = remarks(&merged, &names) + &past.as_ref().map(Past::remark).unwrap_or_default();
+    let remarks = remarks(&merged, &names) + &past.as_ref().map_or(doubts, Past::remark);
     Ok(KeySource::Directories {
         keys: merged.keys,
         libraries: merged.libraries,

@@ -1,7 +1,7 @@
 //! The values that the directories of nodes had at an earlier time, for `--until`.
 //!
-//! Invariant: a time is used only if every directory reaches back to it. The time of a flush means the state just
-//! before that flush, in every directory.
+//! Invariant: a time is used only if every directory reaches back to it, and none is cut off before it. The time of a
+//! flush means the state just before that flush, in every directory.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,9 @@ use super::progress::Progress;
 use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
 use crate::cli::times::{TypedTime, in_utc};
-use crate::durability::{Loaded, LogCut, LoggedFlush};
+use crate::durability::{Loaded, LogCut, LoggedFlush, stamp_of};
+use crate::protocol::record::Record;
+use crate::server::disk::shortfall::Shortfall;
 use crate::server::{PastState, PastValues, ValuesError};
 use crate::store::{KeyFilter, Store};
 use crate::types::WallTime;
@@ -26,6 +28,8 @@ pub(crate) struct Timeline {
     /// The present, or the time of the last flush if that is later. A stamp may be a little ahead of the clock.
     latest: WallTime,
     pub(crate) flushes: Vec<LoggedFlush>,
+    /// What the end of the log lacks, and the time of the last change before that end.
+    pub(crate) shortfall: Option<(Shortfall, WallTime)>,
 }
 
 impl Timeline {
@@ -37,14 +41,21 @@ impl Timeline {
     ) -> Result<Self, CliError> {
         let (mut bytes, failed) = (0, |error: ValuesError| CliError::NotDone(error.to_string()));
         let values = PastValues::open(data_dir).map_err(failed)?;
+        let mut shortfall = Shortfall::of(data_dir).map_err(failed)?.map(|it| (it, WallTime(0)));
         let flushes = values.read(|records| {
+            if let Some((_, last)) = &mut shortfall {
+                *last =
+                    Record::all(records).filter_map(|it| Some(stamp_of(&it?)?.wall())).fold(*last, Ord::max);
+            }
             bytes += records.len();
             let _ = progress.show(|| format!("{} MiB of the log read so far", bytes >> 20));
             each(records);
         });
         let (flushes, now) = (flushes.map_err(failed)?, wall_time());
         let latest = flushes.iter().map(|flush| flush.time).fold(now, WallTime::max);
-        Ok(Self { earliest: values.earliest().map_err(failed)?.unwrap_or(now), values, latest, flushes })
+        let earliest = values.earliest().map_err(failed)?.unwrap_or(now);
+        let shortfall = shortfall.map(|(why, last)| (why, last.max(earliest)));
+        Ok(Self { values, earliest, latest, flushes, shortfall })
     }
 }
 
@@ -55,6 +66,8 @@ pub(crate) struct Past {
     is_flush: bool,
     /// The range of times, for a refusal.
     kept: String,
+    /// A line for each log that may be cut off before the time.
+    pub(crate) doubts: String,
 }
 
 impl Past {
@@ -72,7 +85,19 @@ impl Past {
             .within(&range, &TimeZone::system())
             .map_err(|why| CliError::NotDone(format!("{why}; {kept}")))?;
         let is_flush = timelines.iter().flat_map(|it| &it.flushes).any(|flush| flush.time == time);
-        Ok(Self { time, timelines, is_flush, kept })
+        let mut doubts = String::new();
+        for (directory, timeline) in directories.iter().zip(&timelines) {
+            // More changes may have followed in the millisecond of the last one, but not before its flush.
+            let is_passed = |(_, last): &&(Shortfall, WallTime)| time > *last || time == *last && !is_flush;
+            let Some((shortfall, last)) = timeline.shortfall.as_ref().filter(is_passed) else { continue };
+            let found = format!("{}: {shortfall}", directory.display());
+            if *shortfall != Shortfall::Unknown {
+                let advice = format!("copy the directory again, or give a time before {}", in_utc(*last));
+                return Err(CliError::NotDone(format!("{found}; {advice}")));
+            }
+            doubts += &format!("\n{found}");
+        }
+        Ok(Self { time, timelines, is_flush, kept, doubts })
     }
 
     /// The values of the directory with this index.
@@ -93,9 +118,9 @@ impl Past {
         Err(ValuesError::NotKept(format!("{} {why}", in_utc(self.time))))
     }
 
-    /// A line that follows a first one.
+    /// Lines that follow a first one.
     pub(crate) fn remark(&self) -> String {
         let before = if self.is_flush { "just before the flush " } else { "" };
-        format!("\nthis is the state {before}at {}", in_utc(self.time))
+        format!("\nthis is the state {before}at {}{}", in_utc(self.time), self.doubts)
     }
 }

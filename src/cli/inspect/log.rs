@@ -4,16 +4,18 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
+use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
 use crate::cli::backup::Progress;
 use crate::cli::backup::undo::Timeline;
-use crate::cli::output::{CliError, escaped};
+use crate::cli::output::{CliError, EXIT_PART, escaped};
 use crate::cli::times::in_utc;
 use crate::durability::{LoggedFlush, stamp_of};
 use crate::message::peer::Content;
 use crate::protocol::record::Record;
+use crate::server::disk::shortfall::Shortfall;
 use crate::space::{Space, Spaces};
 use crate::types::{Stamp, ValueType, WallTime};
 
@@ -133,11 +135,17 @@ fn json_of(listed: &[(WallTime, String)]) -> Value {
         .collect()
 }
 
-/// What the log in a directory has, as JSON and in words; with a stored `key`, its changes too.
-pub(super) fn describe(data_dir: &Path, key: Option<&[u8]>, json: bool) -> Result<(Value, String), CliError> {
+/// What the log in a directory has, as JSON and in words; with a stored `key`, its changes too. The exit code
+/// says whether the log is cut off.
+pub(super) fn describe(
+    data_dir: &Path,
+    key: Option<&[u8]>,
+    json: bool,
+) -> Result<(Value, String, ExitCode), CliError> {
     let mut changes = KeyChanges::default();
     let add = |records: &[u8]| key.into_iter().for_each(|key| changes.add_group(key, records));
-    let Timeline { earliest, flushes, .. } = Timeline::read(data_dir, &mut Progress::new(json), add)?;
+    let Timeline { earliest, flushes, shortfall, .. } =
+        Timeline::read(data_dir, &mut Progress::new(json), add)?;
     let described = |flush: &LoggedFlush| (flush.time, emptied(flush.spaces));
     let listed: Vec<_> = flushes[flushes.len().saturating_sub(LISTED_MAX)..].iter().map(described).collect();
     let mut value =
@@ -149,5 +157,10 @@ pub(super) fn describe(data_dir: &Path, key: Option<&[u8]>, json: bool) -> Resul
         (value["change_count"], value["changes"]) = (changes.count.into(), json_of(listed));
         words += &lines("changes of the key", changes.count, listed);
     }
-    Ok((value, words))
+    if let Some((shortfall, last)) = &shortfall {
+        (value["shortfall"], value["to"]) = (shortfall.to_string().into(), in_utc(*last).into());
+        words += &format!("\nafter {}, {shortfall}", in_utc(*last));
+    }
+    let is_cut = matches!(shortfall, Some((Shortfall::Cut(_), _)));
+    Ok((value, words, if is_cut { EXIT_PART.into() } else { ExitCode::SUCCESS }))
 }

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The checksum covers the identity of the directory. A copy may have taken this file later than the log, so the file
-//! is invalid there.
+//! is invalid there. Only the last note of a process that stops is valid everywhere, because nothing follows it.
 
 use std::fs::File;
 use std::io;
@@ -22,6 +22,9 @@ use crate::durability::{CommitLog, DiskFile, LogEnd, is_full};
 use crate::server::disk::files::{ACKNOWLEDGED, Directory, identity_of};
 use crate::server::machine::files::{open_if_there, open_private};
 
+/// The seed of the checksum of a note that is valid in copies too.
+const SEED_OF_LAST_NOTE: u64 = 0;
+
 /// The content of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Note {
@@ -31,16 +34,24 @@ pub(super) struct Note {
 }
 
 impl Note {
-    /// Reads the note of the directory at `path`, which has this lock file. An invalid or missing one says nothing.
-    pub(super) fn read(path: &Path, lock: &File) -> Self {
-        let read = || {
-            let mut bytes = [[0; 8]; 4];
-            open_if_there(&path.join(ACKNOWLEDGED)).ok()??.read(0, bytes.as_flattened_mut()).ok()?;
-            let [segment, acknowledged, synced, _] = bytes.map(u64::from_le_bytes);
-            let note = Self { segment, acknowledged, synced };
-            (note.encode(seed_of(lock).ok()?) == bytes).then_some(note)
-        };
-        read().unwrap_or_default()
+    /// Reads the note of the directory at `path`, which has this lock file; `None` if it is invalid or missing.
+    pub(super) fn read(path: &Path, lock: Option<&File>) -> Option<Self> {
+        let (note, bytes) = Self::decode(path)?;
+        let mut seeds = lock.and_then(|lock| seed_of(lock).ok()).into_iter().chain([SEED_OF_LAST_NOTE]);
+        seeds.any(|seed| note.encode(seed) == bytes).then_some(note)
+    }
+
+    /// Reads a note whose checksum belongs to another directory, if a node can have written its numbers.
+    pub(super) fn read_copied(path: &Path) -> Option<Self> {
+        let (note, _) = Self::decode(path)?;
+        ((1..=u32::MAX.into()).contains(&note.segment) && note.synced <= note.acknowledged).then_some(note)
+    }
+
+    fn decode(path: &Path) -> Option<(Self, [[u8; 8]; 4])> {
+        let mut bytes = [[0; 8]; 4];
+        open_if_there(&path.join(ACKNOWLEDGED)).ok()??.read(0, bytes.as_flattened_mut()).ok()?;
+        let [segment, acknowledged, synced, _] = bytes.map(u64::from_le_bytes);
+        Some((Self { segment, acknowledged, synced }, bytes))
     }
 
     /// Where the log ends at least if nothing that was written has been lost, as after a kill.
@@ -91,6 +102,12 @@ impl Acknowledged {
             Err(error) if is_full(&error) => Ok(()),
             written => written,
         }
+    }
+
+    /// Notes the end of a log to which no group will be added.
+    pub(super) fn end(mut self, log: &CommitLog<Directory>) -> io::Result<()> {
+        (self.seed, self.noted) = (SEED_OF_LAST_NOTE, Note::default());
+        self.note(log)
     }
 
     fn write(&mut self, log: &CommitLog<Directory>) -> io::Result<()> {

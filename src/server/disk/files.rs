@@ -21,7 +21,7 @@ use crate::server::machine::reserve::{Reserve, free_bytes};
 use crate::types::ProcessId;
 
 /// The name of the lock file.
-const LOCK: &str = "lock";
+pub(super) const LOCK: &str = "lock";
 
 /// The name of the mark that says what the values of a cluster's node are: if they are whole, the setting of the
 /// process that wrote them; then its owners, the identity of the lock file, the format, and the id of the system's
@@ -344,7 +344,7 @@ impl Disk for Directory {
     }
 
     fn noted_end(&self) -> LogEnd {
-        let note = Note::read(&self.path, &self.lock);
+        let note = Note::read(&self.path, Some(&self.lock)).unwrap_or_default();
         // A node that will claim to have everything must have what it had not synced too.
         if matches!(self.kept_values(false), Ok(KeptValues::All(_))) {
             note.acknowledged()

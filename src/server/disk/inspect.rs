@@ -94,7 +94,7 @@ impl Disk for ReadOnly {
     }
 
     fn noted_end(&self) -> LogEnd {
-        self.lock.as_ref().map(|lock| Note::read(&self.path, lock).synced()).unwrap_or_default()
+        Note::read(&self.path, self.lock.as_ref()).unwrap_or_default().synced()
     }
 }
 

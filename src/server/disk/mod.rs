@@ -24,6 +24,7 @@ mod pace;
 pub(crate) mod recall;
 mod saver;
 mod scrubs;
+pub(crate) mod shortfall;
 mod snapshots;
 mod space;
 mod switch;
@@ -177,6 +178,8 @@ pub(crate) fn open(
     let is_new = disk.names().map_err(failed)?.is_empty();
     if is_new {
         disk.forget_history().map_err(failed)?;
+    } else {
+        shortfall::warn_of_copy(directory, &disk);
     }
     let progress = progress(clock, disk.bytes().map_err(failed)?, percent);
     let backlog_bytes = backlog::loaded_bytes_max(shared);

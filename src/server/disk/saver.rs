@@ -89,7 +89,7 @@ impl Saver {
         self.snapshots.cancel();
         self.scrubs.running.take().into_iter().for_each(|thread| _ = thread.join());
         self.log.sync()?;
-        self.acknowledged.note(&self.log.file)?;
+        self.acknowledged.end(&self.log.file)?;
         self.log.file.end().map(|()| (!is_wanted).then_some(self.disk))
     }
 

@@ -1,0 +1,57 @@
+//! Finds where and how the commit log ends, without loading it.
+//!
+//! Invariant: nothing is changed. Whether the log should reach further is left to the caller.
+
+use std::io;
+
+use crate::durability::block::{BlockFile, BlockKind};
+use crate::durability::disk::{Disk, LogEnd};
+use crate::durability::names::{segment_in, segment_name};
+
+/// What follows the last group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LogEnding {
+    /// The mark of a process that has stopped.
+    Marked,
+    /// Nothing, or space for further groups.
+    Open,
+    /// A part of a block.
+    Torn,
+}
+
+/// The end of a log.
+#[derive(Clone, Copy, Debug)]
+pub struct LogTail {
+    /// The last segment that has begun, and the last valid group; both are 0 without any.
+    pub end: LogEnd,
+    /// What follows.
+    pub ending: LogEnding,
+}
+
+impl LogTail {
+    /// Reads the last segment.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn find(disk: &impl Disk) -> io::Result<Self> {
+        let mut segments: Vec<u64> = disk.names()?.iter().filter_map(|name| segment_in(name)).collect();
+        segments.sort_unstable();
+        for (skipped, segment) in segments.into_iter().rev().enumerate() {
+            let Some((mut file, first)) = BlockFile::open(disk.open(&segment_name(segment))?)? else {
+                continue;
+            };
+            let (mut group, mut is_marked) = (first.saturating_sub(1), false);
+            while let Some((head, _)) = file.read()? {
+                (group, is_marked) = (head.number, head.kind == BlockKind::End);
+            }
+            let is_torn = skipped > 0 || !is_marked && file.ends_within(group.saturating_add(1))?;
+            let ending = match (is_torn, is_marked) {
+                (true, _) => LogEnding::Torn,
+                (false, true) => LogEnding::Marked,
+                (false, false) => LogEnding::Open,
+            };
+            return Ok(Self { end: LogEnd { segment, group }, ending });
+        }
+        Ok(Self { end: LogEnd::default(), ending: LogEnding::Torn })
+    }
+}
