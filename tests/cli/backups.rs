@@ -4,6 +4,7 @@ mod collections;
 mod cut_copies;
 mod files;
 mod imports;
+mod selections;
 
 use serde_json::Value;
 

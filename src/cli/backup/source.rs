@@ -27,6 +27,7 @@ use crate::cli::output::CliError;
 use crate::cli::times::{TypedTime, in_utc};
 use crate::command::glob::Pattern;
 use crate::message::peer::Cell;
+use crate::server::machine::purge;
 use crate::space::Space;
 use crate::store::{Store, Wanted};
 use crate::types::{Token, ValueType, WallTime};
@@ -35,7 +36,7 @@ use crate::types::{Token, ValueType, WallTime};
 const AHEAD_BYTES: usize = 256 << 10;
 
 /// Nothing is read while so many bytes are written, so that only one long value is in memory.
-const ALONE_BYTES: usize = 4 << 20;
+const ALONE_BYTES: usize = 8 << 20;
 
 /// Something with keys.
 pub(crate) enum KeySource {
@@ -176,6 +177,20 @@ fn copy_of(path: &Path, mut pipe: File) -> Result<FileDraft, CliError> {
     let advice =
         |error| format!("copying it to {} failed: {error}; TMPDIR names another place", directory.display());
     copy().map_err(|error| unreadable(path, &advice(error)))
+}
+
+/// Passes keys of so many bytes to the thread that writes them; `None` if that has failed.
+fn hand_over(give: &mpsc::SyncSender<Vec<SavedKey>>, batch: Vec<SavedKey>, bytes: usize) -> Option<()> {
+    if bytes < ALONE_BYTES {
+        return give.send(batch).ok();
+    }
+    // The allocator would keep the buffers of the reading, and then the values that the other thread has freed.
+    purge::collect(true);
+    give.send(batch).ok()?;
+    // An empty batch is received only when the one before has been written.
+    give.send(Vec::new()).ok()?;
+    purge::collect(true);
+    Some(())
 }
 
 impl KeySource {
@@ -324,6 +339,7 @@ impl KeySource {
         selection: &Selection,
         mut take: impl FnMut(SavedKey) -> Result<(), E>,
     ) -> Result<(), E> {
+        purge::collect(true);
         let (give, batches) = mpsc::sync_channel(0);
         let read = move || {
             let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -331,13 +347,11 @@ impl KeySource {
                 let FileEntry::Key(key) = found? else { continue };
                 bytes += key.key.len() + key.value.len();
                 batch.push(key);
-                if bytes >= AHEAD_BYTES {
-                    // Nobody receives after an error.
-                    let Ok(()) = give.send(mem::take(&mut batch)) else { break };
-                    // An empty batch is received only when the one before has been written.
-                    if mem::take(&mut bytes) >= ALONE_BYTES && give.send(Vec::new()).is_err() {
-                        break;
-                    }
+                // Nobody receives after an error.
+                if bytes >= AHEAD_BYTES
+                    && hand_over(&give, mem::take(&mut batch), mem::take(&mut bytes)).is_none()
+                {
+                    break;
                 }
             }
             let _ = give.send(batch);
