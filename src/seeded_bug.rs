@@ -147,6 +147,12 @@ pub enum SeededBug {
     RecalledWordSuffices,
     /// A proposer takes the cell of its local replica for the one that the forwarding node has reported.
     ReportedCellIgnored,
+    /// A change is refused for the room of the proposer or of the forwarding node, and the third replica is not asked.
+    FullPairRefuses,
+    /// A change is refused because a full replica has answered before a slow one that has room.
+    FullReplicaOutrunsOthers,
+    /// A proposer with a full disk uses earlier promises, and so takes the other replicas for full too.
+    FullDiskStandsForAll,
     /// A proposer repairs a replica with a cell whose ballot no majority has promised.
     UnbackedCellRepaired,
     /// A replica that has not promised accepts a cell although it holds one above the base.

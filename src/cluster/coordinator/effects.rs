@@ -179,6 +179,11 @@ pub trait Effects {
         let _ = (key_bytes, value_bytes);
     }
 
+    /// Whether the disk of this node, if it uses one, takes new values.
+    fn has_disk_space(&self) -> bool {
+        true
+    }
+
     /// Whether a long message of `operation` to or from `node` is still in transfer.
     fn is_in_transfer(&self, node: NodeNumber, operation: OperationId) -> bool {
         let _ = (node, operation);

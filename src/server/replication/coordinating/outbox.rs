@@ -403,6 +403,10 @@ impl Effects for Outbox {
         action
     }
 
+    fn has_disk_space(&self) -> bool {
+        self.evaluation.store().is_none_or(Store::takes_writes)
+    }
+
     fn evaluate_aside(&mut self, operation: OperationId, input: &ChangeInput<'_>) {
         // The abandoned evaluation has taken as long as a copy of so many bytes.
         self.turn.note_work(STEPS_ON_WORKER_MAX as usize * BYTES_PER_STEP);

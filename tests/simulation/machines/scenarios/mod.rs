@@ -9,6 +9,7 @@ mod collection;
 mod databases;
 mod delays;
 mod exchanges;
+mod full_disk;
 mod goodbyes;
 mod healthy;
 mod healthy_world;

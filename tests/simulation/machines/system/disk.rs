@@ -33,6 +33,8 @@ pub(crate) struct Disk {
     pub(crate) is_full: bool,
     /// Whether its node has ever found it so.
     pub(crate) has_lacked_space: bool,
+    /// It reports no free space, but writes succeed, as they do while a node spends its reserve.
+    pub(crate) is_nearly_full: bool,
     /// What each sync takes beyond the usual time.
     pub(crate) sync_time: Duration,
     /// No sync ends before this time; if there is a `stalled_name`, no sync of a file whose name begins with it.

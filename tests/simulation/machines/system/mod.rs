@@ -310,7 +310,7 @@ impl Kernel for System {
     fn free_bytes(&self) -> u64 {
         self.with_disk(|disk| {
             disk.has_lacked_space |= disk.is_full;
-            if disk.is_full { 0 } else { 1 << 36 }
+            if disk.is_full || disk.is_nearly_full { 0 } else { 1 << 36 }
         })
     }
 

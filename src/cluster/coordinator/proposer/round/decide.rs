@@ -291,7 +291,7 @@ impl Proposer {
     }
 
     /// The replicas that have promised and have memory for a cell of `bytes` bytes.
-    fn with_room_for(&self, bytes: u32) -> Set {
+    pub(super) fn with_room_for(&self, bytes: u32) -> Set {
         let takes = |place: &usize| self.promises.rooms[*place].is_some_and(|room| room.takes(bytes));
         self.promises.given.iter().filter(takes).fold(Set::default(), Set::with)
     }

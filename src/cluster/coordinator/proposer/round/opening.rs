@@ -79,8 +79,14 @@ impl Proposer {
         if let Some(reported) = self.reported_opening(env) {
             return reported;
         }
-        let is_promised =
-            self.queue.front().is_some_and(Change::changes) && self.quorum.is_met(self.next.given);
+        // With earlier promises the local replica stands for all in how much room they have, which a full disk cannot.
+        let is_typical = || {
+            seeded_bug!(FullDiskStandsForAll => return true);
+            env.out.has_disk_space()
+        };
+        let is_promised = self.queue.front().is_some_and(Change::changes)
+            && self.quorum.is_met(self.next.given)
+            && is_typical();
         seeded_bug!(BallotBelowTheCopies => let above = Stamp::default());
         match self
             .next
@@ -204,7 +210,10 @@ impl Proposer {
                 self.promises.given.insert(place);
                 self.promises.newest.add(place, cell);
                 (self.promises.rooms[place], self.round.opening) = (Some(room), Opening::Prepared);
-                rank == own_rank
+                // If only one of the two has room, the third replica decides whether the change fits.
+                let agree = [1, self.wanted_bytes()].iter().all(|it| room.takes(*it) == own_room.takes(*it));
+                seeded_bug!(FullPairRefuses => let agree = true);
+                rank == own_rank && agree
             }
             Opening::Alone { .. } => own_room.takes(ample_bytes(0)),
         }

@@ -12,6 +12,7 @@ use crate::cluster::coordinator::newest::Newest;
 use crate::cluster::coordinator::replicas::Set;
 use crate::config::AMPLE_BYTES;
 use crate::config::coordinator::PLACES_MAX;
+use crate::config::link::UNANSWERED_TENTHS;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
 use crate::seeded_bug::seeded_bug;
@@ -139,6 +140,27 @@ impl Proposer {
             && u128::from(env.remaining_ms) >= env.config.timeout.as_millis() / 4
     }
 
+    /// So much room that the present change probably fits.
+    pub(super) fn wanted_bytes(&self) -> u32 {
+        ample_bytes(self.queue.front().map_or(0, |front| front.bytes.len()))
+    }
+
+    /// Whether the missing answers may still make a majority with room. One full replica must not refuse a change that
+    /// the others can take, so beside one without any room they are awaited until they count as silent.
+    fn awaits_room<O>(&self, env: &Env<'_, O>) -> bool {
+        let depends_on_pending = |bytes| {
+            let with_room = self.with_room_for(bytes);
+            !self.quorum.is_met(with_room) && self.quorum.is_met(with_room.union(self.round.pending))
+        };
+        if self.round.hedges == 0 {
+            return depends_on_pending(self.wanted_bytes()) || depends_on_pending(1);
+        }
+        seeded_bug!(FullReplicaOutrunsOthers => return false);
+        depends_on_pending(1)
+            && env.now < self.round.asked_at.after(env.config.timeout * UNANSWERED_TENTHS / 10)
+            && u128::from(env.remaining_ms) >= env.config.timeout.as_millis() / 2
+    }
+
     pub(super) fn judge_promises<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         self.check_invariants();
         let has_enough =
@@ -154,14 +176,12 @@ impl Proposer {
         // The others may show that a majority holds a fresh write, which then keeps its version.
         let Newest { cell: newest, holders, .. } = self.promises.newest;
         let is_in_doubt = || !self.quorum.is_met(holders) && newest.is_some_and(|it| self.is_fresh(it, env));
-        // One replica without any room does not refuse a change that the others can take.
-        let is_full = || self.promises.rooms.contains(&Some(Room::Bytes(0)));
         // A change with an attempt cannot wait for a lock. The others may show the attempt, which is then completed.
         let meets_lock = !self.attempts.is_empty() && newest.is_some_and(|cell| cell.kind.has_lock());
         seeded_bug!(LockHidesAttempt => let meets_lock = false);
-        if self.round.hedges == 0
-            && !self.round.pending.is_empty()
-            && (settles || meets_lock || is_in_doubt() || is_full())
+        if !self.round.pending.is_empty()
+            && (self.round.hedges == 0 && (settles || meets_lock || is_in_doubt())
+                || !settles && self.awaits_room(env))
         {
             return;
         }
