@@ -11,6 +11,7 @@ mod agreement;
 mod machines;
 mod membership;
 mod network;
+mod panics;
 mod scale;
 mod scripted;
 mod seeded_bugs;

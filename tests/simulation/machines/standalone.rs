@@ -18,6 +18,7 @@ use super::cluster::{Cluster, Layout, Verdict};
 use super::connection::Connection;
 use super::simulate;
 use super::system::OUTSIDE;
+use crate::panics::unless_asserted;
 use crate::seeds::{Total, fixed_and_fresh, hold, many, number_in_environment};
 
 const CLIENTS: usize = 6;
@@ -157,12 +158,20 @@ fn a_standalone_node_shows_one_order_to_all_its_clients() {
     }
 }
 
-/// Asserts that some seed fails with a bug, and holds without it.
-fn histories_find(bug: SeededBug) {
+/// Asserts that with a bug the history of some seed has an anomaly with these words, and that it has none without.
+fn histories_find(bug: SeededBug, words: &str) {
     let is_violated = |&seed: &u64| {
-        // An assertion of the node may find the bug before the history does.
-        let verdict = std::thread::spawn(move || with_bug(bug, || run(seed, false))).join();
-        verdict.map_or(true, |verdict| verdict.is_err_and(|why| !why.contains("has given up")))
+        let judge = move || with_bug(bug, || run(seed, false));
+        let verdict = match bug {
+            // An assertion may stop the node before a client sees anything. Such a seed has not found the bug.
+            SeededBug::ClaimedChangeIgnored => {
+                let thread = std::thread::spawn(move || unless_asserted("with their own base", judge));
+                thread.join().expect("nothing else panics")
+            }
+            _ => Some(judge()),
+        };
+        let why = verdict.and_then(Result::err).inspect(|why| println!("seed {seed} with {bug:?}: {why}"));
+        why.is_some_and(|why| why.starts_with("not strictly serializable") && why.contains(words))
     };
     let seed = (0..SEEDS_FOR_A_BUG).find(is_violated);
     let seed = seed.unwrap_or_else(|| panic!("{bug:?} is not found"));
@@ -172,15 +181,15 @@ fn histories_find(bug: SeededBug) {
 
 #[test]
 fn histories_show_a_command_that_has_seen_several_moments() {
-    histories_find(SeededBug::KeysHandledOneByOne);
-    histories_find(SeededBug::KeysListedShardByShard);
-    histories_find(SeededBug::ClaimedChangeIgnored);
+    histories_find(SeededBug::KeysHandledOneByOne, "a read is torn");
+    histories_find(SeededBug::KeysListedShardByShard, "KEYS");
+    histories_find(SeededBug::ClaimedChangeIgnored, "is_large: true");
 }
 
 #[test]
 fn histories_show_a_message_that_is_out_of_order() {
-    histories_find(SeededBug::MessagesQueuedAfterUnlock);
-    histories_find(SeededBug::MessageSentBeforeSaved);
+    histories_find(SeededBug::MessagesQueuedAfterUnlock, "PUBLISH");
+    histories_find(SeededBug::MessageSentBeforeSaved, "PUBLISH");
 }
 
 /// One client lets numbered values expire, and then stores each number. The others read that number, and then the key.

@@ -86,7 +86,8 @@ fn first_difference(seed: u64) -> Option<String> {
 #[test]
 fn a_mixed_pipeline_gets_the_replies_of_a_standalone_node() {
     assert_eq!((0..8).find_map(first_difference), None);
-    assert!(with_bug(SeededBug::QueuedRepliesOvertake, || first_difference(0)).is_some());
+    let found = with_bug(SeededBug::QueuedRepliesOvertake, || first_difference(0));
+    assert!(found.as_ref().is_some_and(|why| why.contains("instead of")), "{found:?}");
 }
 
 const OUT_OF_ORDER: &str = "a later request takes effect first";

@@ -12,6 +12,7 @@ use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
 use crate::MS;
+use crate::panics::unless_asserted;
 use crate::scripted::stage::{
     FAR, KEY, Sink, Stage, WALL, begin, cell, coordinator, decode_answer, differs, increment, is_acceptance,
     propose, put, replicas, ring, view,
@@ -458,7 +459,7 @@ fn a_former_proposer_lets_a_write_that_it_keeps_wait_for_a_lock() {
         told.told
     };
     // An assertion stops a proposer that would go round without end.
-    let watched = || std::panic::catch_unwind(hand_over).unwrap_or_else(|_| vec!["spins".into()]);
+    let watched = || unless_asserted("shortens the queue", hand_over).unwrap_or_else(|| vec!["spins".into()]);
     let right = ["told 2", "0 messages while it waits", "written"];
     differs(watched, &right, SeededBug::KeptRequestUnparked, &["spins"]);
 }
