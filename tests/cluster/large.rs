@@ -116,7 +116,6 @@ fn neighbours_of_long_values_are_served() {
 
 // The last copy of a plain write at `quorum` is still under way when its client sends the change.
 #[test]
-#[ignore = "fails now and then: a change that races a plain write can end in TIMEOUT"]
 fn a_change_right_after_a_plain_write_of_a_long_value_is_done() {
     write_and_change_long_values("quorum", 20);
 }
