@@ -10,13 +10,13 @@ use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, 
 use crate::message::peer::{Cell as PeerCell, HeldSpan};
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
-use crate::space::Space;
+use crate::space::{Space, Spaces};
 use crate::store::cell::Cell;
 use crate::store::compare::hash_of;
 use crate::store::memory::hollow_bytes;
 use crate::store::peer_cell::describe;
 use crate::store::{Records, Store};
-use crate::types::{KeyHash, Stamp, Token, TokenSpan, Version};
+use crate::types::{KeyHash, Stamp, Token, TokenSpan, ValueType, Version};
 
 /// The end of the ring.
 const LAST: Token = Token(u64::MAX);
@@ -68,6 +68,19 @@ impl Store {
             });
         }
         values
+    }
+
+    /// Whether `holds` for any value of this type in the databases. It is called without a lock, and at no one moment.
+    pub(crate) fn has_value(&self, value_type: ValueType, holds: impl Fn(&[u8]) -> bool) -> bool {
+        (0..self.table.shards()).any(|shard| {
+            let mut values = Vec::new();
+            self.table.for_each_in(shard, None, Spaces::DATABASES, |cells| {
+                for (_, cell) in cells.filter(|(_, cell)| cell.value_type() == value_type) {
+                    values.push(cell.shareable().share(cell.value()));
+                }
+            });
+            values.iter().any(|value| holds(value))
+        })
     }
 
     /// The highest stamp of a cell that was removed without a tombstone.

@@ -128,7 +128,11 @@ impl Export {
         let mut write = |part: Vec<u8>| file.write(bytes, &[&part]).map(|()| bytes += part.len() as u64);
         let (contents, now, mut keys) = (source.check(&all, self.target.json)?, wall_time(), 0);
         *remarks += &contents.named.lines("left out");
-        contents.libraries.iter().for_each(|library| rdb.add_library(&library.0));
+        for library in &contents.libraries {
+            let refused = |why| CliError::NotDone(format!("the library {:?} {why}", library.name()));
+            format.check_library(&library.0).map_err(refused)?;
+            rdb.add_library(&library.0);
+        }
         let mut progress = Progress::until_signal(self.target.json)?;
         for entry in source.keys(&all)? {
             let FileEntry::Key(SavedKey { key, value_type, value, expires_at, .. }) = entry? else {
@@ -149,6 +153,9 @@ impl Export {
         }
         write(rdb.end())?;
         file.sync()?;
+        if rdb.is_disputed {
+            note(format.warning_if_disputed());
+        }
         Ok((keys, bytes))
     }
 }

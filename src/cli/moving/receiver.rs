@@ -96,11 +96,8 @@ impl<'c> Receiver<'c> {
         let release = |name| {
             info.get(name).map(|it| it.split('.').filter_map(|part| part.parse().ok()).collect::<Vec<u32>>())
         };
-        let format = match (release("valkey_version"), release("redis_version")) {
-            (Some(valkey), _) if valkey >= vec![9] => RdbFormat::Valkey9,
-            (None, Some(redis)) if redis >= vec![7, 4] => RdbFormat::Redis8,
-            _ => RdbFormat::Redis7,
-        };
+        let format =
+            RdbFormat::of_server(release("valkey_version").as_deref(), release("redis_version").as_deref());
         let mut shards = Vec::new();
         for server in if restorer.is_some() { vec![server.clone()] } else { server.shards()? } {
             let mut session = server.connect()?;

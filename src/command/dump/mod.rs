@@ -3,6 +3,7 @@
 //! Invariant: a key is read or written in one atomic step, and bytes from a client are checked before they are stored.
 
 pub(crate) mod blocks;
+#[cfg(feature = "cli")]
 pub(crate) mod contents;
 pub(crate) mod payload;
 mod restore;

@@ -78,7 +78,11 @@ pub(super) fn reply(
             "ERR the value is longer than the limit of {bytes_max} bytes for a payload: `annulus backup` copies it"
         )));
     }
-    Ok(Reply::Text(RdbFormat::Valkey9.payload(value_type, &value.whole())?.into_iter().collect()))
+    let value = value.whole();
+    RdbFormat::Valkey9
+        .check(value_type, &value)
+        .map_err(|why| refusal(format!("ERR for Valkey, the key {why}")))?;
+    Ok(Reply::Text(RdbFormat::Valkey9.payload(value_type, &value)?.into_iter().collect()))
 }
 
 /// The checked value in a payload of Annulus, Redis or Valkey.

@@ -60,7 +60,7 @@ pub(super) fn has_any(hash: Collection<'_>) -> bool {
 }
 
 /// The expiry time of a field, if it has one.
-pub(super) fn of(hash: Collection<'_>, field: &[u8]) -> CollectionResult<Option<WallTime>> {
+pub(crate) fn of(hash: Collection<'_>, field: &[u8]) -> CollectionResult<Option<WallTime>> {
     if !has_any(hash) {
         return Ok(None);
     }

@@ -1,38 +1,21 @@
 //! Turns a value of Annulus into a value in the RDB format.
 //!
 //! Invariant: it uses the plain kinds of value that every server reads, and a server packs them as it likes. Only
-//! streams have no such kind. The elements are taken from the reply that lists them, so no layout is known here.
+//! streams have no such kind. Little memory is taken beside the output.
 
-use std::collections::HashMap;
+use super::format::RdbFormat;
+use super::listpack::{DISPUTED_TEXT_BYTES, Listpack};
+use super::stream::{HAS_FIELDS_OF_NODE, WITH_ACTIVITY, WITH_COUNTS, WITH_GIVEN_BACK};
+use crate::collection::{Collection, CollectionResult, require};
+use crate::command::collections::algebra::Members;
+use crate::command::hash::{self, times};
+use crate::command::list;
+use crate::command::set::Set;
+use crate::command::sorted_set::SortedSet;
+use crate::command::stream::{Group, Id, Parts, WholeEntry};
+use crate::types::ValueType;
 
-use super::listed::Listed;
-use crate::command::CommandError;
-use crate::command::dump::contents::{field_times, listing};
-use crate::types::{ValueType, WallTime};
-
-/// The server that reads a file.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
-pub(crate) enum RdbFormat {
-    /// Fields cannot expire, and consumers lose the time at which they were last active.
-    Redis7,
-    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only `annulus export` writes it"))]
-    Redis8,
-    Valkey9,
-}
-
-impl RdbFormat {
-    /// The first bytes of a file.
-    pub(super) const fn signature(self) -> &'static str {
-        match self {
-            Self::Redis7 => "REDIS0010",
-            Self::Redis8 => "REDIS0012",
-            Self::Valkey9 => "VALKEY080",
-        }
-    }
-}
-
-/// A node of a stream gets no further entry when it has so many, or so many bytes.
+/// A node of a stream gets no further entry when it has so many, or so many bytes of values.
 const NODE_ENTRIES_MAX: usize = 100;
 const NODE_BYTES_HIGH: usize = 4 << 10;
 
@@ -50,202 +33,194 @@ pub(super) fn put_string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Whether a value is a stream with a [disputed](super::listpack) element.
+pub(crate) fn is_disputed(value_type: ValueType, value: &[u8]) -> bool {
+    let has_one = |stream: Parts<'_>| {
+        let mut words =
+            stream.entries(DISPUTED_TEXT_BYTES[0]).map_while(Result::ok).flat_map(|(_, words)| words);
+        words.any(|word| DISPUTED_TEXT_BYTES.contains(&word.len()))
+    };
+    value_type == ValueType::Stream
+        && value.len() > DISPUTED_TEXT_BYTES[0]
+        && Parts::of(value).is_ok_and(has_one)
+}
+
 /// Appends a value, and returns its kind. In a format without the times of fields, these are left out.
 pub(super) fn put_value(
     out: &mut Vec<u8>,
     value_type: ValueType,
     value: &[u8],
     format: RdbFormat,
-) -> Result<u8, CommandError> {
-    if value_type == ValueType::String {
-        put_string(out, value);
-        return Ok(0);
-    }
-    let listing = listing(value_type, value)?;
-    let listed = Listed::take(&mut &listing[..]);
-    let items = listed.items();
-    Ok(match value_type {
-        ValueType::Stream => put_stream(out, &listed, format),
-        ValueType::Hash => put_hash(out, items, field_times(value_type, value)?, format),
+) -> CollectionResult<u8> {
+    // A buffer that grows leaves its earlier copies with the allocator. Numbers and streams get longer here.
+    _ = out.try_reserve(value.len() * if value.len() > super::DOUBLED_BYTES_MAX { 3 } else { 1 } + 32);
+    let collection = || Collection::new(value.into());
+    match value_type {
+        ValueType::String => {
+            put_string(out, value);
+            Ok(0)
+        }
+        ValueType::List => {
+            let length = list::length(collection()?);
+            put_number(out, length as u64);
+            list::visit(collection()?, 0..length, |element| put_string(out, element)).map(|()| 1)
+        }
+        ValueType::Set => {
+            let set = Set::new(collection()?)?;
+            put_number(out, set.count() as u64);
+            set.visit(0..set.count(), |member| put_string(out, member)).map(|()| 2)
+        }
         ValueType::SortedSet => {
-            put_number(out, items.len() as u64 / 2);
-            for [member, score] in items.as_chunks().0 {
-                put_string(out, member.bytes());
-                out.extend(score.parse::<f64>().ok_or(CommandError::NotAFloat)?.to_le_bytes());
+            let set = SortedSet(collection()?);
+            put_number(out, set.count() as u64);
+            for scored in set.scored() {
+                let (member, score) = scored?;
+                require(!score.is_nan())?;
+                put_string(out, &member);
+                out.extend(score.to_le_bytes());
             }
-            5
+            Ok(5)
         }
-        _ => {
-            put_number(out, items.len() as u64);
-            items.iter().for_each(|item| put_string(out, item.bytes()));
-            if value_type == ValueType::List { 1 } else { 2 }
-        }
-    })
+        ValueType::Hash => put_hash(out, value, format),
+        ValueType::Stream => put_stream(out, value, format),
+    }
 }
 
-fn put_hash(
-    out: &mut Vec<u8>,
-    items: &[Listed<'_>],
-    times: Vec<(Vec<u8>, WallTime)>,
-    format: RdbFormat,
-) -> u8 {
-    let soonest = times.first().map(|(_, at)| at.0).filter(|_| format != RdbFormat::Redis7);
-    let (times, kind): (HashMap<_, _>, _) = match soonest {
-        None => (HashMap::new(), 4),
-        Some(_) => (times.into_iter().collect(), if format == RdbFormat::Valkey9 { 22 } else { 24 }),
-    };
-    let soonest = soonest.unwrap_or(0);
+fn put_hash(out: &mut Vec<u8>, value: &[u8], format: RdbFormat) -> CollectionResult<u8> {
+    let hash = Collection::new(value.into())?;
+    let soonest = times::soonest(value).map(|at| at.0);
+    let (kind, soonest) = format.kind_with_field_times().zip(soonest).unwrap_or((4, 0));
     if kind == 24 {
         out.extend(soonest.to_le_bytes());
     }
-    put_number(out, items.len() as u64 / 2);
-    for [field, value] in items.as_chunks().0 {
-        let at = times.get(field.bytes()).map(|at| at.0);
+    put_number(out, hash::length(hash) as u64);
+    for entry in hash.all(hash::FIELDS) {
+        let entry = entry?;
+        let at = times::of(hash, &entry.key)?.map(|at| at.0);
         if kind == 24 {
-            put_number(out, at.map_or(0, |at| at - soonest + 1));
+            put_number(out, at.map_or(0, |at| at.saturating_sub(soonest) + 1));
         }
-        put_string(out, field.bytes());
-        put_string(out, value.bytes());
+        put_string(out, &entry.key);
+        put_string(out, &entry.value);
         if kind == 22 {
             out.extend(at.unwrap_or(u64::MAX).to_le_bytes());
         }
     }
-    kind
+    Ok(kind)
 }
 
-/// The two numbers of an id.
-fn id(text: &Listed<'_>) -> [u64; 2] {
-    let mut parts =
-        str::from_utf8(text.bytes()).unwrap_or("").split('-').map(|part| part.parse().unwrap_or(0));
-    [(); 2].map(|()| parts.next().unwrap_or(0))
+fn put_id(out: &mut Vec<u8>, id: Id) {
+    put_number(out, id.ms);
+    put_number(out, id.sequence);
 }
 
-fn raw_id(text: &Listed<'_>) -> Vec<u8> {
-    id(text).map(u64::to_be_bytes).concat()
+fn raw_id(id: Id) -> [u8; 16] {
+    (u128::from(id.ms) << 64 | u128::from(id.sequence)).to_be_bytes()
 }
 
-/// A number as the format has it, in which -1 stands for none.
-fn number(reply: &Listed<'_>) -> u64 {
-    reply.parse::<i64>().unwrap_or(-1).cast_unsigned()
-}
-
-/// Appends a stream, given the reply of XINFO STREAM with FULL.
-fn put_stream(out: &mut Vec<u8>, stream: &Listed<'_>, format: RdbFormat) -> u8 {
-    let (mut entries, mut nodes) = (stream.field("entries").items(), Vec::new());
-    let length = entries.len() as u64;
-    while let Some(first) = entries.first() {
-        nodes.push((raw_id(first.item(0)), node(&mut entries, format)));
+fn put_stream(out: &mut Vec<u8>, value: &[u8], format: RdbFormat) -> CollectionResult<u8> {
+    let kind = match format {
+        RdbFormat::Redis6 => 15,
+        RdbFormat::Redis7 => WITH_COUNTS,
+        // The releases that the element would crash refuse this kind.
+        RdbFormat::Redis8 if is_disputed(ValueType::Stream, value) => WITH_GIVEN_BACK,
+        _ => WITH_ACTIVITY,
+    };
+    let stream = Parts::of(value)?;
+    put_entries(out, &stream, format)?;
+    let (length, first_id, totals) = stream.extent()?;
+    put_number(out, length as u64);
+    put_id(out, totals.last_id);
+    if kind >= WITH_COUNTS {
+        put_id(out, first_id);
+        put_id(out, totals.deleted_id_max);
+        put_number(out, totals.entries_added);
     }
-    put_number(out, nodes.len() as u64);
-    for (first_id, node) in nodes {
-        put_string(out, &first_id);
-        put_string(out, &node);
+    let groups = Group::all(stream.collection())?;
+    put_number(out, groups.len() as u64);
+    for (name, group) in groups {
+        put_string(out, &name);
+        put_group(out, &stream, group, kind)?;
     }
-    put_number(out, length);
-    for name in ["last-generated-id", "recorded-first-entry-id", "max-deleted-entry-id"] {
-        id(stream.field(name)).into_iter().for_each(|part| put_number(out, part));
+    if kind == WITH_GIVEN_BACK {
+        // The default duration and number of the ids of producers, no producer, and two counters.
+        [100, 100, 0, 0, 0].into_iter().for_each(|number| put_number(out, number));
     }
-    put_number(out, number(stream.field("entries-added")));
-    put_all(out, stream.field("groups"), |out, group| {
-        put_string(out, group.field("name").bytes());
-        id(group.field("last-delivered-id")).into_iter().for_each(|part| put_number(out, part));
-        put_number(out, number(group.field("entries-read")));
-        put_all(out, group.field("pending"), |out, pending| {
-            out.extend(raw_id(pending.item(0)));
-            out.extend(number(pending.item(2)).to_le_bytes());
-            put_number(out, number(pending.item(3)));
-        });
-        put_all(out, group.field("consumers"), |out, consumer| {
-            put_string(out, consumer.field("name").bytes());
-            out.extend(number(consumer.field("seen-time")).to_le_bytes());
-            if format != RdbFormat::Redis7 {
-                out.extend(number(consumer.field("active-time")).to_le_bytes());
-            }
-            put_all(out, consumer.field("pending"), |out, pending| out.extend(raw_id(pending.item(0))));
-        });
-    });
-    if format == RdbFormat::Redis7 { 19 } else { 21 }
+    Ok(kind)
 }
 
-/// Appends the number of the items of a list, and then each of them.
-fn put_all(out: &mut Vec<u8>, list: &Listed<'_>, put: impl Fn(&mut Vec<u8>, &Listed<'_>)) {
-    put_number(out, list.items().len() as u64);
-    list.items().iter().for_each(|item| put(out, item));
-}
-
-/// The names of the fields of an entry.
-fn names<'l, 'a>(entry: &'l Listed<'a>) -> impl ExactSizeIterator<Item = &'l Listed<'a>> {
-    entry.item(1).items().iter().step_by(2)
-}
-
-/// Takes the first entries, and returns their node.
-fn node(entries: &mut &[Listed<'_>], format: RdbFormat) -> Vec<u8> {
-    let (first, mut body, mut count) = (&entries[0], Listpack::new(format), 0);
-    while let Some(entry) =
-        entries.first().filter(|_| count < NODE_ENTRIES_MAX && body.bytes.len() < NODE_BYTES_HIGH)
-    {
-        let (words, shares_names, before) =
-            (entry.item(1).items(), names(entry).eq(names(first)), body.count);
-        body.integer(if shares_names { 2 } else { 0 });
-        for (own, base) in id(entry.item(0)).into_iter().zip(id(first.item(0))) {
-            body.integer(own.wrapping_sub(base));
+/// Appends a group. The number -1 stands for a count or a time that it lacks.
+fn put_group(out: &mut Vec<u8>, stream: &Parts<'_>, group: Group, kind: u8) -> CollectionResult<()> {
+    put_id(out, group.last_id);
+    if kind >= WITH_COUNTS {
+        put_number(out, group.entries_read.unwrap_or(u64::MAX));
+    }
+    let (count, all) = stream.pending(group, None)?;
+    put_number(out, count as u64);
+    for found in all {
+        let (id, pending) = found?;
+        out.extend(raw_id(id));
+        out.extend(pending.delivered.0.to_le_bytes());
+        put_number(out, pending.deliveries);
+    }
+    let (consumers, mut owned) = (group.consumers(stream.collection())?, 0);
+    put_number(out, consumers.len() as u64);
+    for (name, consumer) in consumers {
+        put_string(out, &name);
+        out.extend(consumer.seen.0.to_le_bytes());
+        if kind >= WITH_ACTIVITY {
+            out.extend(consumer.active.map_or(u64::MAX, |time| time.0).to_le_bytes());
         }
-        if shares_names {
-            words.iter().skip(1).step_by(2).for_each(|value| body.text(value.bytes()));
-        } else {
-            body.integer(words.len() as u64 / 2);
-            words.iter().for_each(|word| body.text(word.bytes()));
-        }
-        body.integer(body.count - before);
-        (*entries, count) = (&entries[1..], count + 1);
+        let (count, mut own) = stream.pending(group, Some(consumer.number))?;
+        put_number(out, count as u64);
+        own.try_for_each(|found| found.map(|(id, _)| out.extend(raw_id(id))))?;
+        owned += count;
     }
+    if kind == WITH_GIVEN_BACK {
+        put_number(out, 0);
+    }
+    // A server crashes on a pending entry without a consumer.
+    Ok(require(owned == count)?)
+}
+
+/// Appends the number of nodes, in four bytes because it is known only afterwards, and the nodes.
+fn put_entries(out: &mut Vec<u8>, stream: &Parts<'_>, format: RdbFormat) -> CollectionResult<()> {
+    out.extend([0x80, 0, 0, 0, 0]);
+    let (count_at, mut count) = (out.len() - 4, 0_u32);
+    let (mut entries, mut node, mut bytes) = (stream.entries(0).peekable(), Vec::new(), 0);
+    while let Some(entry) = entries.next().transpose()? {
+        bytes += entry.1.iter().skip(1).step_by(2).map(|value| value.len() + 2).sum::<usize>();
+        node.push(entry);
+        if node.len() == NODE_ENTRIES_MAX || bytes >= NODE_BYTES_HIGH || entries.peek().is_none() {
+            put_node(out, &node, format);
+            node.clear();
+            (count, bytes) = (count + 1, 0);
+        }
+    }
+    out[count_at..][..4].copy_from_slice(&count.to_be_bytes());
+    Ok(())
+}
+
+fn put_node(out: &mut Vec<u8>, entries: &[WholeEntry<'_>], format: RdbFormat) {
+    let (base, names) = (entries[0].0, entries[0].1.iter().step_by(2));
+    put_string(out, &raw_id(base));
+    let mut node = Listpack::begin(out, format);
     // The head has the numbers of entries and of deleted ones, and the names that entries may share.
-    let mut head = Listpack::new(format);
-    [count as u64, 0, names(first).len() as u64].into_iter().for_each(|number| head.integer(number));
-    names(first).for_each(|name| head.text(name.bytes()));
-    head.integer(0);
-    let bytes = (4 + 2 + head.bytes.len() + body.bytes.len() + 1) as u32;
-    let count = u16::try_from(head.count + body.count).unwrap_or(u16::MAX);
-    [&bytes.to_le_bytes()[..], &count.to_le_bytes(), &head.bytes, &body.bytes, &[0xFF]].concat()
-}
-
-/// Elements of a listpack.
-struct Listpack {
-    format: RdbFormat,
-    bytes: Vec<u8>,
-    count: u64,
-}
-
-impl Listpack {
-    const fn new(format: RdbFormat) -> Self {
-        Self { format, bytes: Vec::new(), count: 0 }
-    }
-
-    fn integer(&mut self, number: u64) {
-        match number {
-            0..0x80 => self.element(&[number as u8], &[]),
-            0x80..0x8000 => self.element(&[0xF1], &number.to_le_bytes()[..2]),
-            _ => self.element(&[0xF4], &number.to_le_bytes()),
+    [entries.len(), 0, names.len()].into_iter().for_each(|number| node.integer(number as u64));
+    names.clone().for_each(|name| node.text(name));
+    node.integer(0);
+    for (id, words) in entries {
+        let (shares_names, before) = (words.iter().step_by(2).eq(names.clone()), node.elements);
+        node.integer(if shares_names { HAS_FIELDS_OF_NODE as u64 } else { 0 });
+        node.integer(id.ms - base.ms);
+        node.integer(id.sequence.wrapping_sub(base.sequence));
+        if shares_names {
+            words.iter().skip(1).step_by(2).for_each(|value| node.text(value));
+        } else {
+            node.integer(words.len() as u64 / 2);
+            words.iter().for_each(|word| node.text(word));
         }
+        node.integer(node.elements - before);
     }
-
-    fn text(&mut self, text: &[u8]) {
-        match text.len() {
-            length @ 0..0x40 => self.element(&[0x80 | length as u8], text),
-            length @ 0x40..0x1000 => self.element(&(0xE000 | length as u16).to_be_bytes(), text),
-            length => self.element(&[&[0xF0], &(length as u32).to_le_bytes()[..]].concat(), text),
-        }
-    }
-
-    /// Appends an element, and then its length with seven bits in a byte.
-    fn element(&mut self, head: &[u8], rest: &[u8]) {
-        let length = head.len() + rest.len();
-        // Redis 7 takes one more byte for the greatest length that fits into two, three or four.
-        let further_bytes =
-            (length + usize::from(length > 0x7F && self.format == RdbFormat::Redis7)).ilog2() / 7;
-        let part =
-            |place| (length >> (7 * place)) as u8 & 0x7F | if place < further_bytes { 0x80 } else { 0 };
-        self.bytes.extend(head.iter().chain(rest).copied().chain((0..=further_bytes).rev().map(part)));
-        self.count += 1;
-    }
+    node.end();
 }

@@ -5,37 +5,25 @@
 use std::mem;
 
 use super::crc64::crc64;
-use super::encode::{RdbFormat, put_number, put_string, put_value};
+use super::encode::{is_disputed, put_number, put_string, put_value};
+use super::format::{RdbFormat, Unfit};
 use crate::command::CommandError;
-use crate::command::hash::times;
 use crate::space::Space;
 use crate::types::{ValueType, WallTime};
 
-/// Why a key cannot be written.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Unfit {
-    #[error("has fields that expire, which Redis 7 cannot store: remove their times with HPERSIST")]
-    ExpiringFields,
-    #[error("is damaged")]
-    Damaged,
-}
-
 impl RdbFormat {
-    /// Refuses a value that would lose something in this format.
-    pub(crate) fn check(self, value_type: ValueType, value: &[u8]) -> Result<(), Unfit> {
-        let loses = self == Self::Redis7 && times::are_in(value_type, value);
-        if loses { Err(Unfit::ExpiringFields) } else { Ok(()) }
-    }
-
     /// The payload of a value, with the lowest version that has its kind, so that most servers restore it.
     pub(crate) fn payload(self, value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, CommandError> {
         let mut payload = vec![0];
         payload[0] = put_value(&mut payload, value_type, value, self)?;
         let version: u16 = match payload[0] {
             19 => 10,
+            // Of the servers that the element would crash, only Valkey 9.0 takes this version.
+            21 if self == Self::Valkey9 && is_disputed(value_type, value) => 80,
             21 => 11,
             22 => 80,
             24 => 12,
+            27 => 14,
             _ => 9,
         };
         payload.extend(version.to_le_bytes());
@@ -46,16 +34,18 @@ impl RdbFormat {
 
 /// A file that is being put together.
 pub(crate) struct RdbFile {
-    format: RdbFormat,
+    pub(crate) format: RdbFormat,
     buffer: Vec<u8>,
     /// The checksum of the bytes that were taken.
     checksum: u64,
     database: Option<Space>,
+    /// Whether it has a [disputed](super::listpack) element, so that it suits no other servers than those of its format.
+    pub(crate) is_disputed: bool,
 }
 
 impl RdbFile {
     pub(crate) fn new(format: RdbFormat) -> Self {
-        Self { format, buffer: format.signature().into(), checksum: 0, database: None }
+        Self { format, buffer: format.signature().into(), checksum: 0, database: None, is_disputed: false }
     }
 
     pub(crate) fn add_library(&mut self, source: &[u8]) {
@@ -71,6 +61,7 @@ impl RdbFile {
         expires_at: Option<WallTime>,
     ) -> Result<(), Unfit> {
         self.format.check(value_type, value)?;
+        self.is_disputed = self.is_disputed || is_disputed(value_type, value);
         let ((database, name), out) = (Space::of(key), &mut self.buffer);
         if self.database.replace(database) != Some(database) {
             out.push(254);

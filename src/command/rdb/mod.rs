@@ -9,9 +9,10 @@
 mod crc64;
 mod encode;
 mod file;
+mod format;
 mod input;
 pub(crate) mod libraries;
-mod listed;
+mod listpack;
 mod packed;
 mod stream;
 
@@ -25,9 +26,14 @@ use input::Input;
 use packed::{Element, Packed, Packing};
 
 pub(crate) use crc64::crc64;
-pub(crate) use encode::RdbFormat;
+pub(crate) use encode::is_disputed;
 pub(crate) use file::RdbFile;
+pub(crate) use format::RdbFormat;
 pub(crate) use input::{Length, decompress, signed};
+
+/// A buffer that is longer gets all the room that it may need at once. Pages that it never uses cost no memory, whereas
+/// the allocator keeps the earlier copies of a buffer that doubles.
+pub(crate) const DOUBLED_BYTES_MAX: usize = 4 << 20;
 
 /// Why a value is not returned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -15,14 +15,14 @@ use crate::types::WallTime;
 
 /// The flags of an entry.
 const DELETED: i64 = 1;
-const HAS_FIELDS_OF_NODE: i64 = 2;
+pub(super) const HAS_FIELDS_OF_NODE: i64 = 2;
 
 /// The kinds of value from which on streams have counts of entries, times of consumers' activity, the ids of
 /// producers' messages, and entries that consumers have given back.
-const WITH_COUNTS: u8 = 19;
-const WITH_ACTIVITY: u8 = 21;
+pub(super) const WITH_COUNTS: u8 = 19;
+pub(super) const WITH_ACTIVITY: u8 = 21;
 const WITH_PRODUCERS: u8 = 26;
-const WITH_GIVEN_BACK: u8 = 27;
+pub(super) const WITH_GIVEN_BACK: u8 = 27;
 
 /// A stream that is being read.
 struct Reading<'r, 'i, 'e> {

@@ -121,7 +121,7 @@ impl Direction {
 
 /// A sorted set for reading.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SortedSet<'a>(pub(super) Collection<'a>);
+pub(crate) struct SortedSet<'a>(pub(crate) Collection<'a>);
 
 impl<'a> SortedSet<'a> {
     /// The sorted set of a key, which must be absent or have this type.

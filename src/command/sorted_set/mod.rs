@@ -24,7 +24,7 @@ mod span;
 
 pub(crate) use change::{zadd, zincrby, zrem};
 pub(crate) use combine::{zdiff, zdiffstore, zinter, zintercard, zinterstore, zunion, zunionstore};
-pub(crate) use layout::{ORDERS, encoding, insert, length, visit};
+pub(crate) use layout::{ORDERS, SortedSet, encoding, insert, length, visit};
 pub(crate) use pop::{bzmpop, bzpopmax, bzpopmin, zmpop, zpopmax, zpopmin};
 pub(crate) use range::{
     zcount, zlexcount, zrange, zrangebylex, zrangebyscore, zrangestore, zremrangebylex, zremrangebyrank,

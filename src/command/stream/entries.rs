@@ -63,7 +63,7 @@ impl Head {
 pub(super) struct Stream<'a> {
     pub(super) collection: Collection<'a>,
     pub(super) head: Head,
-    field_names: Cow<'a, [u8]>,
+    pub(super) field_names: Cow<'a, [u8]>,
 }
 
 impl<'a> Stream<'a> {

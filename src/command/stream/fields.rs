@@ -7,6 +7,8 @@
 //!
 //! Invariant: the table only grows while the stream has entries, and only up to its limits.
 
+use std::borrow::Cow;
+
 use super::record::{Reader, Record};
 use crate::collection::Damaged;
 use crate::command::collections::Replies;
@@ -68,8 +70,9 @@ fn push_word(record: &mut Record, word: &[u8]) {
     }
 }
 
-/// Replies with the array of an entry's names and values.
-pub(super) fn reply(table: &[u8], entry: &[u8], out: &mut Replies<'_>) -> Result<(), Damaged> {
+/// The number of an entry's names, these names, and its values.
+#[inline]
+fn open<'a>(table: &'a [u8], entry: &'a [u8]) -> Result<(usize, Reader<'a>, Reader<'a>), Damaged> {
     let mut values = Reader(entry);
     let mut names = Reader(match values.number()? {
         0 => values.counted()?,
@@ -81,6 +84,25 @@ pub(super) fn reply(table: &[u8], entry: &[u8], out: &mut Replies<'_>) -> Result
     });
     let pairs =
         usize::try_from(names.number()?).ok().filter(|pairs| *pairs <= names.0.len()).ok_or(Damaged)?;
+    Ok((pairs, names, values))
+}
+
+/// The names and values of an entry in turn.
+pub(super) fn decode<'a>(table: &'a [u8], entry: &'a [u8]) -> Result<Vec<Cow<'a, [u8]>>, Damaged> {
+    let (pairs, mut names, mut values) = open(table, entry)?;
+    let word = |place: usize| {
+        let words = if place.is_multiple_of(2) { &mut names } else { &mut values };
+        match words.number()? {
+            number if number & 1 == 1 => Ok((number >> 1).to_string().into_bytes().into()),
+            number => words.bytes(number >> 1).map(Cow::Borrowed),
+        }
+    };
+    (0..2 * pairs).map(word).collect()
+}
+
+/// Replies with the array of an entry's names and values.
+pub(super) fn reply(table: &[u8], entry: &[u8], out: &mut Replies<'_>) -> Result<(), Damaged> {
+    let (pairs, mut names, mut values) = open(table, entry)?;
     out.array(2 * pairs);
     for _ in 0..pairs {
         reply_word(&mut names, out)?;

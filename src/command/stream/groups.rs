@@ -20,30 +20,30 @@ const PENDING: u64 = 2;
 const OWNED: u64 = 3;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Group {
+pub(crate) struct Group {
     number: u64,
     /// The id of the last entry that was delivered.
-    pub(super) last_id: Id,
+    pub(crate) last_id: Id,
     /// How many of the entries that were ever added lie up to that one, if that is known.
-    pub(super) entries_read: Option<u64>,
+    pub(crate) entries_read: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Consumer {
-    pub(super) number: u64,
+pub(crate) struct Consumer {
+    pub(crate) number: u64,
     /// When it last asked for entries.
-    pub(super) seen: WallTime,
+    pub(crate) seen: WallTime,
     /// When it last got entries.
-    pub(super) active: Option<WallTime>,
+    pub(crate) active: Option<WallTime>,
 }
 
 /// An entry that was delivered and is not acknowledged.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pending {
+pub(crate) struct Pending {
     /// The number of its consumer.
     pub(super) owner: u64,
-    pub(super) delivered: WallTime,
-    pub(super) deliveries: u64,
+    pub(crate) delivered: WallTime,
+    pub(crate) deliveries: u64,
 }
 
 /// The positions of the keys that begin with the numbers of `prefix` and then `last`.
@@ -73,7 +73,7 @@ impl Group {
     }
 
     /// All groups in the order of their names.
-    pub(super) fn all(stream: Collection<'_>) -> CollectionResult<Vec<(Vec<u8>, Self)>> {
+    pub(crate) fn all(stream: Collection<'_>) -> CollectionResult<Vec<(Vec<u8>, Self)>> {
         let mut groups = Vec::new();
         for entry in stream.range(LEDGER, with_prefix(stream, &[], GROUP)?) {
             let entry = entry?;
@@ -157,7 +157,7 @@ impl Group {
     }
 
     /// All consumers in the order of their names.
-    pub(super) fn consumers(&self, stream: Collection<'_>) -> CollectionResult<Vec<(Vec<u8>, Consumer)>> {
+    pub(crate) fn consumers(&self, stream: Collection<'_>) -> CollectionResult<Vec<(Vec<u8>, Consumer)>> {
         let (mut consumers, name_at) = (Vec::new(), self.consumer_key(b"").len());
         for entry in stream.range(LEDGER, self.positions(stream, CONSUMER)?) {
             let entry = entry?;

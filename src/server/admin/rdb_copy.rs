@@ -6,7 +6,6 @@
 use crate::command::CommandError;
 use crate::command::error::capitals;
 use crate::command::functions::is_source_key;
-use crate::command::rdb::{RdbFile, RdbFormat};
 use crate::command::saving_error::SavingError;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
@@ -38,11 +37,9 @@ pub(super) fn sync(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     check_reads_all(context.session)?;
     let capture = store.capture(CaptureKind::Once).ok_or(SavingError::ManyCaptures)?;
-    // Every server reads the oldest format, but it has no expiring fields.
     let has_times = store.begin_pass(&capture, true, || store.had_expiring_fields());
-    let mut file = RdbFile::new(if has_times { RdbFormat::Valkey9 } else { RdbFormat::Redis7 });
-    store.lasting_values(Space::FUNCTIONS, is_source_key).iter().for_each(|source| file.add_library(source));
-    let copy = RdbCopy::begin(capture, file, context.out.bytes());
+    let libraries = store.lasting_values(Space::FUNCTIONS, is_source_key);
+    let copy = RdbCopy::begin(capture, has_times, libraries, context.out.bytes());
     context.ask(Pause::RdbCopy(Box::new(copy)));
     Ok(())
 }

@@ -5,16 +5,20 @@
 
 use std::sync::Arc;
 
-use crate::command::rdb::RdbFile;
+use crate::command::rdb::{RdbFile, RdbFormat, is_disputed};
 use crate::config::capture::REPLY_BYTES_MAX;
 use crate::message::peer::{Cell, Content};
 use crate::protocol::record::Record;
 use crate::store::{Capture, Store};
+use crate::types::ValueType;
 
 /// A file in progress.
 pub(crate) struct RdbCopy {
     capture: Arc<Capture>,
-    file: RdbFile,
+    has_field_times: bool,
+    libraries: Vec<Vec<u8>>,
+    /// It begins with the first part, because choosing its format takes long.
+    file: Option<RdbFile>,
     mark: String,
 }
 
@@ -26,25 +30,39 @@ impl std::fmt::Debug for RdbCopy {
 
 impl RdbCopy {
     /// Appends what stands before the file to `out`.
-    pub(crate) fn begin(capture: Arc<Capture>, file: RdbFile, out: &mut Vec<u8>) -> Self {
+    pub(crate) fn begin(
+        capture: Arc<Capture>,
+        has_field_times: bool,
+        libraries: Vec<Vec<u8>>,
+        out: &mut Vec<u8>,
+    ) -> Self {
         let mark: String = (0..40).map(|_| fastrand::digit(16)).collect();
         out.extend_from_slice(format!("$EOF:{mark}\r\n").as_bytes());
-        Self { capture, file, mark }
+        Self { capture, has_field_times, libraries, file: None, mark }
     }
 
     /// The next bytes, and whether they are the last; or why there are none. A large collection takes long.
     pub(crate) fn next(&mut self, store: &Store) -> Result<(Vec<u8>, bool), String> {
+        let file = self.file.get_or_insert_with(|| {
+            // Every server loads the older format, so that must have nothing which servers read differently.
+            let needs_newer = self.has_field_times
+                || store.has_value(ValueType::Stream, |value| is_disputed(ValueType::Stream, value));
+            RdbFile::new(if needs_newer { RdbFormat::Valkey9 } else { RdbFormat::Redis7 })
+        });
+        self.libraries.drain(..).for_each(|source| file.add_library(&source));
         let page = store.captured_page(&self.capture, REPLY_BYTES_MAX);
         let (page, is_last) = page.map_err(|_| "it was read too slowly for the writes")?;
         for record in Record::all(&page.into_parts().collect::<Vec<_>>().concat()).flatten() {
             if let Record::Stored { key, cell: Cell { content, .. } } = record
                 && let Content::Value { value, value_type, expires_at } = content
             {
-                self.file.add(key, (value_type, value), expires_at).map_err(|why| format!("a key {why}"))?;
+                file.add(key, (value_type, value), expires_at).map_err(|why| format!("a key {why}"))?;
             }
         }
-        let bytes =
-            if is_last { [self.file.end(), self.mark.clone().into()].concat() } else { self.file.take() };
+        if file.is_disputed && file.format == RdbFormat::Redis7 {
+            return Err("a stream has changed while the format was chosen; ask for the file again".into());
+        }
+        let bytes = if is_last { [file.end(), self.mark.clone().into()].concat() } else { file.take() };
         Ok((bytes, is_last))
     }
 }
