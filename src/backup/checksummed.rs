@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use crate::command::rdb::crc64;
+use crate::command::rdb::{crc64, reserve_if_long};
 
 /// A reader with the checksum of everything that was read.
 #[derive(Debug)]
@@ -27,7 +27,8 @@ impl<R: Read> Read for Checksummed<R> {
         self.offset += length as u64;
         self.checksum = crc64(self.checksum, &bytes[..length]);
         self.copy.take_if(|(copy, bytes_max)| copy.len() + length > *bytes_max);
-        if let Some((copy, _)) = &mut self.copy {
+        if let Some((copy, bytes_max)) = &mut self.copy {
+            reserve_if_long(copy, *bytes_max);
             copy.extend_from_slice(&bytes[..length]);
         }
         Ok(length)

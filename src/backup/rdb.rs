@@ -13,7 +13,9 @@ use super::checksummed::Checksummed;
 use super::file::{FileEntry, Found, LeftOut, PassedOver};
 use super::libraries::SavedLibrary;
 use super::saved_key::SavedKey;
-use crate::command::rdb::{Decoder, Length, ValueError, decompress, signed};
+use crate::command::rdb::{
+    DOUBLED_BYTES_MAX, Decoder, Length, ValueError, decompress, reserve_if_long, signed,
+};
 use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::space::Space;
 use crate::types::{ValueType, WallTime};
@@ -429,8 +431,10 @@ impl<R: Read> RdbReader<R> {
     }
 
     fn many(&mut self, length: u64) -> Result<Vec<u8>, RdbError> {
-        let mut bytes = Vec::new();
-        (&mut self.input).take(length).read_to_end(&mut bytes).map_err(RdbError::Io)?;
+        let (mut bytes, mut input) = (Vec::new(), (&mut self.input).take(length));
+        (&mut input).take(DOUBLED_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(RdbError::Io)?;
+        reserve_if_long(&mut bytes, length.min(STRING_BYTES_MAX) as usize);
+        input.read_to_end(&mut bytes).map_err(RdbError::Io)?;
         if bytes.len() as u64 == length { Ok(bytes) } else { Err(RdbError::Incomplete(self.input.offset)) }
     }
 

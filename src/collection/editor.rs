@@ -155,6 +155,14 @@ impl<'a> Editor<'a> {
         Ok(self.draft.is_touched())
     }
 
+    /// Tries to make room for `bytes_max` bytes in a new collection, once it has more than `bytes_min`.
+    pub(crate) fn reserve_above(&mut self, bytes_min: usize, bytes_max: usize) {
+        let bytes = self.draft.view().len();
+        if bytes > bytes_min {
+            _ = self.draft.whole_mut().try_reserve_exact(bytes_max.saturating_sub(bytes));
+        }
+    }
+
     fn shrink(
         &mut self,
         Compaction { share, slack_bytes, used_bytes_max }: Compaction,

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use super::ValueError;
+use super::{ValueError, reserve_if_long};
 
 /// The length of a string, or how it is encoded.
 pub(crate) enum Length {
@@ -107,6 +107,7 @@ pub(crate) fn decompress(mut input: &[u8], length: u64) -> Option<Vec<u8>> {
         Some(taken)
     };
     while let Some(&[control]) = take(1) {
+        reserve_if_long(&mut output, length as usize);
         let control = usize::from(control);
         if control < 32 {
             output.extend_from_slice(take(control + 1)?);

@@ -35,6 +35,13 @@ pub(crate) use input::{Length, decompress, signed};
 /// the allocator keeps the earlier copies of a buffer that doubles.
 pub(crate) const DOUBLED_BYTES_MAX: usize = 4 << 20;
 
+/// Makes room for `bytes_max` bytes in a buffer that has become long. If the system refuses that, it goes on doubling.
+pub(crate) fn reserve_if_long(buffer: &mut Vec<u8>, bytes_max: usize) {
+    if buffer.len() > DOUBLED_BYTES_MAX {
+        _ = buffer.try_reserve_exact(bytes_max.saturating_sub(buffer.len()));
+    }
+}
+
 /// Why a value is not returned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ValueError {
@@ -74,13 +81,21 @@ pub(crate) struct Decoder {
     pub(crate) delays_fields: (WallTime, u64),
 }
 
-/// Number of bytes that the elements of a value may still take.
-struct Room(usize);
+/// The limit of a value.
+struct Room {
+    bytes_max: usize,
+    /// Number of bytes that its elements may still take.
+    bytes_left: usize,
+}
 
 impl Room {
+    fn reserve(&self, editor: &mut Editor<'_>) {
+        editor.reserve_above(DOUBLED_BYTES_MAX, self.bytes_max);
+    }
+
     /// Counts an element. An empty one takes room too.
     fn take(&mut self, bytes: usize) -> Result<(), ValueError> {
-        self.0 = self.0.checked_sub(bytes + 1).ok_or(ValueError::TooLarge)?;
+        self.bytes_left = self.bytes_left.checked_sub(bytes + 1).ok_or(ValueError::TooLarge)?;
         Ok(())
     }
 }
@@ -116,7 +131,12 @@ impl Decoder {
         } else {
             let mut edits = Edits::default();
             let editor = Editor::new(Draft::new(&[], &mut edits)).expect("no bytes are a collection");
-            let mut building = Building { decoder: self, value_type, editor, room: Room(bytes_max) };
+            let mut building = Building {
+                decoder: self,
+                value_type,
+                editor,
+                room: Room { bytes_max, bytes_left: bytes_max },
+            };
             building.read(kind, &mut input)?;
             building.editor.finish()?;
             std::mem::take(Draft::new(&[], &mut edits).whole_mut())
@@ -223,6 +243,7 @@ impl<'a> Building<'a> {
 
     /// Adds an element of a list or a set.
     fn member(&mut self, member: &[u8]) -> Result<(), ValueError> {
+        self.room.reserve(&mut self.editor);
         self.room.take(member.len())?;
         if self.value_type == ValueType::List {
             let end = list::length(self.editor.read());
@@ -232,6 +253,7 @@ impl<'a> Building<'a> {
     }
 
     fn field(&mut self, field: &[u8], value: &[u8], expires_ms: Option<u64>) -> Result<(), ValueError> {
+        self.room.reserve(&mut self.editor);
         self.room.take(field.len() + value.len())?;
         let (before, by_ms) = self.decoder.delays_fields;
         let expires_ms = expires_ms.map(|ms| if ms < before.0 { ms + by_ms } else { ms });
@@ -249,6 +271,7 @@ impl<'a> Building<'a> {
     }
 
     fn scored(&mut self, member: &[u8], score: f64) -> Result<(), ValueError> {
+        self.room.reserve(&mut self.editor);
         self.room.take(member.len() + size_of::<f64>())?;
         once(!score.is_nan() && sorted_set::insert(&mut self.editor, member, score)?)
     }

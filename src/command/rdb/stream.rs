@@ -45,6 +45,7 @@ pub(super) fn read(
     let mut stream = Reading { kind, input, builder: Builder::new(editor), room, first_id: None, length: 0 };
     for _ in 0..stream.input.number()? {
         let base = raw_id(&stream.input.string()?)?;
+        stream.room.reserve(stream.builder.editor);
         let node = stream.input.string()?;
         stream.node(base, Packed::new(Packing::Listpack, &node)?)?;
     }

@@ -13,7 +13,7 @@ use crate::types::WallTime;
 
 /// A stream that is being made.
 pub(crate) struct Builder<'e, 'a> {
-    editor: &'e mut Editor<'a>,
+    pub(crate) editor: &'e mut Editor<'a>,
     last_entry_id: Id,
 }
 
