@@ -125,7 +125,8 @@ fn options_of_read(arguments: &Arguments<'_>) -> Option<(Lane, usize)> {
 
 /// Whether a command with this name changes a stream without giving any reader more to read.
 pub(crate) fn only_consumes(name: &[u8]) -> bool {
-    const NAMES: [&str; 6] = ["xack", "xautoclaim", "xclaim", "xdel", "xreadgroup", "xtrim"];
+    const NAMES: [&str; 9] =
+        ["xack", "xackdel", "xautoclaim", "xclaim", "xdel", "xdelex", "xnack", "xreadgroup", "xtrim"];
     NAMES.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
 }
 

@@ -80,9 +80,7 @@ impl Command<'_> {
                 MultiKey::Compare(asked) => Ok(asked.reply(&subsequence::values(&arguments, cells)?)),
                 MultiKey::Move { replace } => transfer([&arguments[1], &arguments[2]], true, replace, cells),
                 MultiKey::PutIfNone => put_if_none(&arguments, cells, bounds.now),
-                MultiKey::Combine { combination, negated } => {
-                    bitop::evaluate(combination, negated, &arguments, cells)
-                }
+                MultiKey::Combine(operator) => bitop::evaluate(operator, &arguments, cells),
             },
             Self::Help(lines) => Ok(Reply::array(lines.iter().map(|line| Reply::Status(line)))),
             Self::Memory(_) => Err(ProgramError::NotInScript.into()),

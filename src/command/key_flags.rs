@@ -13,8 +13,8 @@ const INSERTING: &str = "\
 
 /// Those that only remove from it.
 const DELETING: &str = "\
-    hdel lrem ltrim srem xautoclaim xdel xgroup|delconsumer xgroup|destroy xtrim zrem zremrangebylex zremrangebyrank \
-    zremrangebyscore";
+    hdel lrem ltrim srem xautoclaim xdel xdelex xgroup|delconsumer xgroup|destroy xtrim zrem zremrangebylex \
+    zremrangebyrank zremrangebyscore";
 
 /// The flags of a key that a command of collections changes.
 fn of_changed_collection(name: &str, subcommand: &[u8], access: KeyAccess) -> &'static [&'static str] {
@@ -44,6 +44,7 @@ pub(crate) fn flagged_keys<'a>(
     spec.accessed_keys(arguments).map(move |(access, key)| {
         let flags: &[&str] = match (name, access) {
             ("hgetex" | "pfcount", _) => &["RW", "access"],
+            ("xackdel", _) => &["RW", "update", "delete"],
             ("pfmerge", KeyAccess::BOTH) => &["RW", "access", "insert"],
             _ if is_of_collections && access.has(KeyAccess::WRITE) => {
                 of_changed_collection(name, subcommand.unwrap_or_default(), access)

@@ -9,7 +9,7 @@ use crate::command::error::CommandError;
 use crate::command::keyspace::{self, store_unless_expired};
 use crate::command::mutation::{Mutation, NewValue};
 use crate::command::reply::Reply;
-use crate::command::string::bits::Combination;
+use crate::command::string::bits::Operator;
 use crate::command::string::subsequence::Subsequence;
 use crate::config::work::BYTES_PER_STEP;
 use crate::message::notification::KeyEvent;
@@ -21,8 +21,8 @@ use crate::types::WallTime;
 /// The commands that are atomic across keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum MultiKey {
-    /// BITOP: stores the bitwise combination of the other keys' values at the first key, negated if requested.
-    Combine { combination: Combination, negated: bool },
+    /// BITOP: stores the bitwise combination of the other keys' values at the first key.
+    Combine(Operator),
     /// COPY: stores the value of the first key at the second name in the database `into`, unless that key exists and
     /// may not be replaced.
     Copy { replace: bool, into: Space },

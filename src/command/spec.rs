@@ -607,6 +607,7 @@ const CAPTURES: Flags = READ_SLOW.with(Flags::NOSCRIPT);
 const NO_FLAGS: Flags = Flags(0);
 
 const V21: u8 = ProtocolVersions::V21;
+const V24: u8 = ProtocolVersions::V24;
 
 /// All commands, sorted by name.
 #[rustfmt::skip]
@@ -880,15 +881,21 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("waitaof",     4,  NO_FLAGS,   B_SESSION, NO_KEYS,         NAMES,  Subject::Node(NodeCommand::WaitAof)),
     command("watch",       -2, CONNECTION, MULTI,     ALL_KEYS,        NAMES,  program(ProgramCommand::Watch)),
     command("xack",        -4, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xack)),
+    command("xackdel",     -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xackdel))
+        .since(V24),
     command("xadd",        -5, WRITE,      STREAM,    ONE_KEY,         WRITES, run(stream::xadd)),
     command("xautoclaim",  -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xautoclaim)),
     command("xclaim",      -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xclaim)),
     command("xdel",        -3, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xdel)),
+    command("xdelex",      -5, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xdelex))
+        .since(V24),
     command("xgroup",      -2, OOM_SLOW,   SERVER,    SUBCOMMAND_KEY,  WRITES, run(stream::xgroup))
         .with(Role::KeyedSubcommands { check: stream::check_xgroup, adds_data: creates }),
     command("xinfo",       -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  READS,  run(stream::xinfo))
         .with(Role::KeyedSubcommands { check: stream::check_xinfo, adds_data: |_| false }),
     command("xlen",        2,  READ,       STREAM,    ONE_KEY,         NAMES,  run(stream::xlen)),
+    command("xnack",       -7, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xnack))
+        .since(V24),
     command("xpending",    -3, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xpending)),
     command("xrange",      -4, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xrange)),
     command("xread",       -4, READ_SLOW,  B_STREAM,  STREAM_KEYS,     READS,  run(stream::xread))

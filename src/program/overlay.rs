@@ -375,6 +375,10 @@ impl CollectionCells for Overlay<'_> {
         self.compaction
     }
 
+    fn speaks(&self, version: u8) -> bool {
+        self.protocol >= version
+    }
+
     fn check_memory(&mut self) -> Result<(), CommandError> {
         self.check_limit(self.source.held_bytes());
         self.exceeded.clone().map_or(Ok(()), |error| Err(error.into()))

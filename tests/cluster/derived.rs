@@ -80,6 +80,19 @@ fn what_an_earlier_release_cannot_evaluate_is_refused_beside_it() {
             assert_eq!(format!("{reply:?}").contains("until all nodes"), is_refused, "{line}: {reply:?}");
         }
     }
+    let lacks_redis8 = client.info("protocol") < u64::from(ProtocolVersions::V24);
+    for line in [
+        "XDELEX s IDS 1 1",
+        "XACKDEL s g IDS 1 1",
+        "XADD s ACKED * f v",
+        "XTRIM s MAXLEN 1 DELREF",
+        "BITOP ONE a b",
+        "ZUNIONSTORE a 1 b AGGREGATE COUNT",
+    ] {
+        // An earlier node that evaluates an unknown option has its own error.
+        let reply = client.call(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(matches!(reply, Reply::Error(_)), lacks_redis8, "{line}: {reply:?}");
+    }
     for line in ["FCALL f 1 k", "FCALL_RO f 0", "FUNCTION FLUSH"] {
         let reply = client.call(&line.split(' ').collect::<Vec<_>>());
         assert_eq!(format!("{reply:?}").contains("until all nodes"), is_refused, "{line}: {reply:?}");

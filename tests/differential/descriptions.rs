@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use support::needs::Need;
 
+use crate::differential::redis8::NOT_IN_VALKEY;
 use crate::differential::servers::{Connection, Reference, Server, bulks};
 use crate::differential::tree::Tree;
 use crate::differential::words;
@@ -32,7 +33,7 @@ fn names(connection: &mut Connection, command: &str) -> BTreeSet<String> {
 }
 
 /// The name, the arity, the flags, the places of the keys, and the categories.
-fn information(connection: &mut Connection, name: &str) -> Vec<String> {
+pub(crate) fn information(connection: &mut Connection, name: &str) -> Vec<String> {
     let described = Tree::of(&connection.ask(&words(&format!("COMMAND INFO {name}")))).items.remove(0);
     let count = if OF_SHARD_CHANNELS.contains(&name) { 3 } else { 7 };
     let parts = described.items.into_iter().take(count).map(|part| part.sorted(1));
@@ -63,7 +64,9 @@ fn commands_are_described_as_by_valkey() {
     for category in CATEGORIES {
         let mut expected = names(there, &format!("ACL CAT {category}"));
         expected.retain(|name| shared.contains(name.split('|').next().unwrap()) && name != NOT_BLOCKING);
-        assert_eq!(names(here, &format!("ACL CAT {category}")), expected, "@{category}");
+        let mut listed = names(here, &format!("ACL CAT {category}"));
+        listed.retain(|name| !NOT_IN_VALKEY.contains(&name.as_str()));
+        assert_eq!(listed, expected, "@{category}");
         for name in expected.iter().filter(|name| !name.contains('|')) {
             assert_eq!(information(here, name), information(there, name), "{name}");
         }

@@ -21,6 +21,7 @@ mod functions;
 mod moving;
 mod notifications;
 mod programs;
+mod redis8;
 mod scripts;
 mod servers;
 mod tree;
@@ -298,7 +299,8 @@ impl Run {
         assert!(are_listed, "Annulus lists the commands of each type");
         let unused =
             names.concat().into_iter().filter(|name| !name.contains(&b'|') && !self.used.contains(name));
-        unused.map(|name| String::from_utf8(name).unwrap()).collect()
+        let unused = unused.map(|name| String::from_utf8(name).unwrap());
+        unused.filter(|name| !redis8::NOT_IN_VALKEY.contains(&name.as_str())).collect()
     }
 }
 

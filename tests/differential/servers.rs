@@ -43,10 +43,12 @@ pub(crate) enum Reference {
     Valkey9,
     /// It stands in where Valkey is missing, and decides what Valkey has changed since Redis 7.
     Redis7,
+    /// It decides only about what Valkey lacks.
+    Redis8,
 }
 
 impl Reference {
-    /// The references that are installed. The test counts as skipped if one is not.
+    /// The references for all commands that are installed. The test counts as skipped if one is not.
     pub(crate) fn installed() -> Vec<Self> {
         let needs = [(Self::Valkey9, Need::Valkey), (Self::Redis7, Need::Redis)];
         needs.into_iter().filter(|(_, need)| need.is_met()).map(|(reference, _)| reference).collect()
@@ -56,6 +58,7 @@ impl Reference {
         match self {
             Self::Valkey9 => "valkey-server",
             Self::Redis7 => "redis-server",
+            Self::Redis8 => "redis-server-8",
         }
     }
 }

@@ -20,6 +20,7 @@ pub enum Need {
     FormerRelease,
     Namespaces,
     Redis,
+    Redis8,
     Strace,
     Valkey,
 }
@@ -36,6 +37,7 @@ impl Need {
             Self::FormerRelease => former_release().is_file(),
             Self::Namespaces => prints("unshare --map-root-user --mount mount -t tmpfs tmpfs /mnt", ""),
             Self::Redis => prints("redis-server --version", "Redis server v=7."),
+            Self::Redis8 => prints("redis-server-8 --version", "Redis server v=8.8."),
             Self::Strace => {
                 prints("strace -f -o /dev/null true", "") && prints("strace -D -o /dev/null true", "")
             }
@@ -58,6 +60,7 @@ impl Need {
             Self::FormerRelease => "the former release, which tests/cluster/build_former_release builds",
             Self::Namespaces => "unshare, and the right to mount in a user namespace",
             Self::Redis => "redis-server 7 on the PATH",
+            Self::Redis8 => "Redis 8.8 on the PATH, as tests/differential/install_redis installs it",
             Self::Strace => "strace, and the right to trace",
             Self::Valkey => "valkey-server 9 on the PATH, which tests/differential/install_valkey installs",
         }

@@ -49,12 +49,18 @@ pub(crate) enum Aggregate {
     Sum,
     Minimum,
     Maximum,
+    /// The sum, with each score counted as 1.
+    Count,
 }
 
 impl Aggregate {
+    fn weighted(self, score: f64, operand: &Operand<'_>) -> f64 {
+        if self == Self::Count { operand.weight } else { score * operand.weight }
+    }
+
     fn of(self, first: f64, second: f64) -> f64 {
         match self {
-            Self::Sum => number_or_zero(first + second),
+            Self::Sum | Self::Count => number_or_zero(first + second),
             Self::Minimum if second < first => second,
             Self::Maximum if second > first => second,
             Self::Minimum | Self::Maximum => first,
@@ -106,7 +112,7 @@ fn union<'a>(operands: &'a [Operand<'_>], aggregate: Aggregate) -> CollectionRes
     for operand in smallest_first(operands) {
         for scored in operand.members.scored() {
             let (member, score) = scored?;
-            let (place, score) = (found.len(), number_or_zero(score * operand.weight));
+            let (place, score) = (found.len(), number_or_zero(aggregate.weighted(score, operand)));
             let combine = |(_, before): &mut (usize, f64)| *before = aggregate.of(*before, score);
             found.entry(member).and_modify(combine).or_insert((place, score));
         }
@@ -125,10 +131,10 @@ fn intersection<'a>(
     let first = others.remove(0);
     let common = move |scored: CollectionResult<Scored<'a>>| {
         let (member, score) = scored?;
-        let mut combined = number_or_zero(score * first.weight);
+        let mut combined = number_or_zero(aggregate.weighted(score, first));
         for other in &others {
             let Some(score) = other.members.score(&member)? else { return Ok(None) };
-            combined = aggregate.of(combined, score * other.weight);
+            combined = aggregate.of(combined, aggregate.weighted(score, other));
         }
         Ok(Some((member, combined)))
     };

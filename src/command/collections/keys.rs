@@ -37,6 +37,11 @@ pub(crate) trait CollectionCells {
         Compaction::USUAL
     }
 
+    /// Whether all nodes speak this version of the protocol between them.
+    fn speaks(&self, _: u8) -> bool {
+        true
+    }
+
     /// Ends the program if the keys that it has opened take too much memory.
     fn check_memory(&mut self) -> Result<(), CommandError> {
         Ok(())
@@ -93,6 +98,11 @@ impl<'a> Keys<'a> {
     /// The events of the command, for those that [`edit_as`](Self::edit_as) cannot tell.
     pub(crate) const fn events(&self) -> &'a Events {
         self.2
+    }
+
+    /// Refuses an option that came with this version of the protocol, while some nodes may lack it.
+    pub(crate) fn check_protocol(&self, version: u8, option: &'static str) -> Result<(), CommandError> {
+        if self.0.speaks(version) { Ok(()) } else { Err(ProgramError::NotUpgraded(option).into()) }
     }
 
     /// The type of a key, if it exists.

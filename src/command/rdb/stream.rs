@@ -125,7 +125,7 @@ impl Reading<'_, '_, '_> {
         // Every pending entry here has a consumer, so those that were given back get one with an empty name.
         let given_back = if self.kind >= WITH_GIVEN_BACK { self.input.number()? } else { 0 };
         if given_back > 0 {
-            self.builder.consumer(&group, b"", WallTime(0), None)?;
+            self.builder.nameless_consumer(&group)?;
             self.pending([&group, b""], given_back, &mut unowned)?;
         }
         if unowned.is_empty() { Ok(()) } else { Err(ValueError::Damaged) }

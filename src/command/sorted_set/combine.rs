@@ -13,15 +13,16 @@ use crate::command::error::CommandError;
 use crate::command::error::small_letters;
 use crate::command::set::Set;
 use crate::message::notification::KeyEvent;
+use crate::message::topology::ProtocolVersions;
 use crate::protocol::resp::request::Arguments;
 use crate::types::ValueType;
 
-/// ZUNION count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]
+/// ZUNION count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]
 pub(crate) fn zunion(call: &mut Call<'_>) -> Result<(), CommandError> {
     list(call, Operation::Union)
 }
 
-/// ZINTER count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]
+/// ZINTER count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]
 pub(crate) fn zinter(call: &mut Call<'_>) -> Result<(), CommandError> {
     list(call, Operation::Intersection)
 }
@@ -31,12 +32,12 @@ pub(crate) fn zdiff(call: &mut Call<'_>) -> Result<(), CommandError> {
     list(call, Operation::Difference)
 }
 
-/// ZUNIONSTORE destination count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]
+/// ZUNIONSTORE destination count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT]
 pub(crate) fn zunionstore(call: &mut Call<'_>) -> Result<(), CommandError> {
     store(call, Operation::Union, KeyEvent::Zunionstore)
 }
 
-/// ZINTERSTORE destination count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]
+/// ZINTERSTORE destination count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT]
 pub(crate) fn zinterstore(call: &mut Call<'_>) -> Result<(), CommandError> {
     store(call, Operation::Intersection, KeyEvent::Zinterstore)
 }
@@ -95,6 +96,7 @@ impl<'k> Query<'k> {
         output: Output,
     ) -> Result<Self, CommandError> {
         let count_at = if output == Output::Key { 2 } else { 1 };
+        let may_count = keys.check_protocol(ProtocolVersions::V24, "AGGREGATE COUNT");
         let operands = read_operands(keys, arguments, count_at)?;
         let mut rest = arguments.behind(count_at + 1 + operands.len());
         let mut query = Self { operands, aggregate: Aggregate::Sum, with_scores: false, limit: usize::MAX };
@@ -110,8 +112,12 @@ impl<'k> Query<'k> {
                 }
                 query.operands.len()
             } else if combines_scores && is("AGGREGATE", 1) {
-                let known =
-                    [("SUM", Aggregate::Sum), ("MIN", Aggregate::Minimum), ("MAX", Aggregate::Maximum)];
+                let known = [
+                    ("SUM", Aggregate::Sum),
+                    ("MIN", Aggregate::Minimum),
+                    ("MAX", Aggregate::Maximum),
+                    ("COUNT", Aggregate::Count),
+                ];
                 let named = known.iter().find(|(name, _)| rest[1].eq_ignore_ascii_case(name.as_bytes()));
                 query.aggregate = named.ok_or(CommandError::Syntax)?.1;
                 1
@@ -126,7 +132,7 @@ impl<'k> Query<'k> {
             };
             rest = rest.behind(1 + values);
         }
-        Ok(query)
+        if query.aggregate == Aggregate::Count { may_count.map(|()| query) } else { Ok(query) }
     }
 
     /// The result, in the order of a sorted set.

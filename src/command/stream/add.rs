@@ -1,4 +1,4 @@
-//! Commands that add and remove the entries of a stream, or set its last id.
+//! Commands that add and trim the entries of a stream, or set its last id.
 //!
 //! Invariant: ids only rise, also if the clock goes back or another node evaluates the next command.
 
@@ -86,6 +86,7 @@ impl Addition {
 pub(crate) fn xadd(call: &mut Call<'_>) -> Result<(), CommandError> {
     let arguments = call.arguments;
     let Addition { trim, creates, id, fields_at } = Addition::parse(arguments)?;
+    trim.check_protocol(&call.keys)?;
     let mut is_trimmed = false;
     let added = call.keys.edit(&arguments[1], ValueType::Stream, |editor| {
         if !creates && editor.read().is_empty() {
@@ -115,32 +116,10 @@ pub(crate) fn xtrim(call: &mut Call<'_>) -> Result<(), CommandError> {
         }
     }
     trim.check(true)?;
+    trim.check_protocol(&call.keys)?;
     let removed = call.keys.edit_as(&call.arguments[1], ValueType::Stream, KeyEvent::Xtrim, |editor| {
         let head = Stream::open(editor.read())?.head;
         Ok(trim.apply(editor, head)?)
-    })?;
-    call.out.count(removed);
-    Ok(())
-}
-
-pub(crate) fn xdel(call: &mut Call<'_>) -> Result<(), CommandError> {
-    let removed = call.keys.edit_as(&call.arguments[1], ValueType::Stream, KeyEvent::Xdel, |editor| {
-        if editor.read().is_empty() {
-            return Ok(0);
-        }
-        let (mut head, mut removed) = (Stream::open(editor.read())?.head, 0);
-        for id in Id::parse_all(call.arguments, 2)? {
-            let positions = entries::positions(editor.read(), &(id..=id))?;
-            if !positions.is_empty() {
-                entries::remove(editor, &mut head, positions)?;
-                head.deleted_id_max = head.deleted_id_max.max(id);
-                removed += 1;
-            }
-        }
-        if removed > 0 {
-            head.save(editor)?;
-        }
-        Ok(removed)
     })?;
     call.out.count(removed);
     Ok(())

@@ -70,6 +70,11 @@ impl<'e, 'a> Builder<'e, 'a> {
         Ok(group.save_consumer(self.editor, name, consumer)?)
     }
 
+    /// Adds the consumer with the empty name, unless the group has it.
+    pub(crate) fn nameless_consumer(&mut self, group: &[u8]) -> Result<(), CommandError> {
+        Ok(self.find(group)?.nameless_consumer(self.editor).map(drop)?)
+    }
+
     /// Makes an id pending for a consumer that was added. The stream need not have that entry.
     pub(crate) fn pending(
         &mut self,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::entries::{self, Stream};
-use super::errors::{claim_option, no_key_or_group};
+use super::errors::{no_key_or_group, unknown_option};
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
 use crate::collection::{Collection, CollectionResult, Damaged, Editor};
@@ -144,7 +144,7 @@ fn parse_claim(arguments: Arguments<'_>, now: WallTime) -> Result<(Vec<Id>, Term
     let mut options = arguments.iter_from(5 + ids.len(), 1);
     while let Some(option) = options.next() {
         let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
-        let mut value = || options.next().ok_or_else(|| claim_option(option));
+        let mut value = || options.next().ok_or_else(|| unknown_option("XCLAIM", option));
         if is("force") {
             terms.is_forced = true;
         } else if is("justid") {
@@ -159,7 +159,7 @@ fn parse_claim(arguments: Arguments<'_>, now: WallTime) -> Result<(Vec<Id>, Term
         } else if is("lastid") {
             last_id = Id::parse(value()?)?;
         } else {
-            return Err(claim_option(option));
+            return Err(unknown_option("XCLAIM", option));
         }
     }
     Ok((ids, terms, last_id))

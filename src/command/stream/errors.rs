@@ -29,6 +29,6 @@ pub(super) fn subcommand_syntax(command: &str, subcommand: &[u8]) -> CommandErro
     refusal(format!("ERR unknown subcommand or wrong number of arguments for '{given}'. Try {command} HELP."))
 }
 
-pub(super) fn claim_option(option: &[u8]) -> CommandError {
-    refusal(format!("ERR Unrecognized XCLAIM option '{}'", quotation(option)))
+pub(super) fn unknown_option(command: &str, option: &[u8]) -> CommandError {
+    refusal(format!("ERR Unrecognized {command} option '{}'", quotation(option)))
 }

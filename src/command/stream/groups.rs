@@ -19,6 +19,9 @@ const CONSUMER_NAME: u64 = 1;
 const PENDING: u64 = 2;
 const OWNED: u64 = 3;
 
+/// The time of a consumer that no client has used.
+const NEVER_SEEN: WallTime = WallTime(0);
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Group {
     number: u64,
@@ -152,8 +155,20 @@ impl Group {
         Ok(stream.get(LEDGER, &self.name_key(number))?.ok_or(Damaged)?)
     }
 
+    /// The number of the [listed consumers](Self::listed_consumers).
     pub(super) fn consumer_count(&self, stream: Collection<'_>) -> CollectionResult<usize> {
-        Ok(self.positions(stream, CONSUMER)?.len())
+        let has_unlisted = self.consumer(stream, b"")?.is_some_and(|it| it.seen == NEVER_SEEN);
+        Ok(self.positions(stream, CONSUMER)?.len().saturating_sub(has_unlisted.into()))
+    }
+
+    /// The consumers without the [nameless one](Self::nameless_consumer), unless a client has used that too.
+    pub(super) fn listed_consumers(
+        &self,
+        stream: Collection<'_>,
+    ) -> CollectionResult<Vec<(Vec<u8>, Consumer)>> {
+        let mut consumers = self.consumers(stream)?;
+        consumers.retain(|(name, consumer)| !name.is_empty() || consumer.seen != NEVER_SEEN);
+        Ok(consumers)
     }
 
     /// All consumers in the order of their names.
@@ -181,6 +196,15 @@ impl Group {
         Ok(())
     }
 
+    /// The number of the consumer that has the entries which were given back. This creates it if it is absent.
+    pub(super) fn nameless_consumer(&self, editor: &mut Editor<'_>) -> CollectionResult<u64> {
+        if let Some(consumer) = self.consumer(editor.read(), b"")? {
+            return Ok(consumer.number);
+        }
+        let consumer = self.new_consumer(editor.read(), NEVER_SEEN)?;
+        self.save_consumer(editor, b"", consumer).map(|()| consumer.number)
+    }
+
     /// Removes a consumer with its pending entries, and returns their number.
     pub(super) fn remove_consumer(&self, editor: &mut Editor<'_>, name: &[u8]) -> CollectionResult<usize> {
         let Some(Consumer { number, .. }) = self.consumer(editor.read(), name)? else { return Ok(0) };
@@ -198,6 +222,9 @@ impl Group {
 }
 
 impl Pending {
+    /// The count of deliveries stops here, because replies have signed numbers.
+    pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
+
     fn read(bytes: &[u8]) -> CollectionResult<Self> {
         let [owner, delivered, deliveries] = Reader(bytes).numbers()?;
         Ok(Self { owner, delivered: WallTime(delivered), deliveries })
@@ -277,7 +304,11 @@ impl Group {
             }
             editor.put(LEDGER, &self.pending_key(Some(pending.owner), id), &[])?;
         }
-        let value = Record::of(&[pending.owner, pending.delivered.0, pending.deliveries]);
+        let value = Record::of(&[
+            pending.owner,
+            pending.delivered.0,
+            pending.deliveries.min(Pending::DELIVERIES_MAX),
+        ]);
         editor.put(LEDGER, &self.pending_key(None, id), &value).map(drop)
     }
 

@@ -170,7 +170,7 @@ fn reply_consumers(
     out: &mut Replies<'_>,
 ) -> Result<(), CommandError> {
     let since = |time: WallTime| now.0.saturating_sub(time.0) as i64;
-    let consumers = group.consumers(stream)?;
+    let consumers = group.listed_consumers(stream)?;
     out.array(consumers.len());
     for (name, consumer) in consumers {
         begin_named(out, 4, &name);

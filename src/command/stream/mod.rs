@@ -5,9 +5,11 @@
 mod add;
 mod builder;
 mod claim;
+mod delete;
 mod entries;
 mod errors;
 mod fields;
+mod give_back;
 mod groups;
 mod id;
 mod info;
@@ -19,12 +21,15 @@ mod progress;
 mod range;
 mod read;
 mod record;
+mod references;
 mod trim;
 
-pub(crate) use add::{xadd, xdel, xsetid, xtrim};
+pub(crate) use add::{xadd, xsetid, xtrim};
 pub(crate) use builder::Builder;
 pub(crate) use claim::{xautoclaim, xclaim};
+pub(crate) use delete::{xackdel, xdel, xdelex};
 pub(crate) use entries::Totals;
+pub(crate) use give_back::xnack;
 pub(crate) use groups::Group;
 pub(crate) use id::Id;
 pub(crate) use info::{check_xinfo, xinfo};

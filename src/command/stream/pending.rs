@@ -109,7 +109,7 @@ fn reply_summary(stream: Collection<'_>, group: Group, out: &mut Replies<'_>) ->
     first.reply(out);
     all.next_back().transpose()?.map_or(first, |(last, _)| last).reply(out);
     let mut owners = Vec::new();
-    for (name, consumer) in group.consumers(stream)? {
+    for (name, consumer) in group.listed_consumers(stream)? {
         let count = group.pending_positions(stream, Some(consumer.number), &Id::ALL)?.len();
         if count > 0 {
             owners.push((name, count));

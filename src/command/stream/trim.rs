@@ -2,14 +2,17 @@
 //!
 //! Invariant: trimming with `~` removes only whole *steps* of entries, so most additions to a capped stream remove
 //! nothing. A step has about the size of the nodes in which Valkey stores entries, and which it removes as a whole.
+//! With DELREF or ACKED, entries are removed one by one, as in Redis.
 
 use super::entries::{self, Head};
 use super::id::Id;
 use super::layout::{ENTRIES, length};
+use super::references::References;
 use crate::collection::{Collection, CollectionResult, Damaged, Editor};
 use crate::command::argument::integer;
-use crate::command::collections::refusal;
+use crate::command::collections::{Keys, refusal};
 use crate::command::error::CommandError;
+use crate::message::topology::ProtocolVersions;
 use crate::protocol::resp::request::Arguments;
 
 /// Maximum number of entries in a step.
@@ -35,6 +38,7 @@ pub(super) struct Trim {
     is_approximate: bool,
     /// 0 stands for no limit.
     limit: Option<usize>,
+    references: Option<References>,
 }
 
 impl Trim {
@@ -44,6 +48,10 @@ impl Trim {
         arguments: Arguments<'_>,
         at: usize,
     ) -> Result<usize, CommandError> {
+        if let (None, Some(references)) = (self.references, References::parse(&arguments[at])) {
+            self.references = Some(references);
+            return Ok(1);
+        }
         let (option, Some(value)) = (&arguments[at], arguments.get(at + 1)) else { return Ok(0) };
         if option.eq_ignore_ascii_case(b"limit") {
             self.limit = Some(count(value, "ERR The LIMIT argument must be >= 0.")?);
@@ -85,6 +93,12 @@ impl Trim {
         }))
     }
 
+    #[inline]
+    pub(super) fn check_protocol(&self, keys: &Keys<'_>) -> Result<(), CommandError> {
+        self.references
+            .map_or(Ok(()), |_| keys.check_protocol(ProtocolVersions::V24, "KEEPREF, DELREF or ACKED"))
+    }
+
     /// Trims a stream that has this head. Returns the number of removed entries.
     pub(super) fn apply(&self, editor: &mut Editor<'_>, mut head: Head) -> CollectionResult<usize> {
         let mut count = match self.kept {
@@ -92,6 +106,11 @@ impl Trim {
             Some(Kept::Newest(kept)) => length(editor.read()).saturating_sub(kept),
             Some(Kept::From(id)) => entries::rank(editor.read(), id)?,
         };
+        if let Some(references @ (References::Remove | References::Respect)) = self.references
+            && count > 0
+        {
+            return self.one_by_one(editor, head, references, count);
+        }
         if count > 0 && self.is_approximate {
             count = self.in_whole_steps(editor.read(), &head, count)?;
         }
@@ -102,12 +121,47 @@ impl Trim {
         Ok(count)
     }
 
+    /// Removes up to `excess` entries. With MAXLEN, later entries go in the place of those that a group needs.
+    #[inline(never)]
+    fn one_by_one(
+        &self,
+        editor: &mut Editor<'_>,
+        mut head: Head,
+        references: References,
+        excess: usize,
+    ) -> CollectionResult<usize> {
+        let readers = references.among_groups(editor.read())?;
+        let mut candidates = entries::positions(editor.read(), &(Id::MIN..=readers.removable_id_max))?.end;
+        if let Some(Kept::From(_)) = self.kept {
+            candidates = candidates.min(excess);
+        }
+        let (mut needed, mut removed) = (0, 0);
+        while needed + removed < candidates && removed < self.allowed(excess) {
+            let id = entries::id_at(editor.read(), needed)?;
+            if readers.release(editor, id)? {
+                entries::remove(editor, &mut head, needed..needed + 1)?;
+                removed += 1;
+            } else {
+                needed += 1;
+            }
+        }
+        if removed > 0 {
+            head.save(editor)?;
+        }
+        Ok(removed)
+    }
+
+    /// How many of the `excess` entries the limit allows to remove.
+    fn allowed(&self, excess: usize) -> usize {
+        match self.limit.unwrap_or(LIMIT_DEFAULT) {
+            limit @ 1.. if self.is_approximate => excess.min(limit),
+            _ => excess,
+        }
+    }
+
     /// How many of the `excess` entries are removed with `~`.
     fn in_whole_steps(&self, stream: Collection<'_>, head: &Head, excess: usize) -> CollectionResult<usize> {
-        let allowed = match self.limit.unwrap_or(LIMIT_DEFAULT) {
-            0 => excess,
-            limit => excess.min(limit),
-        };
+        let allowed = self.allowed(excess);
         if allowed == length(stream) {
             return Ok(allowed);
         }

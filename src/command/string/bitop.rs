@@ -3,10 +3,12 @@
 use crate::command::cells::Cells;
 use crate::command::error::CommandError;
 use crate::command::mutation::{Current, Mutation, NewValue};
+use crate::command::program_error::ProgramError;
 use crate::command::reply::Reply;
-use crate::command::string::bits::{self, Combination};
+use crate::command::string::bits::{self, Combination, Operator};
 use crate::config::work::BYTES_PER_STEP;
 use crate::message::notification::KeyEvent;
+use crate::message::topology::ProtocolVersions;
 use crate::protocol::resp::request::Arguments;
 
 /// Combines the values of the keys after the second argument, and stores the result at the second argument.
@@ -14,11 +16,13 @@ use crate::protocol::resp::request::Arguments;
 /// # Errors
 /// A source is no string, or the program has exceeded a limit.
 pub(crate) fn evaluate(
-    combination: Combination,
-    negated: bool,
+    operator: Operator,
     arguments: &Arguments<'_>,
     cells: &mut impl Cells,
 ) -> Result<Reply<'static>, CommandError> {
+    if !matches!(operator, Operator::OfAll(_) | Operator::Not) && cells.protocol() < ProtocolVersions::V24 {
+        return Err(ProgramError::NotUpgraded("BITOP with DIFF, DIFF1, ANDOR or ONE").into());
+    }
     let (target, sources, mut longest) = (&arguments[2], || arguments.iter_from(3, 1), 0);
     for key in sources() {
         let length = |current: Option<Current<'_>>| current.map_or(0, |current| current.value.len());
@@ -27,16 +31,46 @@ pub(crate) fn evaluate(
     // The result is copied twice.
     cells.spend(longest / BYTES_PER_STEP * (sources().count() + 2))?;
     let mut combined = vec![0; longest];
-    for (number, key) in sources().enumerate() {
-        let combination = if number == 0 { Combination::Or } else { combination };
-        cells.read(key, |it| bits::combine(combination, &mut combined, it.map_or(&[], |it| it.value)));
+    // For ONE: the bits that several values have.
+    let mut repeated = vec![0; if operator == Operator::One { longest } else { 0 }];
+    // The first value comes last, because some operators compare it with all the others.
+    let last = sources().count() - 1;
+    for (turn, key) in sources().skip(1).chain(sources().take(1)).enumerate() {
+        cells.read(key, |current| {
+            let value = current.map_or(&[][..], |current| current.value);
+            match operator {
+                Operator::OfAll(combination) if turn > 0 => bits::combine(combination, &mut combined, value),
+                Operator::Not => merge(&mut combined, value, |_, first| !first),
+                Operator::OnlyFirst if turn == last => {
+                    merge(&mut combined, value, |others, first| first & !others)
+                }
+                Operator::OnlyOthers if turn == last => {
+                    merge(&mut combined, value, |others, first| others & !first)
+                }
+                Operator::FirstAndOthers if turn == last => {
+                    bits::combine(Combination::And, &mut combined, value)
+                }
+                Operator::One => {
+                    for ((single, repeated), byte) in combined.iter_mut().zip(&mut repeated).zip(value) {
+                        *repeated |= *single & byte;
+                        *single = (*single | byte) & !*repeated;
+                    }
+                }
+                _ => bits::combine(Combination::Or, &mut combined, value),
+            }
+        });
     }
-    if negated {
-        combined.iter_mut().for_each(|byte| *byte = !*byte);
-    }
+    drop(repeated);
     let mutation =
         if longest == 0 { Mutation::Remove } else { Mutation::string(NewValue::Bytes(&combined), None) };
     cells.put(target, mutation)?;
     cells.events().add_if_stored(target, KeyEvent::Set);
     Ok(Reply::Integer(longest as i64))
+}
+
+/// Merges a value into `combined`. The value is not longer, and counts as followed by zeros.
+fn merge(combined: &mut [u8], value: &[u8], of_bytes: impl Fn(u8, u8) -> u8) {
+    let (front, rest) = combined.split_at_mut(value.len());
+    front.iter_mut().zip(value).for_each(|(byte, other)| *byte = of_bytes(*byte, *other));
+    rest.iter_mut().for_each(|byte| *byte = of_bytes(*byte, 0));
 }

@@ -114,6 +114,21 @@ pub enum Combination {
     ExclusiveOr,
 }
 
+/// The operators of BITOP.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Operator {
+    OfAll(Combination),
+    Not,
+    /// DIFF: 1 where the first value has a 1, and no other.
+    OnlyFirst,
+    /// DIFF1: 1 where another value has a 1, and not the first.
+    OnlyOthers,
+    /// ANDOR: 1 where the first value and another have a 1.
+    FirstAndOthers,
+    /// ONE: 1 where exactly one value has a 1.
+    One,
+}
+
 /// Combines `combined` with another value. That is not longer, and counts as followed by zeros.
 pub fn combine(combination: Combination, combined: &mut [u8], value: &[u8]) {
     let pairs = combined.iter_mut().zip(value);

@@ -15,6 +15,8 @@ pub(crate) enum StringError {
     FieldsReadOnly,
     #[error("ERR BITFIELD takes {BIT_FIELDS_MAX} fields at most: ask for fewer at once")]
     TooManyFields,
+    #[error("ERR BITOP {0} must be called with at least two source keys.")]
+    OneSource(&'static str),
     #[error("ERR If you want both the length and indexes, please just use IDX.")]
     LengthAndIndexes,
     #[error(

@@ -5,7 +5,7 @@ use crate::command::multi_key::PutAll;
 use crate::command::parse::{
     Bounds, Parsed, bit_offset, each, integer, moment, multi_key, read, update, word,
 };
-use crate::command::string::bits::{Combination, Unit};
+use crate::command::string::bits::{Combination, Operator, Unit};
 use crate::command::string::comparison::Comparison;
 use crate::command::string::error::StringError;
 use crate::command::string::subsequence::Subsequence;
@@ -294,17 +294,23 @@ pub(crate) fn bitpos<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
 
 /// BITOP operation destination source…
 pub(crate) fn bitop<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let (combination, negated) = match capitals(&arguments[1]).as_slice() {
-        b"AND" => (Combination::And, false),
-        b"OR" => (Combination::Or, false),
-        b"XOR" => (Combination::ExclusiveOr, false),
+    let with_others =
+        |operator, name| if arguments.len() > 4 { Ok(operator) } else { Err(StringError::OneSource(name)) };
+    let operator = match capitals(&arguments[1]).as_slice() {
+        b"AND" => Operator::OfAll(Combination::And),
+        b"OR" => Operator::OfAll(Combination::Or),
+        b"XOR" => Operator::OfAll(Combination::ExclusiveOr),
         b"NOT" if arguments.len() > 4 => {
             return Err(CommandError::SeveralSources);
         }
-        b"NOT" => (Combination::Or, true),
+        b"NOT" => Operator::Not,
+        b"DIFF" => with_others(Operator::OnlyFirst, "DIFF")?,
+        b"DIFF1" => with_others(Operator::OnlyOthers, "DIFF1")?,
+        b"ANDOR" => with_others(Operator::FirstAndOthers, "ANDOR")?,
+        b"ONE" => Operator::One,
         _ => return Err(CommandError::Syntax),
     };
-    multi_key(MultiKey::Combine { combination, negated }, arguments.iter_from(2, 1), arguments, bounds)
+    multi_key(MultiKey::Combine(operator), arguments.iter_from(2, 1), arguments, bounds)
 }
 
 /// LCS key key [LEN] [IDX] [MINMATCHLEN bytes] [WITHMATCHLEN]

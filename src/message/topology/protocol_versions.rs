@@ -53,7 +53,7 @@ impl ProtocolVersions {
     /// The version that adds the addresses for clients with TLS.
     pub const V23: u8 = 23;
 
-    /// The version that adds a mirror's links for heartbeats and for passed clients.
+    /// The version that adds a mirror's links for heartbeats and for passed clients, and commands of Redis 8.
     pub const V24: u8 = 24;
 
     /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.
