@@ -3,9 +3,9 @@
 //! Invariant: it uses the plain kinds of value that every server reads, and a server packs them as it likes. Only
 //! streams have no such kind. Little memory is taken beside the output.
 
-use super::format::RdbFormat;
+use super::buffer::DOUBLED_BYTES_MAX;
+use super::format::{HAS_FIELDS_OF_NODE, RdbFormat, WITH_ACTIVITY, WITH_COUNTS, WITH_GIVEN_BACK};
 use super::listpack::{DISPUTED_TEXT_BYTES, Listpack};
-use super::stream::{HAS_FIELDS_OF_NODE, WITH_ACTIVITY, WITH_COUNTS, WITH_GIVEN_BACK};
 use crate::collection::{Collection, CollectionResult, require};
 use crate::command::collections::algebra::Members;
 use crate::command::hash::{self, times};
@@ -53,7 +53,7 @@ pub(super) fn put_value(
     format: RdbFormat,
 ) -> CollectionResult<u8> {
     // A buffer that grows leaves its earlier copies with the allocator. Numbers and streams get longer here.
-    _ = out.try_reserve(value.len() * if value.len() > super::DOUBLED_BYTES_MAX { 3 } else { 1 } + 32);
+    _ = out.try_reserve(value.len() * if value.len() > DOUBLED_BYTES_MAX { 3 } else { 1 } + 32);
     let collection = || Collection::new(value.into());
     match value_type {
         ValueType::String => {

@@ -39,7 +39,7 @@ pub(crate) struct RdbFile {
     /// The checksum of the bytes that were taken.
     checksum: u64,
     database: Option<Space>,
-    /// Whether it has a [disputed](super::listpack) element, so that it suits no other servers than those of its format.
+    /// Whether it has a [disputed](super::listpack) element, so that it suits only the servers of its format.
     pub(crate) is_disputed: bool,
 }
 

@@ -7,6 +7,17 @@ use crate::command::hash;
 use crate::command::hash::times::{self, Outlook};
 use crate::types::{ValueType, WallTime};
 
+/// The flags of a stream's entry.
+pub(super) const DELETED: i64 = 1;
+pub(super) const HAS_FIELDS_OF_NODE: i64 = 2;
+
+/// The kinds of value from which on streams have counts of entries, times of consumers' activity, the ids of
+/// producers' messages, and entries that consumers have given back.
+pub(super) const WITH_COUNTS: u8 = 19;
+pub(super) const WITH_ACTIVITY: u8 = 21;
+pub(super) const WITH_PRODUCERS: u8 = 26;
+pub(super) const WITH_GIVEN_BACK: u8 = 27;
+
 /// Redis stores the expiry time of a field in 48 bits.
 const FIELD_TIME_OF_REDIS_MAX: WallTime = WallTime((1 << 48) - 1);
 

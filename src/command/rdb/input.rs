@@ -4,7 +4,8 @@
 
 use std::borrow::Cow;
 
-use super::{ValueError, reserve_if_long};
+use super::ValueError;
+use super::buffer::reserve_if_long;
 
 /// The length of a string, or how it is encoded.
 pub(crate) enum Length {

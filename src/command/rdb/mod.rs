@@ -6,6 +6,7 @@
 //!
 //! Source: the files of Redis 2 to 8.8 and Valkey 7 to 9.1. The templates of hashes follow descriptions of Redis 8.10.
 
+mod buffer;
 mod crc64;
 mod encode;
 mod file;
@@ -25,22 +26,12 @@ use crate::types::{ValueType, WallTime};
 use input::Input;
 use packed::{Element, Packed, Packing};
 
+pub(crate) use buffer::{DOUBLED_BYTES_MAX, reserve_if_long};
 pub(crate) use crc64::crc64;
 pub(crate) use encode::is_disputed;
 pub(crate) use file::RdbFile;
 pub(crate) use format::RdbFormat;
 pub(crate) use input::{Length, decompress, signed};
-
-/// A buffer that is longer gets all the room that it may need at once. Pages that it never uses cost no memory, whereas
-/// the allocator keeps the earlier copies of a buffer that doubles.
-pub(crate) const DOUBLED_BYTES_MAX: usize = 4 << 20;
-
-/// Makes room for `bytes_max` bytes in a buffer that has become long. If the system refuses that, it goes on doubling.
-pub(crate) fn reserve_if_long(buffer: &mut Vec<u8>, bytes_max: usize) {
-    if buffer.len() > DOUBLED_BYTES_MAX {
-        _ = buffer.try_reserve_exact(bytes_max.saturating_sub(buffer.len()));
-    }
-}
 
 /// Why a value is not returned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

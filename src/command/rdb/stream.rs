@@ -6,23 +6,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use super::format::{
+    DELETED, HAS_FIELDS_OF_NODE, WITH_ACTIVITY, WITH_COUNTS, WITH_GIVEN_BACK, WITH_PRODUCERS,
+};
 use super::input::Input;
 use super::packed::{Packed, Packing};
 use super::{Room, ValueError};
 use crate::collection::Editor;
 use crate::command::stream::{Builder, Id, Totals};
 use crate::types::WallTime;
-
-/// The flags of an entry.
-const DELETED: i64 = 1;
-pub(super) const HAS_FIELDS_OF_NODE: i64 = 2;
-
-/// The kinds of value from which on streams have counts of entries, times of consumers' activity, the ids of
-/// producers' messages, and entries that consumers have given back.
-pub(super) const WITH_COUNTS: u8 = 19;
-pub(super) const WITH_ACTIVITY: u8 = 21;
-const WITH_PRODUCERS: u8 = 26;
-pub(super) const WITH_GIVEN_BACK: u8 = 27;
 
 /// A stream that is being read.
 struct Reading<'r, 'i, 'e> {
