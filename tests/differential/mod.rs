@@ -21,6 +21,8 @@ mod functions;
 mod moving;
 mod notifications;
 mod programs;
+mod propagated;
+mod readers;
 mod redis8;
 mod scripts;
 mod servers;

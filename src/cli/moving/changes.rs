@@ -6,6 +6,7 @@
 use std::fmt;
 use std::io::{self, BufRead, Read};
 
+use super::dialect::for_clients;
 use super::held::{Holding, hold_in_command};
 use super::position::Position;
 
@@ -84,8 +85,10 @@ pub(super) fn read_unit(input: &mut impl BufRead, start: StreamPoint, holding: H
         // The subscribers of the source have got its messages.
         b"PING" | b"PUBLISH" | b"SPUBLISH" => {}
         _ => {
-            end.has_field_times |= hold_in_command(holding, &mut words);
-            changes = vec![Change { database: end.database, words }];
+            for mut words in for_clients(words) {
+                end.has_field_times |= hold_in_command(holding, &mut words);
+                changes.push(Change { database: end.database, words });
+            }
         }
     }
     Ok(Unit { changes, end, asks })

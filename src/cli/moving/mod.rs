@@ -13,6 +13,7 @@ mod batch;
 mod changes;
 mod committing;
 mod details;
+mod dialect;
 mod export;
 mod feeding;
 mod findings;

@@ -110,8 +110,8 @@ impl SwitchWitness {
                         self.fields_removed += words.len().saturating_sub(2) as u64;
                         self.last_hash = words.get(1).cloned();
                     }
-                    // Readers cause these.
-                    b"PFCOUNT" | b"SCRIPT" => {}
+                    // A reader may load a script.
+                    b"SCRIPT" => {}
                     _ => return Err(self.written(&change.to_string())),
                 }
             }
