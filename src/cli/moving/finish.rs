@@ -16,10 +16,10 @@ use super::position::{
 };
 use super::release::TimeRelease;
 use super::server::{Server, Session};
-use super::shards::{SLOTS_MOVED, SourceShards};
 use super::showing::{Phase, Shown};
+use super::source_watch::SwitchWitness;
+use super::sources::{SLOTS_MOVED, SourceShards};
 use super::users::carry_users;
-use super::witness::SwitchWitness;
 use crate::cli::clock::{now, pause};
 use crate::cli::output::{CliError, note};
 use crate::space::DATABASES;

@@ -28,15 +28,15 @@ mod position;
 mod receiver;
 mod release;
 mod server;
-mod shards;
 mod showing;
 mod snapshot;
+mod source_watch;
+mod sources;
 mod states;
 mod unfinished;
 mod users;
 mod verify;
 mod walk;
-mod witness;
 
 pub use export::Export;
 pub(super) use position::has_unfinished_import;

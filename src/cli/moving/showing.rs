@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::position::must_begin_again;
 use super::server::{Server, Session};
-use super::shards::SourceShards;
+use super::sources::SourceShards;
 use crate::cli::backup::progress::Progress;
 use crate::cli::output::{CliError, print};
 
