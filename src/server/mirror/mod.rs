@@ -20,7 +20,6 @@ mod host;
 mod leading;
 mod link;
 mod member;
-mod placing;
 mod receiver;
 mod succession;
 
@@ -38,6 +37,7 @@ use crate::server::machine::threads;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
+use crate::server::shared::placing::give_to_worker;
 
 use callers::{Callers, LISTENERS, Welcomed};
 use feed::Feed;
@@ -118,7 +118,7 @@ impl Mirroring {
                 for Welcomed { stream, theirs } in callers.attend(now, poll.registry(), host) {
                     let token = Token(FEEDS + usize::from(theirs.node.0));
                     if matches!(theirs.purpose, Purpose::Pass | Purpose::Trunk) {
-                        placing::give_to_worker(&host.shared, stream, &theirs);
+                        give_to_worker(&host.shared, stream, &theirs);
                     } else if theirs.purpose == Purpose::Heartbeats {
                         let peer = Peer { node: theirs.node, process_id: theirs.process_id, leads: None };
                         heartbeats::hand_over(host, stream, peer);

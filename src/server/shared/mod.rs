@@ -21,6 +21,7 @@ pub(crate) mod messages;
 pub(crate) mod mirror;
 pub(crate) mod monitors;
 pub(crate) mod other_ports;
+pub(crate) mod placing;
 pub(crate) mod programs;
 pub(crate) mod published_view;
 pub(crate) mod run;

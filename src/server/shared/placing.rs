@@ -1,4 +1,4 @@
-//! Chooses the worker for a connection on which a follower passes clients on.
+//! Chooses the worker for a connection on which another node passes clients on.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +8,7 @@ use crate::server::shared::Shared;
 use crate::server::shared::messages::ToWorker;
 
 /// Gives a trunk or a single client to the worker with the fewest. If its mailbox is full, the connection ends.
-pub(super) fn give_to_worker(shared: &Shared, stream: Stream, theirs: &Handshake) {
+pub(crate) fn give_to_worker(shared: &Shared, stream: Stream, theirs: &Handshake) {
     let Shared { loads, mailboxes, trunk_places, .. } = shared;
     if theirs.purpose == Purpose::Trunk {
         let (worker, place) = trunk_places.choose(theirs.node, mailboxes.len());
