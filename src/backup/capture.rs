@@ -59,8 +59,7 @@ impl CaptureReader {
     }
 
     /// Begins one on this node of a ring.
-    pub(super) fn begin_at(address: Address, options: &ClientOptions) -> Result<Self, BackupError> {
-        let mut client = CommandClient::connect_with(&[address], options)?;
+    pub(super) fn begin_on(mut client: CommandClient) -> Result<Self, BackupError> {
         let reply = checked(client.call(&[b"CAPTURE", b"BEGIN"])?).map_err(refused)?;
         Ok(Self::new(client, &reply)?)
     }

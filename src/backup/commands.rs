@@ -59,12 +59,6 @@ impl Commands {
         Self { addresses: self.addresses.clone(), options, connection: None }
     }
 
-    /// Another connection, to this node alone and with one try.
-    pub(super) fn only(&self, address: Address) -> Self {
-        let options = ClientOptions { retry_for: Duration::ZERO, ..self.options.clone() };
-        Self { addresses: [address].into(), options, connection: None }
-    }
-
     /// Sends one command, and returns the connection on which it has succeeded too.
     pub(super) fn call_and_keep(
         mut self,

@@ -25,6 +25,7 @@ mod file;
 mod incremental;
 mod layers;
 mod libraries;
+mod members;
 mod merge;
 mod rdb;
 mod reader;
@@ -50,6 +51,7 @@ pub(crate) use incremental::back_up_changes;
 pub use incremental::{Earlier, is_incremental, open_incremental};
 pub(crate) use layers::Unmet;
 pub use libraries::{RestoredLibraries, SavedLibrary, read_libraries, restore_libraries};
+pub(crate) use members::{Members, at_once};
 pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
 pub use rdb::{RdbError, RdbReader};
 pub use restore::{

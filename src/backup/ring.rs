@@ -6,16 +6,16 @@
 #![expect(clippy::disallowed_methods, reason = "writes are held for a real time")]
 
 use std::collections::{BTreeMap, HashSet};
-use std::net::ToSocketAddrs;
+use std::mem;
 use std::time::{Duration, Instant};
-use std::{mem, thread};
 
 use super::capture::CaptureReader;
 use super::change::{BackupError, Change, Sink, Torn};
+use super::commands::Commands;
+use super::members::{Members, at_once};
 use super::reader::KeyReader;
-use crate::client::{ClientOptions, Error, Operations};
+use crate::client::{ClusterClient, Error, Operations};
 use crate::config::capture::{HOLD, HOLD_INTERVAL};
-use crate::message::address::Address;
 use crate::message::description::{Cluster, ClusterNode};
 use crate::space::Spaces;
 use crate::types::WallTime;
@@ -25,9 +25,6 @@ const ASKING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often it is looked up which nodes there are.
 const LOOKING_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A node that is not reached in this time counts as missing.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Writes are held after a pass that was this short, or not much shorter than the one before.
 const SHORT_PASS: Duration = Duration::from_millis(20);
@@ -40,7 +37,6 @@ const TRIES_MAX: u32 = 8;
 
 /// The captures of the nodes, and what they have reported.
 struct Reports {
-    options: ClientOptions,
     /// By the numbers of the nodes.
     captures: BTreeMap<u16, CaptureReader>,
     /// The nodes, as they were when they were last looked up.
@@ -53,13 +49,10 @@ struct Reports {
 
 impl Reports {
     /// Begins a capture on each live node that has none.
-    fn attach(&mut self) -> Result<(), BackupError> {
+    fn attach(&mut self, client: &ClusterClient) -> Result<(), BackupError> {
         let lacks = |node: &&ClusterNode| node.is_alive() && !self.captures.contains_key(&node.number);
-        let options = ClientOptions { connect_timeout: CONNECT_TIMEOUT, ..self.options.clone() };
-        let begin = |node: &ClusterNode| {
-            let address = node.address_for(options.uses_tls()).to_socket_addrs().ok()?.next()?;
-            Some((node.number, CaptureReader::begin_at(Address::Tcp(address), &options)))
-        };
+        let members = Members::of(&self.cluster, client);
+        let begin = |node: &ClusterNode| Some((node.number, CaptureReader::begin_on(members.connect(node)?)));
         for (number, begun) in at_once(self.cluster.nodes.iter().filter(lacks), begin).into_iter().flatten() {
             match begun {
                 Ok(capture) => _ = self.captures.insert(number, capture),
@@ -116,14 +109,6 @@ impl Reports {
     }
 }
 
-/// Does something for all items at the same time, because each takes a round trip.
-fn at_once<T: Send, R: Send>(items: impl Iterator<Item = T>, act: impl Fn(T) -> R + Sync) -> Vec<R> {
-    thread::scope(|scope| {
-        let threads: Vec<_> = items.map(|item| scope.spawn(|| act(item))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
-    })
-}
-
 /// A copy of a ring.
 pub(crate) struct RingCopy<'r> {
     reader: KeyReader<'r>,
@@ -133,13 +118,16 @@ pub(crate) struct RingCopy<'r> {
 impl<'r> RingCopy<'r> {
     /// Has the nodes report their changes from now on.
     pub(super) fn begin(reader: KeyReader<'r>, cluster: Cluster) -> Result<Self, BackupError> {
-        let (options, now) = (reader.client.addresses_and_options().1, Instant::now());
+        let now = Instant::now();
         let (captures, changed, flushed) = Default::default();
-        let mut reports =
-            Reports { options, captures, cluster, looked_at: now, asked_at: now, changed, flushed };
-        reports.attach()?;
+        let mut reports = Reports { captures, cluster, looked_at: now, asked_at: now, changed, flushed };
+        reports.attach(reader.client)?;
         match reports.too_many_missing() {
-            Some(names) => Err(BackupError::Torn(Torn::Unreachable(names))),
+            // A node also refuses to relay if it gives this user no capture at all, which is then the reason.
+            Some(names) => match CaptureReader::begin(Commands::beside(reader.client), false) {
+                Err(torn @ BackupError::Torn(_)) => Err(torn),
+                _ => Err(BackupError::Torn(Torn::Unreachable(names))),
+            },
             None => Ok(Self { reader, reports }),
         }
     }
@@ -176,7 +164,7 @@ impl<'r> RingCopy<'r> {
             self.reports.cluster = self.reader.client.cluster()?.ok_or(Error::UnexpectedAnswer)?;
             // A new capture has missed earlier changes, so it counts only after the others have reported them.
             self.reports.gather()?;
-            self.reports.attach()?;
+            self.reports.attach(self.reader.client)?;
             self.reports.looked_at = Instant::now();
         }
         self.read_changes(sink)

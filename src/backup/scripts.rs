@@ -5,14 +5,13 @@
 #![expect(clippy::disallowed_methods, reason = "a node gets a limited real time to store a script")]
 
 use std::collections::BTreeSet;
-use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use super::commands::Commands;
 use super::libraries::SavedLibrary;
+use super::members::{Members, at_once};
 use crate::client::{ClusterClient, CommandReply, Error};
 use crate::message::Refusal;
-use crate::message::address::Address;
 use crate::message::description::Cluster;
 use crate::space::Space;
 
@@ -22,10 +21,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The sources of the scripts that a node has stored, or none if it does not tell them; `None` if the user
 /// may not read them.
-fn stored_scripts(commands: &mut Commands) -> Option<Vec<Vec<u8>>> {
+fn stored_scripts(mut call: impl FnMut(&[&[u8]]) -> Result<CommandReply, Error>) -> Option<Vec<Vec<u8>>> {
     let mut sources = Vec::new();
     for _ in 0..TRIES_MAX {
-        let reply = commands.call(Space::DEFAULT, vec![b"CAPTURE", b"SCRIPTS"]).reply;
+        let reply = call(&[b"CAPTURE", b"SCRIPTS"]);
         if let Err(Error::Refused { reason: Refusal::NotPermitted, .. }) = reply {
             return None;
         }
@@ -41,14 +40,15 @@ fn stored_scripts(commands: &mut Commands) -> Option<Vec<Vec<u8>>> {
 
 /// The scripts of all nodes that tell them; `None` if the user may not read them. A node of a ring has only some.
 pub(crate) fn read_scripts(client: &ClusterClient, cluster: Option<&Cluster>) -> Option<Vec<SavedLibrary>> {
-    let (commands, ring) = (Commands::beside(client), cluster.filter(|cluster| cluster.mirror.is_none()));
-    let nodes = ring.iter().flat_map(|ring| &ring.nodes).filter(|node| node.is_alive());
-    let uses_tls = client.addresses_and_options().1.uses_tls();
-    let addresses = nodes.filter_map(|node| node.address_for(uses_tls).to_socket_addrs().ok()?.next());
-    let mut all: Vec<_> = addresses.map(|address| commands.only(Address::Tcp(address))).collect();
-    all.push(commands);
-    let sources: Vec<_> = all.iter_mut().map(stored_scripts).collect::<Option<_>>()?;
-    Some(sources.into_iter().flatten().collect::<BTreeSet<_>>().into_iter().map(SavedLibrary).collect())
+    let mut commands = Commands::beside(client);
+    let mut all = vec![stored_scripts(|words| commands.call(Space::DEFAULT, words.into()).reply)?];
+    if let Some(ring) = cluster.filter(|cluster| cluster.mirror.is_none()) {
+        let members = Members::of(ring, client);
+        let read =
+            |node| members.connect(node).and_then(|mut member| stored_scripts(|words| member.call(words)));
+        all.extend(at_once(ring.nodes.iter().filter(|node| node.is_alive()), read).into_iter().flatten());
+    }
+    Some(all.into_iter().flatten().collect::<BTreeSet<_>>().into_iter().map(SavedLibrary).collect())
 }
 
 /// Loads scripts into a cluster, until one is refused.

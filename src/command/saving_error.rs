@@ -44,6 +44,16 @@ pub(crate) enum SavingError {
     FollowerBehind,
     #[error("TRYAGAIN writes were held less than a second ago")]
     HeldLately,
+    #[error("UNAVAILABLE this node is in no such ring, or its ring has no such node")]
+    NoSuchMember,
+    #[error("UNAVAILABLE that node cannot be reached from this one")]
+    MemberUnreached,
+    #[error("UNAVAILABLE that node takes no relayed connection until it is upgraded")]
+    MemberOutdated,
+    #[error("ERR a connection is relayed only once, and not within MULTI or while it listens")]
+    NotRelayable,
+    #[error("ERR a relayed connection runs only CAPTURE and INFO")]
+    Relayed,
     #[error(
         "ERR only the RDB file of `valkey-cli --rdb` is offered, and no replication: `annulus export --follow` keeps \
          another server up to date"

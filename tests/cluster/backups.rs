@@ -2,6 +2,7 @@
 
 mod locks;
 mod moments;
+mod relays;
 mod rights;
 mod survivors;
 mod undo;

@@ -33,6 +33,7 @@ enum Verb {
     Hold,
     Release,
     Scripts,
+    Via,
 }
 
 fn verb(arguments: &Arguments<'_>) -> Option<Verb> {
@@ -45,6 +46,7 @@ fn verb(arguments: &Arguments<'_>) -> Option<Verb> {
         (b"HOLD", 2) => Verb::Hold,
         (b"RELEASE", 2) => Verb::Release,
         (b"SCRIPTS", 2) => Verb::Scripts,
+        (b"VIA", 4) => Verb::Via,
         _ => return None,
     })
 }
@@ -73,6 +75,7 @@ pub(super) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             reply::integer(context.out.bytes(), now.0 as i64);
             Ok(())
         }
+        Verb::Via => super::relay::via(context, &arguments[2], &arguments[3]),
         Verb::Hold => hold(context),
         Verb::Release => {
             let until = context.session.capturing.as_mut().and_then(|it| it.holds_until.take());

@@ -19,6 +19,7 @@ mod monitor;
 mod node;
 mod rdb_copy;
 mod redis_settings;
+mod relay;
 mod ring;
 mod saving;
 mod slots;

@@ -53,12 +53,14 @@ use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
 use crate::config::turn::{STOP_TIMEOUT, VISITORS_WAIT_MAX};
 use crate::message::control::{ChangeResponse, ControlMessage};
 use crate::message::topology::{NodeState, TopologyChange};
+use crate::protocol::handshake::Purpose;
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::{Event, Events, Poll};
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::{ToControl, Whole};
+use crate::server::shared::placing::give_to_worker;
 use crate::types::Timestamp;
 
 pub(crate) use clock_bound::FinalBound;
@@ -276,6 +278,9 @@ impl Control {
         let cluster = Arc::clone(&self.core.cluster);
         while let Some(message) = cluster.control.receive() {
             match message {
+                ToControl::Serve(stream, theirs, _) if theirs.purpose == Purpose::Pass => {
+                    give_to_worker(&self.core.shared, stream, &theirs);
+                }
                 ToControl::Serve(stream, theirs, addresses) => {
                     self.removal.handle_caller(&self.core, &theirs, &addresses);
                     let (lines, registry) = (&mut self.core.lines, self.poll.registry());

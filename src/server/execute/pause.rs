@@ -8,6 +8,7 @@ use crate::server::execute::long_running::Unfinished;
 use crate::server::execute::publishing::ChannelQuery;
 use crate::server::execute::query::Query;
 use crate::server::execute::rdb_copy::RdbCopy;
+use crate::server::shared::mirror::PrimaryAddress;
 use crate::server::shared::users::{Login, LoginReply, UserCommand};
 use crate::types::Timestamp;
 
@@ -23,6 +24,8 @@ pub(crate) enum Pause {
     Snapshot(u64),
     /// Send an RDB file.
     RdbCopy(Box<RdbCopy>),
+    /// Relay the connection to this node of the ring.
+    Relay(PrimaryAddress),
     /// Ask all nodes for their states.
     Survey,
     /// Change subscriptions, or wait for room for messages.
@@ -80,7 +83,7 @@ impl Pause {
                 query,
                 Query::Kill { .. } | Query::Forget(_) | Query::Unblock(..) | Query::PauseKnown
             ),
-            Self::Survey | Self::RdbCopy(_) => false,
+            Self::Survey | Self::RdbCopy(_) | Self::Relay(_) => false,
             _ => true,
         }
     }

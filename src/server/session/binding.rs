@@ -8,6 +8,8 @@ use crate::types::{Level, Timestamp};
 pub(crate) enum Binding {
     /// The node is no member of a mirror.
     Needless,
+    /// Another node of a ring relays the session, which may only run CAPTURE and INFO.
+    Relayed,
     /// None of them has run yet.
     Unbound,
     /// As [`Self::Unbound`], but one has waited in vain. Until this time, further ones are refused without a wait.

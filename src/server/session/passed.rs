@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::protocol::handshake::Handshake;
 use crate::protocol::passed_session::{PassedSession, WantedReplies};
+use crate::server::session::binding::Binding;
 use crate::server::session::password::Account;
 use crate::server::session::{Protocol, Replies, Session};
 
@@ -58,7 +59,8 @@ impl Session {
     /// Continues a session that a follower has passed on, as the user with this account.
     pub(crate) fn continue_passed(&mut self, passed: &PassedSession<'_>, account: Arc<Account>) {
         self.protocol = if passed.resp.is_some() { Protocol::Resp } else { Protocol::Native };
-        self.id = passed.id.unwrap_or(self.id);
+        // The nodes of a ring give the same ids.
+        self.id = passed.id.filter(|_| self.binding() != Binding::Relayed).unwrap_or(self.id);
         self.resp = passed.resp.unwrap_or(self.resp);
         (self.context.level, self.database) = (passed.level, passed.database);
         self.replies = match passed.replies {

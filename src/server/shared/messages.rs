@@ -64,7 +64,8 @@ pub(crate) enum ToWorker {
 
 /// Messages to the control thread.
 pub(crate) enum ToControl {
-    /// A control link with its handshake, and the peer addresses that the other node knows.
+    /// A control link with its handshake, and the peer addresses that the other node knows. Or a relayed client,
+    /// whose handshake was answered, and which needs a worker.
     Serve(Stream, Handshake, Vec<NodeAddress>),
     /// A client requests a change of the topology.
     Ask(TopologyChange, Requester),

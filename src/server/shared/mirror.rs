@@ -33,7 +33,7 @@ pub(crate) enum WorkerRole {
     Passes(PrimaryAddress),
 }
 
-/// Where a follower reaches its primary.
+/// Where a follower reaches its primary, or a node of a ring the one to which it relays a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PrimaryAddress {
     pub(crate) node: NodeNumber,

@@ -38,7 +38,7 @@ impl Ran<'_> {
     pub(super) fn is_held_back(&self, engine: &mut Engine, session: &Session, request: &Request) -> bool {
         let Some((paused, _)) = engine.shared.client_pause.at(engine.now) else { return false };
         let is_served_here = match session.binding() {
-            Binding::Needless | Binding::Bound => true,
+            Binding::Needless | Binding::Relayed | Binding::Bound => true,
             Binding::Draining => false,
             Binding::Unbound | Binding::Refused(_) => {
                 engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.role().0 == WorkerRole::Serves)

@@ -263,7 +263,7 @@ impl Worker {
         connections.active = active;
         if !intake.asked.is_empty() {
             for asked in intake.asked.drain(..) {
-                self.queries.ask(asked, engine, connections, &mut self.unfinished);
+                self.queries.ask(asked, engine, connections, &mut self.unfinished, self.poll.registry());
             }
             // In a cluster, the first try of a blocking command then leaves in this turn.
             self.attend_blocked();
@@ -373,6 +373,7 @@ impl Worker {
         self.queries.answer_denied(engine, connections);
         self.queries.snapshots.attend(engine, connections);
         connections.attend_client_pause(engine);
+        connections.attend_relays(engine);
         if let Some((_, until)) = engine.shared.client_pause.at(engine.now) {
             self.housekeeping.next_at = self.housekeeping.next_at.min(until);
         }

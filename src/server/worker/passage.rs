@@ -23,7 +23,8 @@ pub(super) const NEVER: Timestamp = Timestamp(u64::MAX);
 
 /// A connection's part in passing a client on.
 pub(super) enum Passage {
-    /// On a follower, while the client waits for a connection of its own to a primary that has no trunks.
+    /// On a follower, while the client waits for a connection of its own to a primary that has no trunks. A ring
+    /// relays a client in the same three states.
     Opening(Box<Opening>),
     /// On a follower, once the client is passed on.
     Open(Upstream),
@@ -44,6 +45,8 @@ pub(super) struct Primary {
     pub(super) waiting: Vec<(ConnectionId, Timestamp)>,
     /// The clients whose passage this node is ending.
     pub(super) ending: Vec<ConnectionId>,
+    /// In a ring, the clients whose relay is being opened.
+    pub(super) relays: Vec<ConnectionId>,
     pub(super) trunks: Slab<Trunk>,
     /// The connection that becomes this worker's trunk to the primary.
     pub(super) opening: Option<Box<Opening>>,
@@ -65,6 +68,7 @@ impl Default for Primary {
             has_served: false,
             waiting: Vec::new(),
             ending: Vec::new(),
+            relays: Vec::new(),
             trunks: Slab::new(),
             opening: None,
             last_kill: 0,

@@ -24,6 +24,7 @@ use crate::server::execute::client_line;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::pause::Pause;
 use crate::server::execute::query::Query;
+use crate::server::machine::sockets::Registry;
 use crate::server::net::output::Output;
 use crate::server::replication::Replication;
 use crate::server::session::ConnectionId;
@@ -171,6 +172,7 @@ impl Queries {
         engine: &mut Engine,
         connections: &mut Connections,
         unfinished: &mut UnfinishedCommands,
+        registry: &Registry,
     ) {
         let Asked { client, peer, is_provisional, pause } = asked;
         let requester = Requester { worker: self.index, client, count: None, is_provisional };
@@ -216,10 +218,11 @@ impl Queries {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, true);
             }
             Pause::Silent(pause) => {
-                self.ask(Asked { pause: *pause, ..asked }, engine, connections, unfinished);
+                self.ask(Asked { pause: *pause, ..asked }, engine, connections, unfinished, registry);
             }
             Pause::Snapshot(request) => self.snapshots.add(client, request),
             Pause::RdbCopy(copy) => self.rdb_copies.add(client, copy),
+            Pause::Relay(member) => connections.open_relay(engine, registry, client, member),
             Pause::Survey => self.changes.survey(engine, connections, requester, None),
             Pause::Query(query) => {
                 self.waiting.push_back(PendingQuery { client, query, place: 0, spread: None });

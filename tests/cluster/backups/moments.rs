@@ -84,7 +84,11 @@ pub(super) fn adds_up(keys: &[Value]) -> bool {
 
 /// Makes backups through `target` beside workers, in turn to a file, to a pipe and incrementally. `beside` runs while
 /// each is made, and returns whether it may fail.
-fn check_backups(addresses: &[SocketAddr], target: SocketAddr, mut beside: impl FnMut(usize) -> bool) {
+pub(super) fn check_backups(
+    addresses: &[SocketAddr],
+    target: SocketAddr,
+    mut beside: impl FnMut(usize) -> bool,
+) {
     let (scratch, is_over, rounds) = (Scratch::new(), AtomicBool::new(false), AtomicU64::new(0));
     let (target, mut failed) = (target.to_string(), 0);
     open_bank(addresses[0]);

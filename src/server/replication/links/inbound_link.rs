@@ -47,7 +47,7 @@ const TLS_HANDSHAKE: u8 = 22;
 pub(crate) enum Welcome {
     /// It does.
     Stays,
-    /// It belongs to the control thread, which must answer this handshake.
+    /// It belongs to the control thread, which must answer this handshake, or find a worker for a relayed client.
     SpeaksOfTheCluster(Handshake, Vec<NodeAddress>),
 }
 
@@ -289,7 +289,7 @@ impl InboundLink {
         self.wire.into_stream()
     }
 
-    /// Reads the handshake and answers it, unless it is for the control thread.
+    /// Reads the handshake and answers it, unless it is of a control link. Returns it if the link leaves this worker.
     fn welcome(
         &mut self,
         bytes: &[u8; HANDSHAKE_BYTES],
@@ -299,22 +299,22 @@ impl InboundLink {
             Ok(theirs) if matches!(theirs.purpose, Purpose::Control | Purpose::Join) => {
                 return Ok(Some(theirs));
             }
-            Ok(theirs) if theirs.purpose == Purpose::Hello => {
+            Ok(theirs) if matches!(theirs.purpose, Purpose::Hello | Purpose::Pass) => {
                 self.node = theirs.node;
-                cluster.accept(&theirs, &self.wire.principal())
+                cluster.accept(&theirs, &self.wire.principal()).map(|()| theirs)
             }
             Ok(_) => return Err(LinkError::Misplaced),
             Err(_) if bytes[0] == TLS_HANDSHAKE => return Err(LinkError::Encrypted),
             Err(ProtocolError { field: Field::ProtocolVersion, .. }) => Err(LinkRefusal::Version),
             Err(error) => return Err(error.into()),
         };
-        let purpose = judged.map_or_else(Purpose::Refused, |()| Purpose::Welcome);
+        let purpose = judged.map_or_else(Purpose::Refused, |_| Purpose::Welcome);
         self.wire.output().extend_from_slice(&encode_handshake(&Handshake { purpose, ..cluster.own }));
         self.wire.flush()?;
-        judged.map_err(LinkError::Refused)?;
+        let theirs = judged.map_err(LinkError::Refused)?;
         self.wire.socket().set_nodelay(true)?;
-        self.welcomed = true;
-        Ok(None)
+        self.welcomed = theirs.purpose == Purpose::Hello;
+        Ok((!self.welcomed).then_some(theirs))
     }
 }
 

@@ -33,7 +33,7 @@ use crate::server::worker::passage::{Inbound, Passage, Side, Trunk};
 use crate::types::Timestamp;
 
 impl Connections {
-    /// Serves one client of a follower before protocol 24, which was welcomed and is counted for this worker.
+    /// Serves one client of a ring's node, or of a follower before protocol 24. It is counted for this worker.
     #[cold]
     pub(in crate::server::worker) fn serve_passed(
         &mut self,
@@ -126,8 +126,8 @@ impl Connections {
     ) {
         engine.recorder.totals.connections_accepted += 1;
         let id = engine.shared.next_connection.fetch_add(1, Ordering::Relaxed);
-        let mut session = Session::new(id, engine.now, false, false);
-        session.set_binding(Binding::Unbound);
+        let mut session = Session::new(id, engine.now, false, !engine.standalone);
+        session.set_binding(if engine.shared.mirror.is_some() { Binding::Unbound } else { Binding::Relayed });
         session.readiness.wait(Readiness::AwaitsSession);
         let connection = Connection::new(transport, follower, session, engine.now);
         // These credentials give no user.

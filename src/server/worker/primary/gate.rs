@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use crate::command::blocking::Shape;
 use crate::command::level::Leveled;
+use crate::command::saving_error::SavingError;
 use crate::command::spec::{CommandId, Flags, NodeCommand, Subject, entry};
 use crate::command::{CommandError, refuse};
 use crate::message::{Envelope, Request as NativeRequest};
@@ -45,6 +46,19 @@ impl Ran<'_> {
     ) -> Verdict {
         if session.binding() == Binding::Draining {
             return Verdict::Stops;
+        }
+        if session.binding() == Binding::Relayed {
+            return match request.kind {
+                Kind::Command(id)
+                    if matches!(
+                        entry(id).subject,
+                        Subject::Node(NodeCommand::Capture | NodeCommand::Info)
+                    ) =>
+                {
+                    Verdict::Runs
+                }
+                _ => self.refuse_at_gate(engine, session, output, request, SavingError::Relayed.into()),
+            };
         }
         // Such a session runs only commands about itself. So the rest of a refused transaction never leaves this node.
         if !session.is_authenticated() || session.refuses_transaction() {

@@ -15,6 +15,7 @@ mod forwarding;
 mod gate;
 pub(super) mod kills;
 mod opening;
+mod relaying;
 mod roles;
 mod trunks;
 mod waiting;
@@ -65,7 +66,11 @@ impl Connections {
 
     /// Gives its turn to a connection that has a passage and runs no request. `space` is a buffer for one read.
     pub(super) fn attend_passage(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
-        self.greet_primary(engine, slot);
+        if engine.shared.mirror.is_some() {
+            self.greet_primary(engine, slot);
+        } else {
+            self.greet_member(engine, slot);
+        }
         match self.slab[slot].session.readiness {
             Readiness::PassedOn => self.forward(engine, slot, space),
             Readiness::AwaitsSession => self.receive_session(engine, slot, space),

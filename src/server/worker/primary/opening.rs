@@ -44,7 +44,7 @@ pub(super) fn has_trunks(engine: &Engine, primary: PrimaryAddress) -> bool {
 }
 
 impl Opening {
-    fn begin(
+    pub(super) fn begin(
         now: Timestamp,
         cluster: &ClusterHandle,
         primary: PrimaryAddress,
@@ -65,7 +65,7 @@ impl Opening {
     }
 
     /// Goes on with the handshake, and returns whether it is complete.
-    fn is_welcomed(&mut self, cluster: &ClusterHandle) -> Result<bool, LinkError> {
+    pub(super) fn is_welcomed(&mut self, cluster: &ClusterHandle) -> Result<bool, LinkError> {
         let wire = &mut self.wire;
         if let Some(error) = wire.socket().take_error()? {
             return Err(error.into());
@@ -213,7 +213,13 @@ impl Connections {
         self.pass_on(engine, slot, Transport::Socket(stream), primary);
     }
 
-    fn pass_on(&mut self, engine: &Engine, slot: usize, transport: Transport, primary: PrimaryAddress) {
+    pub(super) fn pass_on(
+        &mut self,
+        engine: &Engine,
+        slot: usize,
+        transport: Transport,
+        primary: PrimaryAddress,
+    ) {
         let connection = &mut self.slab[slot];
         let (credentials, revision) =
             (connection.credentials(), engine.shared.users.current().table.revision);
