@@ -13,6 +13,7 @@ use crate::client::{ClientOptions, CommandClient, CommandReply, Error};
 use crate::message::Refusal;
 use crate::message::address::Address;
 use crate::protocol::record::Record;
+use crate::space::Space;
 use crate::types::WallTime;
 
 /// A follower that is further behind leaves the backup to its primary.
@@ -90,6 +91,27 @@ impl CaptureReader {
     pub(super) fn ask(&mut self, verb: &[u8]) -> Result<CommandReply, BackupError> {
         let reply = self.client.call(&[b"CAPTURE", verb]);
         Ok(checked(reply.map_err(|error| BackupError::Broken(error.to_string()))?)?)
+    }
+
+    /// The stored keys for those of these names that the process with the capture lacks now.
+    pub(super) fn absent(&mut self, database: Space, names: &[&[u8]]) -> Result<Vec<Vec<u8>>, BackupError> {
+        let (number, mut replies) = (database.number().to_string(), Vec::new());
+        let mut commands: Vec<[&[u8]; 2]> = names.iter().map(|name| [&b"EXISTS"[..], name]).collect();
+        // A user of database 0 alone needs no +select.
+        let selects = !names.is_empty() && database != Space::DEFAULT;
+        if selects {
+            commands.insert(0, [b"SELECT", number.as_bytes()]);
+            commands.push([b"SELECT", b"0"]);
+        }
+        let commands: Vec<_> = commands.iter().map(|words| &words[..]).collect();
+        let called = self.client.call_all(&commands, |reply| replies.push(checked(reply)));
+        called.map_err(|error| BackupError::Broken(error.to_string()))?;
+        let replies = replies.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let answered = names.iter().zip(&replies[selects.into()..]);
+        Ok(answered
+            .filter(|(_, reply)| **reply == CommandReply::Integer(0))
+            .map(|(name, _)| database.key(name))
+            .collect())
     }
 
     /// Reads a pass: the first one, or the changes since the last one.

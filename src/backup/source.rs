@@ -16,7 +16,7 @@ use super::spool::Spool;
 use crate::client::{Client, ClusterClient, Operations};
 use crate::message::address::Address;
 use crate::message::description::Cluster;
-use crate::space::Spaces;
+use crate::space::{Space, Spaces};
 use crate::types::WallTime;
 
 /// The keys of a backup, which can be read once.
@@ -118,9 +118,15 @@ impl AllKeys {
     }
 }
 
+/// The id of a cluster and the number of its losses. While both stay, it has every write that it has acknowledged.
+fn history_of(client: &mut ClusterClient) -> Result<Option<(String, u32)>, BackupError> {
+    Ok(client.cluster()?.map(|cluster| (cluster.id, cluster.losses)))
+}
+
 /// A source whose changes are read again and again.
 pub(crate) enum FollowedKeys<'r> {
-    Captured(Box<CaptureReader>),
+    /// With the [history](history_of) of a mirror.
+    Captured(Box<CaptureReader>, &'r mut ClusterClient, Option<(String, u32)>),
     /// The copy, and whether all keys were read.
     Ring(Box<RingCopy<'r>>, bool),
 }
@@ -129,15 +135,44 @@ impl<'r> FollowedKeys<'r> {
     pub(crate) fn begin(client: &'r mut ClusterClient, none: &'r Unmet) -> Result<Self, BackupError> {
         Ok(match ring_of(client)? {
             Some(ring) => Self::Ring(Box::new(RingCopy::begin(KeyReader::new(client, none), ring)?), false),
-            None => Self::Captured(CaptureReader::begin(Commands::beside(client), true)?.into()),
+            None => {
+                let history = history_of(client)?;
+                Self::Captured(CaptureReader::begin(Commands::beside(client), true)?.into(), client, history)
+            }
         })
+    }
+
+    /// A time that the source has reached.
+    pub(crate) fn moment(&self) -> WallTime {
+        match self {
+            Self::Captured(capture, ..) => capture.moment,
+            Self::Ring(copy, _) => copy.moment(),
+        }
+    }
+
+    /// Goes on after `error` if it was the end of a mirror's primary, and returns it otherwise. The next pass has all
+    /// keys. A source that may have lost keys is not followed, because the copy may be all that is left of them.
+    pub(crate) fn resume(&mut self, error: BackupError) -> Result<(), BackupError> {
+        let (Self::Captured(capture, client, history @ Some(_)), BackupError::Broken(_)) = (self, &error)
+        else {
+            return Err(error);
+        };
+        **capture = CaptureReader::begin(Commands::beside(client), true)?;
+        let lost = || BackupError::Broken("the source has lost keys, or is another cluster now".into());
+        (history_of(client)? == *history).then_some(()).ok_or_else(lost)
+    }
+
+    /// The stored keys for those of these names that a mirror lacks. If one is created later, a pass has it.
+    pub(crate) fn absent(&mut self, database: Space, names: &[&[u8]]) -> Result<Vec<Vec<u8>>, BackupError> {
+        let Self::Captured(capture, ..) = self else { unreachable!("only a mirror is resumed") };
+        capture.absent(database, names)
     }
 
     /// Passes on all keys, or what has changed since the last call. Returns a time: what was acknowledged before it is
     /// included. Except in a ring, nothing later is.
     pub(crate) fn pass(&mut self, sink: Sink<'_>) -> Result<WallTime, BackupError> {
         match self {
-            Self::Captured(capture) => capture.pass(sink).map(|()| capture.moment),
+            Self::Captured(capture, ..) => capture.pass(sink).map(|()| capture.moment),
             Self::Ring(copy, is_scanned) => {
                 let begun = copy.moment();
                 match std::mem::replace(is_scanned, true) {

@@ -17,6 +17,7 @@ mod derived;
 mod descriptions;
 mod dialogues;
 mod exceptions;
+mod exporting;
 mod functions;
 mod moving;
 mod notifications;

@@ -1,13 +1,16 @@
 //! `annulus export --follow`: copies all keys to an empty server, and then the keys that change.
 //!
-//! Invariant: a key is always written whole, so nothing can be applied twice. The source keeps the list of changed keys
-//! only for this connection, so a command that has ended must begin again, and says so.
+//! Invariant: a key is always written whole, so nothing can be applied twice. It succeeds only if the source has
+//! become [quiet](super::quiet), and the destination has [lost nothing](super::witness). The source keeps the list of
+//! changed keys only for one connection, so the next primary of a mirror gives all keys again.
 
+use std::fmt::Display;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::quiet::Expiries;
 use super::receiver::Receiver;
 use super::server::Server;
 use crate::backup::{BackupError, Existing, FollowedKeys, Restorer, Unmet, read_libraries};
@@ -17,6 +20,7 @@ use crate::cli::output::{CliError, note, print};
 use crate::cli::target::Target;
 use crate::cli::times::in_utc;
 use crate::client::{ClusterClient, Operations};
+use crate::space::Spaces;
 use crate::types::{Level, WallTime};
 
 /// The pause between two passes is at least this long.
@@ -27,6 +31,20 @@ const IN_STEP: Duration = Duration::from_millis(300);
 
 /// How often the libraries of functions are compared.
 const LIBRARIES_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A source is quiet after this time without a write. The clients of a switch pause for less than a second.
+const QUIET: Duration = Duration::from_millis(700);
+
+/// For this time after the signal, writers may still be stopping.
+const STOPPING_MAX: Duration = Duration::from_secs(3);
+
+/// Clocks may differ by so much.
+const DRIFT_MAX_MS: u64 = 2000;
+
+/// How often in a row a mirror may fail before it has given all keys.
+const FAILURES_MAX: u32 = 5;
+
+const NO_LIBRARIES: &str = "libraries of functions are not copied: that needs +function|dump";
 
 /// Refuses a destination that is the source itself, into which old values would be written.
 fn check_is_other(source: &Target, client: &mut ClusterClient, destination: &Server) -> Result<(), CliError> {
@@ -42,59 +60,207 @@ fn check_is_other(source: &Target, client: &mut ClusterClient, destination: &Ser
     if is_same { Err(CliError::Usage("--follow names the source itself".into())) } else { Ok(()) }
 }
 
+/// Refuses a source with keys in a database that the destination lacks. What this misses is refused key by key.
+fn check_databases(source: &Target, receiver: &Receiver<'_>) -> Result<(), CliError> {
+    let mut session = Server::of_target(source)?.connect()?;
+    Spaces::DATABASES.iter().try_for_each(|database| {
+        receiver.check_has(database).or_else(|lacking| {
+            let count = session.select(database.number().into()).and_then(|()| session.ask(&[b"DBSIZE"]));
+            if count.is_ok_and(|count| count.parse::<u64>() > Some(0)) { Err(lacking) } else { Ok(()) }
+        })
+    })
+}
+
+/// What the next pass gives.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    First,
+    /// All keys from the next primary of a mirror, for a destination that has earlier ones.
+    Again,
+    Changes,
+}
+
+/// An export that has begun.
+struct Feed<'c> {
+    keys: FollowedKeys<'c>,
+    /// Reads the libraries.
+    beside: ClusterClient,
+    receiver: Receiver<'c>,
+    progress: Progress,
+    next: Pass,
+    /// The time up to which the destination was given all changes.
+    moment: Option<WallTime>,
+    /// When the source was asked for the moment that `keys` has.
+    asked_at: Instant,
+    expiries: Expiries,
+    /// No write that was seen is later than this.
+    written_at: Instant,
+    lacks_libraries: bool,
+}
+
+fn refused(error: impl Display) -> BackupError {
+    BackupError::Refused(error.to_string())
+}
+
+impl Feed<'_> {
+    /// Gives the destination one pass.
+    fn pass(&mut self) -> Result<(), BackupError> {
+        let Self { keys, receiver, progress, expiries, next, asked_at, .. } = self;
+        let (begun, reached, there) = (now(), keys.moment(), receiver.time());
+        let (mut count, mut has_write) = (0, false);
+        let passed = keys.pass(&mut |change| {
+            count += 1;
+            let is_shown = *next != Pass::Changes && count % 64 == 1;
+            if is_shown && progress.note("copied", count, None).is_break() && *next == Pass::First {
+                return Err(BackupError::Interrupted);
+            }
+            let latest = WallTime(reached.0 + (now() - *asked_at).as_millis() as u64 + DRIFT_MAX_MS);
+            has_write |= expiries.is_write(change, latest);
+            receiver.add(change, reached).map_err(refused)
+        })?;
+        if self.next == Pass::Again {
+            self.remove_absent()?;
+        }
+        self.receiver.end_pass(true).map_err(refused)?;
+        if self.next == Pass::Changes {
+            (self.asked_at, self.written_at) = (begun, if has_write { now() } else { self.written_at });
+            // The destination's clock was read first, so no delay can make it seem ahead.
+            if self.expiries.has_any() && there.0 > passed.0 + DRIFT_MAX_MS {
+                return Err(refused(format_args!(
+                    "the destination's clock is {} s ahead of the source's, so keys expire early there: set the clocks",
+                    (there.0 - passed.0) / 1000
+                )));
+            }
+        }
+        (self.next, self.moment) = (Pass::Changes, Some(passed));
+        Ok(())
+    }
+
+    /// Removes the keys that the source has removed while nobody was told.
+    fn remove_absent(&mut self) -> Result<(), BackupError> {
+        let mut of_source = None;
+        let removed = self.receiver.remove_absent(|database, names| {
+            self.keys
+                .absent(database, names)
+                .map_err(|error| CliError::Part(of_source.insert(error).to_string()))
+        });
+        removed.map_err(|error| of_source.unwrap_or_else(|| refused(error)))
+    }
+
+    /// The same as a pass, but it goes on with the next primary of a mirror.
+    fn advance(&mut self) -> Result<(), BackupError> {
+        for _ in 0..FAILURES_MAX {
+            let Err(error) = self.pass() else { return Ok(()) };
+            self.asked_at = now();
+            self.keys.resume(error)?;
+            self.progress.erase();
+            note("the connection to the source's primary has ended: all keys are copied again");
+            (self.next, self.written_at) = (Pass::Again, now());
+            self.receiver.end_pass(false).map_err(refused)?;
+        }
+        self.pass()
+    }
+
+    fn copy_libraries(&mut self) -> Result<(), BackupError> {
+        let libraries = read_libraries(&self.beside)?;
+        self.lacks_libraries = libraries.is_none();
+        if libraries.map_or(Ok(false), |all| self.receiver.set_libraries(all)).map_err(refused)? {
+            self.written_at = now();
+        }
+        Ok(())
+    }
+
+    /// Follows until a signal comes.
+    fn follow(&mut self, json: bool) -> Result<(), BackupError> {
+        let (mut was_in_step, mut libraries_at) = (false, now());
+        loop {
+            let begun = now();
+            self.advance()?;
+            // Each refusal would be a line in the source's log.
+            if now() >= libraries_at && !self.lacks_libraries {
+                self.copy_libraries()?;
+                libraries_at = now() + LIBRARIES_INTERVAL;
+            }
+            let took = now() - begun;
+            if took < IN_STEP && !std::mem::replace(&mut was_in_step, true) {
+                self.receiver.check().map_err(refused)?;
+                self.progress.erase();
+                let words = "the destination is in step with the source: stop the writers, and then end this \
+                             with Ctrl-C";
+                let line = || if json { json!({ "event": "in_step" }).to_string() } else { words.into() };
+                print(false, &(), line).map_err(refused)?;
+            }
+            pause(PAUSE_MIN.saturating_sub(took));
+            if self.progress.show(|| format!("following, about {} ms behind", took.as_millis())).is_break() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Follows until the source is quiet, and then has the destination prove that it is complete.
+    fn finish(&mut self) -> Result<(), BackupError> {
+        self.copy_libraries()?;
+        // The changes of a pass were made after the one before it began.
+        let (mut last_begun, deadline) = (now(), now() + STOPPING_MAX);
+        loop {
+            let begun = now();
+            self.advance()?;
+            if begun >= self.written_at + QUIET {
+                self.copy_libraries()?;
+            }
+            if begun >= self.written_at + QUIET {
+                return self.receiver.prove_complete().map_err(refused);
+            }
+            if self.written_at >= begun && last_begun > deadline {
+                return Err(refused("the source is still being written: stop its writers before Ctrl-C"));
+            }
+            last_begun = begun;
+            pause(PAUSE_MIN);
+        }
+    }
+}
+
 /// Follows until a signal comes, and then writes the last changes.
 pub(super) fn follow(source: &Target, destination: &Server) -> Result<ExitCode, CliError> {
     let (mut client, none) = (source.connect()?.with_level(Level::Quorum), Unmet::default());
     check_is_other(source, &mut client, destination)?;
     let (beside, mut annulus) = (source.connect()?, destination.annulus()?);
     let restorer = annulus.as_mut().map(|client| Restorer::new(client, Existing::Replace, WallTime(0)));
-    let mut receiver = Receiver::connect(destination, restorer)?;
-    let mut progress = Progress::until_signal(source.json)?;
-    let mut keys =
+    let receiver = Receiver::connect(destination, restorer)?;
+    check_databases(source, &receiver)?;
+    let (progress, asked_at) = (Progress::until_signal(source.json)?, now());
+    let keys =
         FollowedKeys::begin(&mut client, &none).map_err(|error| CliError::NotDone(error.to_string()))?;
-    let (mut moment, mut was_in_step, mut is_last, mut libraries_at) = (None, false, false, now());
-    let failed = |error: &dyn std::fmt::Display, moment: Option<WallTime>| {
-        let has =
-            moment.map_or("only a part of the keys".into(), |at| format!("the changes up to {}", in_utc(at)));
-        CliError::Part(format!(
-            "{error}; the destination has {has}: to begin again, empty it and repeat the command"
-        ))
+    let mut feed = Feed {
+        keys,
+        beside,
+        receiver,
+        progress,
+        next: Pass::First,
+        moment: None,
+        asked_at,
+        expiries: Expiries::default(),
+        written_at: now(),
+        lacks_libraries: false,
     };
-    if read_libraries(&beside)?.is_none() {
-        note("libraries of functions are not copied: that needs +function|dump");
+    feed.copy_libraries().map_err(|error| CliError::NotDone(format!("{error}; no key was written")))?;
+    if feed.lacks_libraries {
+        note(NO_LIBRARIES);
     }
-    loop {
-        let (begun, mut count) = (now(), 0);
-        let passed = keys.pass(&mut |change| {
-            count += 1;
-            if moment.is_none() && count % 64 == 1 && progress.note("copied", count, None).is_break() {
-                return Err(BackupError::Interrupted);
-            }
-            receiver.add(change).map_err(|error| BackupError::Refused(error.to_string()))
-        });
-        let passed = passed.map_err(|error| failed(&error, moment))?;
-        receiver.end_pass().map_err(|error| failed(&error, moment))?;
-        moment = Some(passed);
-        if is_last || now() >= libraries_at {
-            let libraries = read_libraries(&beside).map_err(|error| failed(&error, moment))?;
-            receiver.set_libraries(libraries.unwrap_or_default()).map_err(|error| failed(&error, moment))?;
-            libraries_at = now() + LIBRARIES_INTERVAL;
+    let outcome = feed.follow(source.json).and_then(|()| feed.finish());
+    feed.progress.erase();
+    let moment = feed.moment.map(in_utc);
+    let has =
+        moment.as_ref().map_or("only a part of the keys".into(), |at| format!("all changes up to {at}"));
+    match outcome {
+        Err(error) => Err(CliError::Part(format!(
+            "{error}; the destination was sent {has}: to begin again, empty it and repeat the command"
+        ))),
+        Ok(()) if feed.lacks_libraries => {
+            Err(CliError::Part(format!("the destination has {has}, but {NO_LIBRARIES}")))
         }
-        if is_last {
-            drop(progress);
-            let words = || format!("finished: the destination has all changes up to {}", in_utc(passed));
-            return print(source.json, &json!({ "finished": true, "moment": in_utc(passed) }), words);
-        }
-        let took = now() - begun;
-        if took < IN_STEP && !std::mem::replace(&mut was_in_step, true) {
-            progress.erase();
-            let words =
-                "the destination is in step with the source: stop the writers, and then end this with Ctrl-C";
-            print(false, &(), || {
-                if source.json { json!({ "event": "in_step" }).to_string() } else { words.into() }
-            })?;
-        }
-        pause(PAUSE_MIN.saturating_sub(took));
-        is_last = progress.show(|| format!("following, about {} ms behind", took.as_millis())).is_break();
+        Ok(()) => print(source.json, &json!({ "finished": true, "moment": moment }), || {
+            format!("finished: the destination has {has}; users and loaded scripts are not copied")
+        }),
     }
 }

@@ -1,90 +1,35 @@
 //! The server that `annulus export --follow` writes to: Redis, Valkey, a Redis Cluster, or another Annulus.
 //!
-//! Invariant: it is empty at the beginning. One Redis or Valkey gets each later pass as one transaction, so it always
-//! has a state that the source has had.
+//! Invariant: it is empty at the beginning. One Redis or Valkey gets each later pass as one transaction if that is not
+//! too long, so it has a state that the source has had. Every write is announced to the [`Witness`].
 
-use std::mem;
+use std::time::{Duration, Instant};
 
-use super::server::{Server, Session};
+use super::server::Server;
+use super::shard::Shard;
+use super::witness::Witness;
 use crate::backup::{Change, Restorer, SavedKey, SavedLibrary};
-use crate::cli::clock::wall_time;
+use crate::cli::clock::now;
 use crate::cli::output::CliError;
-use crate::client::CommandReply;
+use crate::command::dump::payload::TRAILER_BYTES;
 use crate::command::hash::times::Outlook;
 use crate::command::rdb::RdbFormat;
+use crate::config::VALUE_BYTES_MAX_DEFAULT;
 use crate::message::peer::Content;
 use crate::protocol::resp::slot::slot_of;
 use crate::space::{Space, Spaces};
-use crate::types::ValueType;
+use crate::types::{ValueType, WallTime};
 
-/// So many commands, or so many bytes of them, are sent together. Their replies are short.
-const COMMANDS_AT_ONCE: usize = 1000;
-const BYTES_AT_ONCE: usize = 1 << 20;
-
-type Command = Vec<Vec<u8>>;
-
-/// A server with some of the keys, and the commands that it was not sent yet.
-struct Shard {
-    server: Server,
-    session: Session,
-    database: Space,
-    /// The databases in which it may have keys.
-    used: Spaces,
-    waiting: Vec<Command>,
-    waiting_bytes: usize,
-    is_in_transaction: bool,
-}
-
-/// The first error in a reply, which may be that of EXEC.
-fn error_in(reply: &CommandReply) -> Option<&str> {
-    if let CommandReply::Error(text) = reply { Some(text) } else { reply.items().iter().find_map(error_in) }
-}
-
-impl Shard {
-    fn push(&mut self, words: &[&[u8]]) {
-        self.waiting_bytes += words.iter().map(|word| word.len()).sum::<usize>();
-        self.waiting.push(words.iter().map(|word| word.to_vec()).collect());
-    }
-
-    fn add(&mut self, database: Space, words: &[&[u8]], is_atomic: bool) -> Result<(), CliError> {
-        if is_atomic && !mem::replace(&mut self.is_in_transaction, true) {
-            self.push(&[b"MULTI"]);
-        }
-        if mem::replace(&mut self.database, database) != database {
-            self.push(&[b"SELECT", database.number().to_string().as_bytes()]);
-        }
-        self.used = Spaces::from_bits(self.used.bits() | Spaces::from(database).bits());
-        self.push(words);
-        if self.waiting.len() >= COMMANDS_AT_ONCE || self.waiting_bytes >= BYTES_AT_ONCE {
-            self.send()
-        } else {
-            Ok(())
-        }
-    }
-
-    fn send(&mut self) -> Result<(), CliError> {
-        let (waiting, _) = (mem::take(&mut self.waiting), mem::take(&mut self.waiting_bytes));
-        let commands: Vec<Vec<&[u8]>> =
-            waiting.iter().map(|words| words.iter().map(Vec::as_slice).collect()).collect();
-        let replies = self.session.call_all(&commands)?;
-        let refused =
-            commands.iter().zip(&replies).find_map(|(words, reply)| Some((words, error_in(reply)?)));
-        refused.map_or(Ok(()), |(words, why)| {
-            let words: Vec<_> = words
-                .iter()
-                .take(2)
-                .map(|word| word[..word.len().min(100)].escape_ascii().to_string())
-                .collect();
-            Err(self.session.failure(&format_args!("{}: {why}", words.join(" "))))
-        })
-    }
-}
+/// How often the destination is checked, so that an export does not go on in vain.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Receiver<'c> {
     shards: Vec<Shard>,
     /// What writes the values, if it is Annulus. Otherwise they are sent in the format of the server.
     restorer: Option<Restorer<'c>>,
     format: RdbFormat,
+    witness: Witness,
+    check_at: Instant,
     libraries: Vec<SavedLibrary>,
     /// Whether the next pass is one transaction.
     is_atomic: bool,
@@ -98,26 +43,28 @@ impl<'c> Receiver<'c> {
         };
         let format =
             RdbFormat::of_server(release("valkey_version").as_deref(), release("redis_version").as_deref());
-        let mut shards = Vec::new();
-        for server in if restorer.is_some() { vec![server.clone()] } else { server.shards()? } {
-            let mut session = server.connect()?;
-            session.check_is_empty(server.slots.is_empty())?;
-            let (database, waiting) = (Space::DEFAULT, Vec::new());
-            let used = if restorer.is_some() { Spaces::DATABASES } else { Spaces::default() };
-            shards.push(Shard {
-                server,
-                session,
-                database,
-                used,
-                waiting,
-                waiting_bytes: 0,
-                is_in_transaction: false,
-            });
+        let servers = if restorer.is_some() { vec![server.clone()] } else { server.shards()? };
+        let mut witness = Witness::begin(&servers)?;
+        if restorer.is_some() {
+            // The restorer repeats a command whose outcome is unknown.
+            witness.expect_calls("restore", u64::MAX);
         }
-        Ok(Self { shards, restorer, format, libraries: Vec::new(), is_atomic: false })
+        let shards = servers.into_iter().map(Shard::connect).collect::<Result<_, _>>()?;
+        let (check_at, libraries) = (now() + CHECK_INTERVAL, Vec::new());
+        Ok(Self { shards, restorer, format, witness, check_at, libraries, is_atomic: false })
     }
 
-    fn write(&mut self, key: &[u8], command: &[u8], rest: &[&[u8]]) -> Result<(), CliError> {
+    /// Refuses the keys of a database that the destination lacks.
+    pub(super) fn check_has(&self, database: Space) -> Result<(), CliError> {
+        self.shards.iter().try_for_each(|shard| shard.check_has(database))
+    }
+
+    /// A time that the destination has reached.
+    pub(super) fn time(&self) -> WallTime {
+        self.witness.time()
+    }
+
+    fn write(&mut self, key: &[u8], command: &str, rest: &[&[u8]]) -> Result<(), CliError> {
         let (database, name) = Space::of(key);
         let has = |shard: &&mut Shard| {
             let slots = &shard.server.slots;
@@ -126,35 +73,54 @@ impl<'c> Receiver<'c> {
         let no_shard =
             || CliError::Part(format!("no node has the slot {} of the destination", slot_of(name)));
         let shard = self.shards.iter_mut().find(has).ok_or_else(no_shard)?;
-        shard.add(database, &[&[command, name], rest].concat(), self.is_atomic)
+        if command == "del" && !shard.databases.contains(database) {
+            return Ok(());
+        }
+        self.witness.expect_calls(command, 1);
+        shard.add(database, &[&[command.as_bytes(), name], rest].concat(), self.is_atomic)
     }
 
-    pub(super) fn add(&mut self, change: Change<'_>) -> Result<(), CliError> {
+    fn flush(&mut self, databases: Spaces) -> Result<(), CliError> {
+        for shard in &mut self.shards {
+            for database in databases.intersection(shard.databases).iter() {
+                self.witness.expect_calls("flushdb", 1);
+                shard.add(database, &[b"FLUSHDB"], self.is_atomic)?;
+            }
+            shard.send()?;
+        }
+        Ok(())
+    }
+
+    /// Writes a change, now or with later ones. The source has `reached` a time; the clock of this machine is not used.
+    pub(super) fn add(&mut self, change: Change<'_>, reached: WallTime) -> Result<(), CliError> {
+        self.check_if_due()?;
         let (key, content) = match change {
             Change::Value(key, cell) => (key, cell.content),
             Change::Absent(key) | Change::AsBefore(key) => (key, Content::Tombstone),
             Change::Flushed(databases) => {
                 self.finish_restorer()?;
-                return self.shards.iter_mut().try_for_each(|shard| {
-                    // The server may lack the other databases.
-                    for database in databases.intersection(shard.used).iter() {
-                        shard.add(database, &[b"FLUSHDB"], self.is_atomic)?;
-                    }
-                    shard.send()
-                });
+                return self.flush(databases);
             }
         };
-        let (value, value_type, expires_at) = match (content, wall_time()) {
+        let (value, value_type, expires_at) = match (content, reached) {
             (Content::Value { value, value_type, expires_at }, now)
                 if expires_at.is_none_or(|at| at > now) && !Outlook::of(value_type, value, now).is_gone =>
             {
                 (value, value_type, expires_at)
             }
-            _ => return self.write(key, b"DEL", &[]),
+            _ => return self.write(key, "del", &[]),
         };
         if let Some(restorer) = &mut self.restorer {
-            let saved =
-                SavedKey { key: key.into(), value_type, value: value.into(), expires_at, version: None };
+            if value_type.is_collection()
+                && value.len() + TRAILER_BYTES > self.shards[0].word_bytes_max.min(VALUE_BYTES_MAX_DEFAULT)
+            {
+                // It may be written in parts.
+                ["set", "restoreparts", "del"].iter().for_each(|it| self.witness.expect_calls(it, u64::MAX));
+            }
+            // Without room for the trailer of a payload, the value would be copied once more.
+            let mut copy = Vec::with_capacity(value.len() + TRAILER_BYTES);
+            copy.extend_from_slice(value);
+            let saved = SavedKey { key: key.into(), value_type, value: copy, expires_at, version: None };
             return restorer.add(saved).map_err(|error| CliError::Part(error.to_string()));
         }
         let expiry = expires_at.map_or(0, |at| at.0.min(i64::MAX as u64)).to_string();
@@ -162,12 +128,12 @@ impl<'c> Receiver<'c> {
             CliError::Part(format!("the key \"{}\" {why}", Space::of(key).1.escape_ascii()))
         };
         match (value_type, expires_at) {
-            (ValueType::String, None) => self.write(key, b"SET", &[value]),
-            (ValueType::String, Some(_)) => self.write(key, b"SET", &[value, b"PXAT", expiry.as_bytes()]),
+            (ValueType::String, None) => self.write(key, "set", &[value]),
+            (ValueType::String, Some(_)) => self.write(key, "set", &[value, b"PXAT", expiry.as_bytes()]),
             _ => {
                 self.format.check(value_type, value).map_err(|why| refused(&why))?;
                 let payload = self.format.payload(value_type, value).map_err(|_| refused(&"is damaged"))?;
-                self.write(key, b"RESTORE", &[expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"])
+                self.write(key, "restore", &[expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"])
             }
         }
     }
@@ -183,35 +149,81 @@ impl<'c> Receiver<'c> {
         })
     }
 
-    /// Returns when the server has all that was added.
-    pub(super) fn end_pass(&mut self) -> Result<(), CliError> {
+    /// Returns when the server has all that was added. The next pass has only changes, or all keys again.
+    pub(super) fn end_pass(&mut self, next_has_changes: bool) -> Result<(), CliError> {
         self.finish_restorer()?;
-        for shard in &mut self.shards {
-            if mem::take(&mut shard.is_in_transaction) {
-                shard.push(&[b"EXEC"]);
+        self.shards.iter_mut().try_for_each(Shard::finish)?;
+        self.is_atomic =
+            next_has_changes && self.restorer.is_none() && self.shards[0].server.slots.is_empty();
+        self.check_if_due()
+    }
+
+    /// Removes the keys that the source lacks. `absent` picks them out of some names of one database.
+    pub(super) fn remove_absent(
+        &mut self,
+        mut absent: impl FnMut(Space, &[&[u8]]) -> Result<Vec<Vec<u8>>, CliError>,
+    ) -> Result<(), CliError> {
+        self.end_pass(false)?;
+        for index in 0..self.shards.len() {
+            let (mut session, databases) =
+                (self.shards[index].server.connect()?, self.shards[index].databases);
+            for database in databases.iter() {
+                if database != Space::DEFAULT {
+                    session.select(database.number().into())?;
+                }
+                session.scan(&[b"SCAN"], |_, names| {
+                    self.check_if_due()?;
+                    absent(database, &names)?.iter().try_for_each(|key| self.write(key, "del", &[]))
+                })?;
             }
-            shard.send()?;
         }
-        self.is_atomic = self.restorer.is_none() && self.shards[0].server.slots.is_empty();
         Ok(())
     }
 
-    /// Gives the server these libraries of functions, if they are others than the last time. That also shows that the
-    /// connections still work, and keeps them from being closed as idle.
-    pub(super) fn set_libraries(&mut self, libraries: Vec<SavedLibrary>) -> Result<(), CliError> {
-        for shard in &mut self.shards {
-            shard.push(&[b"PING"]);
-            for gone in
-                self.libraries.iter().filter(|old| libraries.iter().all(|new| new.name() != old.name()))
-            {
-                shard.push(&[b"FUNCTION", b"DELETE", gone.name().as_bytes()]);
-            }
-            for library in libraries.iter().filter(|new| !self.libraries.contains(new)) {
-                shard.push(&[b"FUNCTION", b"LOAD", b"REPLACE", &library.0]);
-            }
-            shard.send()?;
+    /// Gives the server these libraries of functions, between two passes. Returns whether they have changed.
+    pub(super) fn set_libraries(&mut self, libraries: Vec<SavedLibrary>) -> Result<bool, CliError> {
+        // A function can belong to only one library, so all that have changed are removed before any is loaded.
+        let gone: Vec<_> = self.libraries.iter().filter(|old| !libraries.contains(old)).collect();
+        let new: Vec<_> = libraries.iter().filter(|new| !self.libraries.contains(new)).collect();
+        for library in new.iter().filter(|_| self.restorer.is_none()) {
+            let refused = |why| CliError::NotDone(format!("the library {:?} {why}", library.name()));
+            self.format.check_library(&library.0).map_err(refused)?;
         }
+        let is_atomic = self.restorer.is_none() && !gone.is_empty();
+        for shard in &mut self.shards {
+            self.witness.expect_calls("function|delete", gone.len() as u64);
+            self.witness.expect_calls("function|load", new.len() as u64);
+            for library in &gone {
+                shard.add(Space::DEFAULT, &[b"FUNCTION", b"DELETE", library.name().as_bytes()], is_atomic)?;
+            }
+            for library in &new {
+                shard.add(Space::DEFAULT, &[b"FUNCTION", b"LOAD", b"REPLACE", &library.0], is_atomic)?;
+            }
+            shard.finish()?;
+        }
+        let has_changed = !(gone.is_empty() && new.is_empty());
         self.libraries = libraries;
-        Ok(())
+        Ok(has_changed)
+    }
+
+    fn check_if_due(&mut self) -> Result<(), CliError> {
+        if now() < self.check_at { Ok(()) } else { self.check() }
+    }
+
+    /// Fails if the destination may have lost something. That also keeps the connections from being closed as idle.
+    pub(super) fn check(&mut self) -> Result<(), CliError> {
+        self.shards.iter_mut().try_for_each(|shard| shard.push(&[b"PING"]).and_then(|()| shard.send()))?;
+        self.witness.check().map(|()| self.check_at = now() + CHECK_INTERVAL)
+    }
+
+    /// After the last pass, succeeds only if clients will find all that was added.
+    pub(super) fn prove_complete(&mut self) -> Result<(), CliError> {
+        if self.restorer.is_some() {
+            // Annulus does not count the subcommands of FUNCTION, so another client may have removed a library unseen.
+            let libraries = std::mem::take(&mut self.libraries);
+            self.set_libraries(libraries)?;
+        }
+        self.witness.check_places()?;
+        self.check()
     }
 }

@@ -1,0 +1,234 @@
+//! Proves that the destination of `annulus export --follow` still has all that it was given, and nothing else.
+//!
+//! Invariant: each of its processes is asked on one connection, which was opened before the first write and is never
+//! opened again. Counters are compared with those of that time, so an event between two checks is found too.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use super::server::Server;
+use crate::backup::{Members, at_once};
+use crate::cli::output::{CliError, note};
+use crate::client::{CommandClient, CommandReply, Operations};
+use crate::command::spec::{entry, find};
+use crate::types::WallTime;
+
+/// Fields of INFO that must stay as they are, and what a change means.
+const CONSTANT: [(&str, &str); 6] = [
+    ("run_id", "is another server than at the beginning"),
+    ("role", "is no longer the primary"),
+    ("master_failover_state", "is handing over to a replica"),
+    ("evicted_keys", "has evicted keys: give it more memory, or the policy noeviction"),
+    ("losses", "belongs to a cluster that has lost keys"),
+    ("nodes", "belongs to a cluster whose nodes have changed"),
+];
+
+/// Counters that fall only if all counters are reset.
+const RISING: [&str; 2] = ["total_commands_processed", "total_connections_received"];
+
+/// Writes that no table of commands calls so.
+const OTHER_WRITES: [&str; 8] = [
+    "function|delete",
+    "function|flush",
+    "function|load",
+    "function|restore",
+    "native:append",
+    "native:expire",
+    "native:increment",
+    "native:remove",
+];
+
+/// The fields of INFO, and the number of calls of each command.
+#[derive(Clone, Default)]
+struct Figures {
+    fields: BTreeMap<String, String>,
+    calls: BTreeMap<String, u64>,
+}
+
+impl Figures {
+    fn read(name: &str, client: &mut CommandClient) -> Result<Self, CliError> {
+        let failed = |why| CliError::NotDone(format!("{name} does not answer INFO: {why}"));
+        let reply = client.call(&[b"INFO", b"all"]).map_err(|error| failed(error.to_string()))?;
+        if let CommandReply::Error(why) = reply {
+            return Err(failed(why));
+        }
+        let mut figures = Self::default();
+        for line in String::from_utf8_lossy(reply.bytes()).lines() {
+            if let Some((command, rest)) =
+                line.strip_prefix("cmdstat_").and_then(|it| it.split_once(":calls="))
+            {
+                let calls = rest.split(',').next().and_then(|it| it.parse().ok());
+                figures.calls.insert(command.into(), calls.unwrap_or(0));
+            } else if let Some((field, value)) = line.split_once(':') {
+                figures.fields.insert(field.into(), value.into());
+            }
+        }
+        Ok(figures)
+    }
+
+    fn get(&self, field: &str) -> Option<&str> {
+        self.fields.get(field).map(String::as_str)
+    }
+
+    fn number(&self, field: &str) -> u64 {
+        self.get(field).and_then(|it| it.parse().ok()).unwrap_or(0)
+    }
+
+    /// What has happened since the `earlier` figures, if it can have cost keys.
+    fn harm_since(&self, earlier: &Self) -> Option<&'static str> {
+        let differs = |field: &str| self.get(field) != earlier.get(field);
+        // The first replica that attaches changes the id of the history too, but only a promotion keeps the former one.
+        let was_promoted = differs("master_replid2") && self.number("second_repl_offset") > 0;
+        if RISING.iter().any(|field| self.number(field) < earlier.number(field)) {
+            return Some("has reset its statistics, which would show lost keys");
+        }
+        let changed = CONSTANT.iter().find(|(field, _)| differs(field)).map(|(_, meaning)| *meaning);
+        changed.or(was_promoted.then_some("has been a replica meanwhile"))
+    }
+}
+
+/// A process that holds keys of the destination.
+struct Process {
+    name: String,
+    client: CommandClient,
+    last: Figures,
+}
+
+impl Process {
+    fn watch(name: String, mut client: CommandClient) -> Result<Self, CliError> {
+        let last = Figures::read(&name, &mut client)?;
+        let refused = |why| Err(CliError::NotDone(format!("{name} {why}")));
+        if last.get("role") != Some("master") {
+            return refused("is no primary: name the primary");
+        }
+        if last.get("evicted_keys").is_none() {
+            return refused("does not tell whether it evicts keys: use a file");
+        }
+        if last.number("maxmemory") > 0 && last.get("maxmemory_policy") != Some("noeviction") {
+            note(&format!("{name} evicts keys when it is full, and the export fails if it does"));
+        }
+        Ok(Self { name, client, last })
+    }
+
+    /// Whether a command changes data. The server is asked about those that Annulus lacks.
+    fn is_write(&mut self, command: &str) -> bool {
+        let mut is_flagged = || {
+            let reply = self.client.call(&[b"COMMAND", b"INFO", command.as_bytes()]);
+            reply.is_ok_and(|it| it.item(0).item(2).items().iter().any(|flag| flag.bytes() == b"write"))
+        };
+        match find(command.as_bytes()) {
+            Some(id) => entry(id).flag_names().any(|flag| flag == "write"),
+            None => OTHER_WRITES.contains(&command) || is_flagged(),
+        }
+    }
+}
+
+/// Where a new connection to an address leads: to which process or cluster, and to which shards.
+#[derive(PartialEq, Eq)]
+struct Place {
+    identity: Option<String>,
+    shards: Vec<(String, Vec<RangeInclusive<u16>>)>,
+}
+
+impl Place {
+    fn of(server: &Server) -> Result<Self, CliError> {
+        let figures = Figures::read(&server.name, &mut server.connect()?.client)?;
+        let shards = if server.slots.is_empty() { Vec::new() } else { server.shards()? };
+        Ok(Self {
+            identity: figures.get("cluster_id").or_else(|| figures.get("run_id")).map(String::from),
+            shards: shards.into_iter().map(|shard| (shard.name, shard.slots)).collect(),
+        })
+    }
+}
+
+pub(super) struct Witness {
+    processes: Vec<Process>,
+    places: Vec<(Server, Place)>,
+    /// For each command, how many further calls are explained. Those of a command that only reads all are.
+    expected: BTreeMap<String, u64>,
+}
+
+/// The processes behind an address: the primary, or all live nodes of a ring.
+fn processes_of(server: &Server) -> Result<Vec<Process>, CliError> {
+    if let Some(mut client) = server.annulus()?
+        && let Some(ring) = client.cluster()?.filter(|cluster| cluster.mirror.is_none())
+    {
+        let members = Members::of(&ring, &client);
+        let watched = at_once(ring.nodes.iter().filter(|node| node.is_alive()), |node| {
+            let name = format!("the node {} of {}", node.name, server.name);
+            let why =
+                "cannot be reached at its --advertise; a relay needs +capture, and nodes of 0.6.4 an upgrade";
+            let client = members.connect(node).ok_or_else(|| CliError::NotDone(format!("{name} {why}")))?;
+            Process::watch(name, client)
+        });
+        return watched.into_iter().collect();
+    }
+    let mut session = server.connect()?;
+    // After a request about keys, the follower of a mirror passes the connection on to its primary.
+    session.ask(&[b"SCAN", b"0", b"COUNT", b"1"])?;
+    Ok(vec![Process::watch(server.name.clone(), session.client)?])
+}
+
+impl Witness {
+    pub(super) fn begin(shards: &[Server]) -> Result<Self, CliError> {
+        let (mut processes, mut places) = (Vec::new(), Vec::new());
+        for server in shards {
+            processes.extend(processes_of(server)?);
+            places.push((server.clone(), Place::of(server)?));
+        }
+        Ok(Self { processes, places, expected: BTreeMap::new() })
+    }
+
+    /// Announces calls of a command, by its name in INFO.
+    pub(super) fn expect_calls(&mut self, command: &str, calls: u64) {
+        match self.expected.get_mut(command) {
+            Some(expected) => *expected = expected.saturating_add(calls),
+            None => _ = self.expected.insert(command.into(), calls),
+        }
+    }
+
+    /// The latest time that a clock of the destination has shown at the last check.
+    pub(super) fn time(&self) -> WallTime {
+        WallTime(self.processes.iter().map(|it| it.last.number("server_time_usec") / 1000).max().unwrap_or(0))
+    }
+
+    /// Fails if a process may have lost or changed keys.
+    pub(super) fn check(&mut self) -> Result<(), CliError> {
+        for process in &mut self.processes {
+            let figures = Figures::read(&process.name, &mut process.client)?;
+            if let Some(harm) = figures.harm_since(&process.last) {
+                return Err(CliError::Part(format!("{} {harm}", process.name)));
+            }
+            for (command, calls) in &figures.calls {
+                let calls = calls.saturating_sub(process.last.calls.get(command).copied().unwrap_or(0));
+                let expected = self.expected.entry(command.clone()).or_default();
+                if calls > *expected && process.is_write(command) {
+                    let (name, command) = (&process.name, command.to_uppercase().replace('|', " "));
+                    return Err(CliError::Part(format!(
+                        "another client has written to {name}, with {command}"
+                    )));
+                }
+                *expected = expected.checked_sub(calls).unwrap_or(u64::MAX);
+            }
+            process.last = figures;
+        }
+        Ok(())
+    }
+
+    /// Fails if a client that connects now would be led elsewhere. Only a shard itself knows that its slots move, and
+    /// only the others may know that it was replaced, so each is asked.
+    pub(super) fn check_places(&self) -> Result<(), CliError> {
+        for (server, before) in &self.places {
+            let place = Place::of(server)?;
+            if place != *before {
+                let what = if place.identity == before.identity {
+                    "belongs to a cluster whose slots have moved"
+                } else {
+                    CONSTANT[0].1
+                };
+                return Err(CliError::Part(format!("{} {what}", server.name)));
+            }
+        }
+        Ok(())
+    }
+}
