@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use super::change::{BackupError, Change, Sink, Torn};
 use super::commands::{Commands, checked};
 use crate::client::{ClientOptions, CommandClient, CommandReply, Error};
+use crate::command::rdb::DOUBLED_BYTES_MAX;
 use crate::message::Refusal;
 use crate::message::address::Address;
 use crate::protocol::record::Record;
@@ -21,6 +22,9 @@ const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// More than the millisecond in which times are counted.
 const TICK: Duration = Duration::from_millis(2);
+
+/// The room for a long record. Only the pages that it fills cost memory.
+const LONG_RECORD_BYTES: usize = 1 << 30;
 
 /// The connection that has a capture.
 #[derive(Debug)]
@@ -119,6 +123,9 @@ impl CaptureReader {
         loop {
             let reply = self.ask(b"NEXT")?;
             self.moment = time_in(reply.item(0))?;
+            if self.unread.len() > DOUBLED_BYTES_MAX {
+                _ = self.unread.try_reserve_exact(LONG_RECORD_BYTES.saturating_sub(self.unread.len()));
+            }
             self.unread.extend_from_slice(reply.item(2).bytes());
             let mut rest = &self.unread[..];
             while let Some((record, others)) = Record::decode(rest) {

@@ -3,12 +3,14 @@
 //! Invariant: a collection is returned exactly as it was at one moment, with its type and expiry time of that moment.
 //! Long ones are read one at a time.
 
-use std::collections::HashMap;
+use std::mem;
 
 use super::commands::{Commands, Words};
+use super::known::KnownBlocks;
 use super::saved_key::{LONG_BYTES, SavedKey};
 use crate::client::{CommandReply, Error};
 use crate::command::dump::blocks::{BLOCK_BYTES, BLOCKS_MAX, Digest, digest};
+use crate::command::rdb::DOUBLED_BYTES_MAX;
 use crate::config::client::SENT_AT_ONCE_BYTES_MAX;
 use crate::message::Refusal;
 use crate::space::Space;
@@ -29,16 +31,9 @@ fn request<'w>(key: &'w [u8], first: &'w str, count: &'w str, digests: &'w [Dige
 /// The blocks of a value that have arrived, each as it was at some moment.
 #[derive(Default)]
 struct Blocks {
-    bytes: Vec<Vec<u8>>,
+    bytes: Vec<u8>,
     digests: Vec<Digest>,
 }
-
-/// The blocks of long values that were read before, so that only those that have changed are sent again.
-#[derive(Default)]
-pub(super) struct KnownBlocks(HashMap<Vec<u8>, Blocks>);
-
-/// Maximum number of such values.
-const KNOWN_MAX: usize = 64;
 
 /// What a reply says apart from its blocks.
 pub(crate) struct Head {
@@ -68,32 +63,40 @@ impl Blocks {
             bytes: number()?.ok_or(Error::UnexpectedAnswer)? as usize,
             next: number()?.map(|next| next as usize),
         };
+        if self.bytes.len() > DOUBLED_BYTES_MAX {
+            _ = self.bytes.try_reserve(head.bytes.saturating_sub(self.bytes.len()));
+        }
         while let Some(item) = items.next() {
             let (CommandReply::Integer(number), Some(CommandReply::Bulk(block))) = (item, items.next())
             else {
                 return Err(Error::UnexpectedAnswer);
             };
-            let number = usize::try_from(number).ok().filter(|number| *number <= self.bytes.len());
-            let number = number.ok_or(Error::UnexpectedAnswer)?;
-            if number == self.bytes.len() {
-                self.bytes.push(Vec::new());
-                self.digests.push(Digest::default());
-            }
-            (self.digests[number], self.bytes[number]) = (digest(&block), block);
+            let number = usize::try_from(number).ok().filter(|number| *number <= self.digests.len());
+            let number = number.filter(|_| block.len() <= BLOCK_BYTES).ok_or(Error::UnexpectedAnswer)?;
+            let place = number * BLOCK_BYTES..number * BLOCK_BYTES + block.len();
+            self.bytes.resize(self.bytes.len().max(place.end), 0);
+            self.bytes[place].copy_from_slice(&block);
+            self.digests.resize(self.digests.len().max(number + 1), Digest::default());
+            self.digests[number] = digest(&block);
         }
         Ok(Some(head))
     }
 
-    /// The key, after a reply that has covered all blocks.
+    /// Takes the key, after a reply that has covered all blocks.
     fn key(
         &mut self,
         key: &[u8],
         Head { value_type, expires_at, bytes, .. }: Head,
     ) -> Result<SavedKey, Error> {
-        self.bytes.truncate(bytes.div_ceil(BLOCK_BYTES));
-        self.digests.truncate(self.bytes.len());
-        let saved =
-            SavedKey { key: key.into(), value_type, value: self.bytes.concat(), expires_at, version: None };
+        self.bytes.truncate(bytes);
+        self.digests.truncate(bytes.div_ceil(BLOCK_BYTES));
+        let saved = SavedKey {
+            key: key.into(),
+            value_type,
+            value: mem::take(&mut self.bytes),
+            expires_at,
+            version: None,
+        };
         if saved.value.len() == bytes { Ok(saved) } else { Err(Error::UnexpectedAnswer) }
     }
 }
@@ -116,17 +119,18 @@ impl Commands {
         for keys in keys.chunks(SENT_AT_ONCE_BYTES_MAX.div_ceil(longest + REQUEST_BYTES)) {
             let requests: Vec<_> = keys.iter().map(|key| request(key, "0", &count, &[])).collect();
             for (key, sent) in keys.iter().zip(self.call_all(Space::of(keys[0]).0, &requests)) {
-                let mut blocks = known.as_mut().and_then(|known| known.0.remove(*key)).unwrap_or_default();
+                let (bytes, digests) = known.as_ref().and_then(|known| known.get(key)).unwrap_or_default();
+                let mut blocks = Blocks { bytes, digests };
                 let mut head = blocks.add(sent.reply?)?;
-                if let Some(head) = head.as_mut().filter(|head| head.next < Some(blocks.bytes.len())) {
+                if let Some(head) = head.as_mut().filter(|head| head.next < Some(blocks.digests.len())) {
                     // The next request then compares all blocks at once.
                     head.next = head.next.and(Some(0));
                 }
                 let saved = self.complete(key, &mut blocks, head)?;
-                if let Some(known) = known.as_mut().filter(|known| known.0.len() < KNOWN_MAX)
-                    && saved.as_ref().is_some_and(|saved| saved.value.len() > LONG_BYTES)
-                {
-                    known.0.insert(key.to_vec(), blocks);
+                match (&mut known, saved.as_ref().filter(|saved| saved.value.len() > LONG_BYTES)) {
+                    (Some(known), Some(long)) => known.keep(key, &long.value, blocks.digests),
+                    (Some(known), None) => known.forget(key),
+                    (None, _) => {}
                 }
                 each(key, saved)?;
             }

@@ -23,6 +23,7 @@ mod draft;
 mod fetch;
 mod file;
 mod incremental;
+mod known;
 mod layers;
 mod libraries;
 mod members;

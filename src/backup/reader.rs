@@ -4,10 +4,11 @@
 //! values are requested one at a time, so that not many of them are in memory at once.
 
 use std::ops::ControlFlow;
+use std::path::Path;
 
 use super::change::{BackupError, Change, Sink};
 use super::commands::{Commands, is_of_collection};
-use super::fetch::KnownBlocks;
+use super::known::KnownBlocks;
 use super::layers::Unmet;
 use super::saved_key::LONG_BYTES;
 use crate::client::{ClusterClient, Error, Operations, is_absent};
@@ -15,6 +16,9 @@ use crate::config::client::PAGE_KEYS;
 use crate::message::peer::{Cell, Content};
 use crate::message::{Reply, Request};
 use crate::space::{Space, Spaces};
+
+/// The beginnings of so many strings take at most 16 MiB.
+const STRINGS_AT_ONCE: usize = (16 << 20) / LONG_BYTES;
 
 /// Reads the keys of a cluster.
 pub(crate) struct KeyReader<'r> {
@@ -27,7 +31,17 @@ pub(crate) struct KeyReader<'r> {
 
 impl<'r> KeyReader<'r> {
     pub(super) fn new(client: &'r mut ClusterClient, earlier: &'r Unmet) -> Self {
-        Self { commands: Commands::beside(client), client, earlier, known: KnownBlocks::default() }
+        Self {
+            commands: Commands::beside(client),
+            client,
+            earlier,
+            known: KnownBlocks::new(&std::env::temp_dir()),
+        }
+    }
+
+    /// The same reader with its temporary files in this directory.
+    pub(super) fn with_scratch(self, directory: &Path) -> Self {
+        Self { known: KnownBlocks::new(directory), ..self }
     }
 
     /// Reads the keys of these databases. `between_pages` runs after each page.
@@ -64,7 +78,10 @@ impl<'r> KeyReader<'r> {
 
     /// Reads keys of one database.
     fn read_page(&mut self, keys: &[Vec<u8>], keeps_blocks: bool, sink: Sink<'_>) -> Result<(), BackupError> {
-        let (collections, earlier) = (self.read_strings(keys, sink)?, self.earlier);
+        let (mut collections, earlier) = (Vec::new(), self.earlier);
+        for keys in keys.chunks(STRINGS_AT_ONCE) {
+            collections.extend(self.read_strings(keys, sink)?);
+        }
         let known = keeps_blocks.then_some(&mut self.known);
         self.commands.fetch_all(&collections, known, |key, saved| match saved {
             None => sink(Change::Absent(key)),
@@ -103,15 +120,24 @@ impl<'r> KeyReader<'r> {
         });
         outcome?;
         for key in long {
-            match self.client.get(key) {
-                Ok(None) => sink(Change::Absent(key))?,
-                Ok(Some(entry)) => {
-                    let content = Content::string(&entry.value, entry.expires_at);
-                    sink(Change::Value(key, Cell { version: entry.version, content }))?;
+            let mut outcome = Ok(());
+            // Unlike `get`, this copies no value, and stays with a node that answers: others may be out of reach.
+            self.client.call_all(&[Request::Get { key }], |_, reply| {
+                match reply {
+                    Ok(reply) if is_absent(&reply) => outcome = sink(Change::Absent(key)),
+                    Ok(Reply::Value { version, expires_at, value }) => {
+                        outcome = sink(Change::Value(
+                            key,
+                            Cell { version, content: Content::string(value, expires_at) },
+                        ));
+                    }
+                    Ok(_) => outcome = Err(Error::UnexpectedAnswer.into()),
+                    Err(error) if is_of_collection(&error) => collections.push(key),
+                    Err(error) => outcome = Err(error.into()),
                 }
-                Err(error) if is_of_collection(&error) => collections.push(key),
-                Err(error) => return Err(error.into()),
-            }
+                ControlFlow::Continue(())
+            });
+            outcome?;
         }
         Ok(collections)
     }

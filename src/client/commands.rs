@@ -13,10 +13,13 @@ use super::stream::Stream;
 use super::{ClientOptions, Error};
 use crate::message::Refusal;
 use crate::message::address::Address;
-use crate::protocol::resp::reply::{array_head, bulk};
+use crate::protocol::resp::reply::{END, array_head, bulk_head};
 
 /// Maximum length of a reply without a declared length.
 const LINE_BYTES_MAX: u64 = 64 << 10;
+
+/// Requests are written in parts of about this length, so that no long word is in memory twice.
+const WRITTEN_BYTES: usize = 1 << 20;
 
 /// Maximum number of arrays within each other.
 const DEPTH_MAX: u32 = 8;
@@ -77,7 +80,17 @@ impl CommandClient {
         let mut request = Vec::new();
         for words in commands {
             array_head(&mut request, words.len());
-            words.iter().for_each(|word| bulk(&mut request, word));
+            for word in *words {
+                bulk_head(&mut request, word.len());
+                for part in word.chunks(WRITTEN_BYTES) {
+                    request.extend_from_slice(part);
+                    if request.len() >= WRITTEN_BYTES {
+                        stream.get_ref().write_all(&request).map_err(Error::of_socket)?;
+                        request.clear();
+                    }
+                }
+                request.extend_from_slice(END);
+            }
         }
         stream.get_ref().write_all(&request).map_err(Error::of_socket)?;
         commands.iter().try_for_each(|_| read_reply(&mut stream, 0).map(&mut each))?;

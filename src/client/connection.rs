@@ -18,6 +18,9 @@ use crate::protocol::client::decode_response;
 use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::preamble::{Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble};
 
+/// When so much of a frame has arrived, it gets room for the rest, because a buffer that doubles leaves copies behind.
+const LONG_FRAME_BYTES: usize = 4 << 20;
+
 /// What a node sends in place of a greeting while it loads its values or waits to join. The reason follows.
 const LOADING: &[u8; PREAMBLE_BYTES] = b"-LOADING";
 
@@ -134,7 +137,13 @@ fn receive(
                 at += frame.bytes_total();
                 missing -= 1;
             }
-            Split::Incomplete { .. } => fill(stream, chunk, received).map_err(Error::of_socket)?,
+            Split::Incomplete { needed_bytes_total } => {
+                let arrived = received.len() - at;
+                if arrived > LONG_FRAME_BYTES {
+                    _ = received.try_reserve(needed_bytes_total.saturating_sub(arrived));
+                }
+                fill(stream, chunk, received).map_err(Error::of_socket)?;
+            }
         }
     }
     if at == received.len() { Ok(()) } else { Err(Error::UnexpectedAnswer) }
