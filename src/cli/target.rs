@@ -108,6 +108,13 @@ fn common<T: PartialEq>(what: &str, mut values: impl Iterator<Item = T>) -> Resu
     Ok(first)
 }
 
+/// Limits that allow the longest value that any node can have.
+pub(super) fn widest_limits() -> FrameLimits {
+    let (usual, value_bytes_max) = (FrameLimits::default(), VALUE_BYTES_MAX_BOUND as u32);
+    let frame_bytes_max = value_bytes_max + (usual.frame_bytes_max - usual.value_bytes_max);
+    FrameLimits { value_bytes_max, frame_bytes_max, ..usual }
+}
+
 impl Target {
     /// The settings of the target's cluster. One that its description lacks is left out unless CONFIG GET tells it.
     pub(super) fn settings_of(&self, cluster: &Cluster) -> Vec<(&'static ClusterRow, i64)> {
@@ -135,8 +142,6 @@ impl Target {
         if user.is_some() && password.is_none() {
             return usage("a user needs a password: name the file that holds it with --password-file");
         }
-        let (usual, value_bytes_max) = (FrameLimits::default(), VALUE_BYTES_MAX_BOUND as u32);
-        let frame_bytes_max = value_bytes_max + (usual.frame_bytes_max - usual.value_bytes_max);
         Ok(ClientOptions {
             connect_timeout: self.timeout(),
             read_timeout: Some(self.timeout()),
@@ -144,7 +149,7 @@ impl Target {
             user: user.unwrap_or_else(|| DEFAULT_USER.into()),
             password,
             tls: self.tls.options().map_err(|error| CliError::Usage(error.to_string()))?,
-            limits: FrameLimits { value_bytes_max, frame_bytes_max, ..usual },
+            limits: widest_limits(),
             retry_for: self.timeout(),
             ..ClientOptions::default()
         })

@@ -249,3 +249,11 @@ fn an_export_goes_on_with_the_next_primary_of_a_mirror() {
     export.ends_with(0, "copied again");
     assert_equal(&source, &destination);
 }
+
+#[test]
+fn a_node_gets_a_string_above_the_default_limit() {
+    let (source, destination) = (Server::annulus(), Server::annulus());
+    run(&source, "SETRANGE k 17000000 v");
+    Export::begin(&source, &destination).ends_with(0, "");
+    assert_eq!(destination.client().call(&["GETRANGE", "k", "17000000", "-1"]), Reply::bulk("v"));
+}

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::cli::options::files;
 use crate::cli::output::CliError;
-use crate::cli::target::{GivenAddress, Target, TargetAddress, TlsTarget};
+use crate::cli::target::{GivenAddress, Target, TargetAddress, TlsTarget, widest_limits};
 use crate::client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
 use crate::message::address::Address;
 use crate::space::DATABASES;
@@ -48,6 +48,7 @@ impl Server {
             connect_timeout: timeout,
             read_timeout: Some(timeout),
             write_timeout: Some(timeout),
+            limits: widest_limits(),
             user: address.user.clone().unwrap_or_default(),
             password: read.map(|password| password.bytes().to_vec()).or_else(|| address.password.clone()),
             tls,
