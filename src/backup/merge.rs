@@ -250,7 +250,9 @@ impl Merge {
             if is_doubtful && is_covered(&key) {
                 outdated_keys += 1;
             } else {
-                keys.push(SavedKey { key, value_type, value, expires_at, version: Some(rank.version) });
+                keys.push(
+                    SavedKey { key, value_type, value, expires_at, version: Some(rank.version) }.unheld(),
+                );
             }
         }
         let permille = |lacks: &dyn Fn(usize, usize) -> bool| {

@@ -2,7 +2,9 @@
 //!
 //! Invariant: it has its own copy of all bytes.
 
-use crate::command::keyspace::held::{is_position, with_field_times};
+use std::borrow::Cow;
+
+use crate::command::keyspace::held::{is_position, with_true_times};
 use crate::message::peer::{Cell, Content};
 use crate::transaction::step::settle::Records;
 use crate::types::{ValueType, Version, WallTime};
@@ -44,7 +46,10 @@ impl SavedKey {
             true => Some(WallTime(1)),
             false => self.expires_at.map(WallTime::unheld),
         };
-        let value = with_field_times(self.value_type, &self.value, WallTime::unheld).unwrap_or(self.value);
+        let value = match with_true_times(self.value_type, &self.value) {
+            Cow::Owned(value) => value,
+            Cow::Borrowed(_) => self.value,
+        };
         Self { value, expires_at, ..self }
     }
 

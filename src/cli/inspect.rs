@@ -18,6 +18,7 @@ use super::database::parse_database;
 use super::output::{CliError, note, print, write};
 use super::times::{TypedTime, in_utc};
 use crate::backup::{FileEntry, SavedKey};
+use crate::command::keyspace::held::is_position;
 use crate::message::peer::Content;
 use crate::server::disk::locks::resolve_locks;
 use crate::server::disk::shortfall::Shortfall;
@@ -289,8 +290,10 @@ fn put_line(out: &mut Vec<u8>, key: Key<'_>, contents: Option<Contents>) {
 /// Visits the keys of the databases.
 fn each_key(store: &Store, visit: &mut dyn FnMut(Key<'_>) -> Result<(), CliError>) -> Result<(), CliError> {
     each_cell(store, |key, cell| match cell.content {
-        Content::Value { value, value_type, expires_at } if Space::of(key).0.is_database() => {
-            visit(Key { key, value_type, value, expires_at })
+        Content::Value { value, value_type, expires_at }
+            if Space::of(key).0.is_database() && !is_position(key, value) =>
+        {
+            visit(Key { key, value_type, value, expires_at: expires_at.map(WallTime::unheld) })
         }
         _ => Ok(()),
     })

@@ -253,7 +253,7 @@ fn an_export_goes_on_with_the_next_primary_of_a_mirror() {
 #[test]
 fn a_node_gets_a_string_above_the_default_limit() {
     let (source, destination) = (Server::annulus(), Server::annulus());
-    run(&source, "SETRANGE k 17000000 v");
+    run(&source, "SETRANGE k 68000000 v");
     Export::begin(&source, &destination).ends_with(0, "");
-    assert_eq!(destination.client().call(&["GETRANGE", "k", "17000000", "-1"]), Reply::bulk("v"));
+    assert_eq!(destination.client().call(&["GETRANGE", "k", "68000000", "-1"]), Reply::bulk("v"));
 }

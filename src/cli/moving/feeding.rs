@@ -13,13 +13,16 @@ use serde_json::json;
 use super::quiet::Expiries;
 use super::receiver::Receiver;
 use super::server::Server;
-use crate::backup::{BackupError, Existing, FollowedKeys, Restorer, Unmet, read_libraries};
+use crate::backup::{BackupError, Change, Existing, FollowedKeys, Restorer, Unmet, read_libraries};
 use crate::cli::backup::Progress;
 use crate::cli::clock::{now, pause};
 use crate::cli::output::{CliError, note, print};
 use crate::cli::target::Target;
 use crate::cli::times::in_utc;
 use crate::client::{ClusterClient, Operations};
+use crate::command::keyspace::held::{hides_times, is_position, with_true_times};
+use crate::command::rdb::Unfit;
+use crate::message::peer::{Cell, Content};
 use crate::space::Spaces;
 use crate::types::{Level, WallTime};
 
@@ -102,6 +105,25 @@ fn refused(error: impl Display) -> BackupError {
     BackupError::Refused(error.to_string())
 }
 
+/// Passes on a change as it is outside an unfinished import of the source: with true times, and unless it is a position.
+fn without_import(
+    change: Change<'_>,
+    take: impl FnOnce(Change<'_>) -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
+    match change {
+        Change::Value(key, Cell { version, content: Content::Value { value, value_type, expires_at } }) => {
+            if hides_times(key, value, expires_at) {
+                return Err(refused(format_args!("the key {} {}", key.escape_ascii(), Unfit::EarlierImport)));
+            }
+            let (value, expires_at) =
+                (&with_true_times(value_type, value)[..], expires_at.map(WallTime::unheld));
+            let content = Content::Value { value, value_type, expires_at };
+            if is_position(key, value) { Ok(()) } else { take(Change::Value(key, Cell { version, content })) }
+        }
+        change => take(change),
+    }
+}
+
 impl Feed<'_> {
     /// Gives the destination one pass.
     fn pass(&mut self) -> Result<(), BackupError> {
@@ -115,8 +137,10 @@ impl Feed<'_> {
                 return Err(BackupError::Interrupted);
             }
             let latest = WallTime(reached.0 + (now() - *asked_at).as_millis() as u64 + DRIFT_MAX_MS);
-            has_write |= expiries.is_write(change, latest);
-            receiver.add(change, reached).map_err(refused)
+            without_import(change, |change| {
+                has_write |= expiries.is_write(change, latest);
+                receiver.add(change, reached).map_err(refused)
+            })
         })?;
         if self.next == Pass::Again {
             self.remove_absent()?;

@@ -73,6 +73,5 @@ pub(crate) fn field_times(
             Ok(())
         })?;
     }
-    all.sort_by_key(|(_, at)| *at);
     Ok(all)
 }

@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::TOO_LARGE;
 use crate::collection::Collection;
 use crate::command::collections::refusal;
+use crate::command::keyspace::held::with_true_times;
 use crate::command::parse::Bounds;
 use crate::command::rdb::{Decoder, RdbFormat, ValueError, crc64};
 use crate::command::{CommandError, Reply, hash, list, set, sorted_set, stream};
@@ -78,7 +79,8 @@ pub(super) fn reply(
             "ERR the value is longer than the limit of {bytes_max} bytes for a payload: `annulus backup` copies it"
         )));
     }
-    let value = value.whole();
+    let stored = value.whole();
+    let value = with_true_times(value_type, &stored);
     RdbFormat::Valkey9
         .check(value_type, &value)
         .map_err(|why| refusal(format!("ERR for Valkey, the key {why}")))?;

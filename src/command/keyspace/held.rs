@@ -3,6 +3,8 @@
 //! Invariant: a [held time](WallTime::unheld) never passes, but whatever shows, compares or copies it uses the time
 //! that it stands for. A position is no data, so a copy of the keys does not pass it on.
 
+use std::borrow::Cow;
+
 use crate::collection::{Collection, CollectionResult, Editor};
 use crate::command::hash::times;
 use crate::patch::{Draft, Edits};
@@ -22,6 +24,21 @@ pub(crate) const FORMAT: &str = "2 ";
 /// Whether a stored key has a position in format 2.
 pub(crate) fn is_position(key: &[u8], value: &[u8]) -> bool {
     key.starts_with(KEY_PREFIX.as_bytes()) && value.starts_with(FORMAT.as_bytes())
+}
+
+/// Whether a stored key shows an unfinished import in format 1, whose times cannot be told from true ones.
+pub(crate) fn hides_times(key: &[u8], value: &[u8], expires_at: Option<WallTime>) -> bool {
+    key == FIRST_KEY && expires_at.is_none() && !is_position(key, value)
+}
+
+/// The value with the true times of its fields.
+pub(crate) fn with_true_times(value_type: ValueType, value: &[u8]) -> Cow<'_, [u8]> {
+    // This rules out most hashes without a walk through their times.
+    let may_hold = times::Outlook::of(value_type, value, WallTime(WallTime::HELD_MS - 1)).next.is_some();
+    may_hold
+        .then(|| with_field_times(value_type, value, WallTime::unheld))
+        .flatten()
+        .map_or(value.into(), Cow::Owned)
 }
 
 /// Whether a transaction that begins with this command is one of an import, which takes effect whole or not at all.

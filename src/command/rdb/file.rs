@@ -8,6 +8,7 @@ use super::crc64::crc64;
 use super::encode::{is_disputed, put_number, put_string, put_value};
 use super::format::{RdbFormat, Unfit};
 use crate::command::CommandError;
+use crate::command::keyspace::held::{hides_times, is_position, with_true_times};
 use crate::space::Space;
 use crate::types::{ValueType, WallTime};
 
@@ -60,6 +61,12 @@ impl RdbFile {
         (value_type, value): (ValueType, &[u8]),
         expires_at: Option<WallTime>,
     ) -> Result<(), Unfit> {
+        if is_position(key, value) {
+            return Ok(());
+        } else if hides_times(key, value, expires_at) {
+            return Err(Unfit::EarlierImport);
+        }
+        let (value, expires_at) = (&with_true_times(value_type, value)[..], expires_at.map(WallTime::unheld));
         self.format.check(value_type, value)?;
         self.is_disputed = self.is_disputed || is_disputed(value_type, value);
         let ((database, name), out) = (Space::of(key), &mut self.buffer);

@@ -56,6 +56,8 @@ pub(crate) enum Unfit {
     ExpiringFields,
     #[error("has a field that expires later than the server can store: remove its time with HPERSIST")]
     LateField,
+    #[error("shows an import of release 0.6.4, whose expiry times are wrong until `annulus import --finish`")]
+    EarlierImport,
     #[error("is damaged")]
     Damaged,
 }

@@ -31,6 +31,8 @@ pub(crate) use crc64::crc64;
 pub(crate) use encode::is_disputed;
 pub(crate) use file::RdbFile;
 pub(crate) use format::RdbFormat;
+#[cfg(feature = "cli")]
+pub(crate) use format::Unfit;
 pub(crate) use input::{Length, decompress, signed};
 
 /// Why a value is not returned.

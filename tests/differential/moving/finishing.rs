@@ -72,7 +72,7 @@ fn another_history_is_a_gap_that_no_run_forgets_but_a_mistyped_address_is_none()
 
     // Each promotion gives it a new id, and it remembers only one.
     (0..2).for_each(|_| {
-        run(source, &format!("REPLICAOF 127.0.0.1 {}; REPLICAOF NO ONE", other.address().port()))
+        run(source, &format!("REPLICAOF 127.0.0.1 {}; REPLICAOF NO ONE", other.address().port()));
     });
     Move::expect(&mut it.line("--finish"), 5, &["does not continue", "must begin again"]);
     assert_says(&it.on_target(&["import", "--finish"]), 5, "data is missing");
@@ -166,7 +166,14 @@ fn clients_backups_and_replayed_commands_have_the_true_times() {
     Move::expect(&mut it.line("export dump"), 0, &["4 keys"]);
     let loaded = Server::reference_with(it.reference, &["--dir", it.directory.to_str().unwrap()]);
     wait_until("it has loaded", || tells(&loaded, "INFO", "\nloading:0"));
-    for client in &mut [restored.client(), loaded.client()] {
+    let (fed, own) = (Server::annulus(), it.target.address().to_string());
+    let words = ["export", "--follow", &fed.address().to_string(), "--target", &own, "--timeout", "60"];
+    drop(Move::until_in_step(std::process::Command::new(env!("CARGO_BIN_EXE_annulus")).args(words)));
+    let (Reply::Bulk(payload), client) = (call(target, "DUMP copy"), &mut loaded.client()) else {
+        panic!("it exists")
+    };
+    assert_eq!(client.call(&[&b"RESTORE"[..], b"copy", b"0", &payload, b"REPLACE"]), Reply::ok());
+    for client in &mut [restored.client(), loaded.client(), fed.client()] {
         compare(client);
         assert_eq!((was_held(client, "k"), call(client, "DBSIZE")), (false, Reply::Integer(4)));
         let earlier = format!("HPEXPIREAT h {SOME_DAY} LT FIELDS 1 a");
