@@ -164,6 +164,7 @@ pub fn check_beginning(beginning: &[u8]) -> Result<(), KeyFileError> {
 
 /// A file that is being read.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a command reads one file at a time")]
 pub enum KeyFile<F> {
     /// A backup.
     Backup {

@@ -53,7 +53,7 @@ pub(crate) fn write_value(dialect: Dialect, held: &Current<'_>, part: &[u8], out
     match dialect {
         Dialect::Resp(_) => reply::bulk(out, part),
         Dialect::Native(id) => {
-            encode_value(id, held.version, held.expires_at.map(WallTime::unheld), part, out)
+            encode_value(id, held.version, held.expires_at.map(WallTime::unheld), part, out);
         }
     }
 }
@@ -64,7 +64,7 @@ pub(crate) fn begin_value(dialect: Dialect, held: &Current<'_>, bytes: usize, ou
     match dialect {
         Dialect::Resp(_) => reply::bulk_head(out, bytes),
         Dialect::Native(id) => {
-            encode_value_head(id, held.version, held.expires_at.map(WallTime::unheld), bytes, out)
+            encode_value_head(id, held.version, held.expires_at.map(WallTime::unheld), bytes, out);
         }
     }
 }

@@ -57,7 +57,7 @@ pub(super) fn convert(source: &Source, out: &mut Conversion) -> Result<(), Strin
     // The default user comes last, because it sends the commands.
     match default.line {
         Some(_) if has_manager => {
-            out.users.push(default.words(if is_used || !default.user.is_enabled() { "" } else { "off" }))
+            out.users.push(default.words(if is_used || !default.user.is_enabled() { "" } else { "off" }));
         }
         Some(line) => {
             out.lose(line, NO_MANAGER);

@@ -118,7 +118,7 @@ impl Source {
                 }
                 "include" if depth == DEPTH_MAX => return Err(line.error("the files include each other")),
                 "include" => {
-                    self.include(path, Path::new(line.value()?), depth).map_err(|why| line.error(&why))?
+                    self.include(path, Path::new(line.value()?), depth).map_err(|why| line.error(&why))?;
                 }
                 "dir" => self.directory.push(line.value()?),
                 _ => {}

@@ -101,10 +101,10 @@ fn renamed_commands<'a>(
         match find(name.as_bytes()).map(entry) {
             None => out.lose(line, "a node does not have this command"),
             Some(spec) if spec.is_allowed_unauthenticated() => {
-                out.lose(line, "no rule can forbid this command")
+                out.lose(line, "no rule can forbid this command");
             }
             Some(spec) => {
-                out.lose(line, &format!("the users get -{} instead, which ACL SETUSER can undo", spec.name))
+                out.lose(line, &format!("the users get -{} instead, which ACL SETUSER can undo", spec.name));
             }
         }
         renamed.extend(find(name.as_bytes()).map(|id| (entry(id).name, line)));

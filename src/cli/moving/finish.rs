@@ -294,7 +294,7 @@ fn leave(target: &mut Session, found: &[Standing], was_quiet: bool) -> Result<()
     let left = |standing: &Standing| match standing.clone() {
         Standing::Following(mut position) => {
             position.notes.iter_mut().for_each(|notes| {
-                (notes.was_quiet, notes.lacks_changes) = (was_quiet, notes.lacks_changes && !was_quiet)
+                (notes.was_quiet, notes.lacks_changes) = (was_quiet, notes.lacks_changes && !was_quiet);
             });
             Standing::Finished(position)
         }

@@ -74,7 +74,7 @@ impl Snapshot {
         while let Some(entry) = file.read_entry().map_err(unreadable)? {
             match entry {
                 FileEntry::Key(saved) if saved.key.starts_with(KEY_PREFIX.as_bytes()) => {
-                    findings.has_positions = true
+                    findings.has_positions = true;
                 }
                 FileEntry::Key(saved) => {
                     findings.keys += 1;

@@ -292,7 +292,7 @@ impl Reader {
                     Err(why) => states[*place] = State::Unread(why),
                     // It has no part: it has gone meanwhile, or all its fields have expired.
                     Ok(()) if walk.has_ended() && value.sums == Sums::default() => {
-                        states[*place] = State::Absent
+                        states[*place] = State::Absent;
                     }
                     Ok(()) => {}
                 }

@@ -24,7 +24,7 @@ fn say_unlisted() {
 pub(super) fn announce_users(source: &Server) {
     match users_of(source) {
         Ok(users) if users.len() > 1 => {
-            note("--finish will create the users of the source that the target lacks")
+            note("--finish will create the users of the source that the target lacks");
         }
         Ok(_) => {}
         Err(_) => say_unlisted(),

@@ -301,7 +301,7 @@ impl<'k> Walk<'k> {
         let number = |reply: &CommandReply| reply.parse::<u64>().unwrap_or(0);
         let (items, (group, consumers)) = (reply.items(), self.group());
         let mut add = |kind, group: &[u8], name: &[u8], content: &[u8]| {
-            sink(Part { group, ..Part::new(kind, name, content) })
+            sink(Part { group, ..Part::new(kind, name, content) });
         };
         match self.stage {
             Stage::Stream => {

@@ -42,13 +42,13 @@ pub(crate) fn evaluate(
                 Operator::OfAll(combination) if turn > 0 => bits::combine(combination, &mut combined, value),
                 Operator::Not => merge(&mut combined, value, |_, first| !first),
                 Operator::OnlyFirst if turn == last => {
-                    merge(&mut combined, value, |others, first| first & !others)
+                    merge(&mut combined, value, |others, first| first & !others);
                 }
                 Operator::OnlyOthers if turn == last => {
-                    merge(&mut combined, value, |others, first| others & !first)
+                    merge(&mut combined, value, |others, first| others & !first);
                 }
                 Operator::FirstAndOthers if turn == last => {
-                    bits::combine(Combination::And, &mut combined, value)
+                    bits::combine(Combination::And, &mut combined, value);
                 }
                 Operator::One => {
                     for ((single, repeated), byte) in combined.iter_mut().zip(&mut repeated).zip(value) {

@@ -5,6 +5,7 @@
 
 use crate::cluster::membership::Liveness;
 use crate::cluster::survey::room::refusal;
+use crate::command::users::User;
 use crate::command::{CommandError, Dialect};
 use crate::message::description::RingPlan;
 use crate::message::description::survey::{Culprits, Survey};
@@ -189,7 +190,7 @@ fn answer_survey(
     // The seed of key hashes is only for users who may run all of CLUSTER.
     survey.cluster.hash_seed.clear();
     let user = connections.slab.client(requester.client).and_then(|it| it.session.restricted_user());
-    let reads_keys = user.is_none_or(|user| user.reads_all_keys());
+    let reads_keys = user.is_none_or(User::reads_all_keys);
     if !reads_keys {
         for culprits in survey.culprits.values_mut() {
             *culprits = Culprits { blocked_clients: culprits.blocked_clients, ..Culprits::default() };

@@ -41,7 +41,11 @@ fn copy(scratch: &Scratch, log_bytes: Option<u64>, last: &str) -> String {
     );
     let open = |name| File::options().write(true).open(format!("{copy}/{name}")).expect("it is there");
     log_bytes.into_iter().for_each(|bytes| open(LOG).set_len(bytes).expect("it is ours"));
-    open(last).set_modified(SystemTime::now() + Duration::from_secs(5)).expect("it is ours");
+    open(last)
+        .set_modified(
+            fs::metadata(&copy).and_then(|it| it.modified()).expect("it is there") + Duration::from_secs(5),
+        )
+        .expect("it is ours");
     copy
 }
 
