@@ -75,7 +75,9 @@ fn repeated(count: usize, text: impl Fn(usize) -> String) -> String {
 }
 
 fn valkey(options: &[&str]) -> Option<Server> {
-    Need::Valkey.is_met().then(|| Server::reference_with(Reference::Valkey9, options))
+    // A server that is made a replica would leave a file, which the next ones would load.
+    let options = [&["--repl-diskless-load", "swapdb"], options].concat();
+    Need::Valkey.is_met().then(|| Server::reference_with(Reference::Valkey9, &options))
 }
 
 #[track_caller]

@@ -18,7 +18,8 @@ use crate::cluster::survey::health::{HealthProblem, Severity};
 use crate::message::description::survey::{NodeReport, Survey};
 use crate::message::description::{Cluster, ClusterNode, RebalanceDescription};
 
-const UNFINISHED_IMPORT: &str = "\nwarning: An import is unfinished. Its keys do not expire by themselves until `annulus import --finish`.\n";
+const UNFINISHED_IMPORT: &str =
+    "\nwarning: An import is unfinished. Its keys do not expire until `annulus import --finish`.\n";
 
 /// Prints the status. With `check`, the exit code says whether the cluster is healthy.
 pub(super) fn print_status(target: &Target, check: bool) -> Result<ExitCode, CliError> {

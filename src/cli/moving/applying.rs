@@ -32,8 +32,8 @@ const UNITS_AFTER_DOUBT_MIN: usize = 200;
 /// The commands with which a shard takes or gives up slots.
 const OF_SLOTS: [&str; 4] = ["RESTORE-ASKING", "CLUSTER", "TRIMSLOTS", "SFLUSH"];
 
-const NO_POSITION: &str = "the target has no position any more: unless another command has finished the import, it has lost its keys, \
- and the import must begin again";
+const NO_POSITION: &str = "the target has no position any more: unless another command has \
+    finished the import, it has lost its keys, and the import must begin again";
 
 /// Tells for each applier that the target has left its shard, or why it cannot go on.
 pub(super) type AppliersEnded = std::sync::mpsc::Receiver<Result<(), CliError>>;

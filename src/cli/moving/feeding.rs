@@ -105,7 +105,7 @@ fn refused(error: impl Display) -> BackupError {
     BackupError::Refused(error.to_string())
 }
 
-/// Passes on a change as it is outside an unfinished import of the source: with true times, and unless it is a position.
+/// Passes on a change as it is outside an unfinished import of the source: with true times, and no position.
 fn without_import(
     change: Change<'_>,
     take: impl FnOnce(Change<'_>) -> Result<(), BackupError>,

@@ -99,7 +99,7 @@ impl Finishing<'_> {
         leave(&mut target, &found, true)?;
         carry_users(&shards.get(0), &mut target);
         let released = self.release(&found, || check_all(&mut witnesses).map_err(|it| may_lack_writes(&it)));
-        if witnesses.iter().any(|witness| witness.last.scripts() > 0) {
+        if witnesses.iter().any(|witness| witness.last.withholds_scripts()) {
             note(SCRIPTS_STAY);
         }
         let result = released.and_then(|count| watch(&mut witnesses, begun).map(|()| count));
@@ -282,8 +282,8 @@ impl Finishing<'_> {
     }
 }
 
-pub(super) const SCRIPTS_STAY: &str = "loaded scripts are carried over only as far as the source replicates them, which ends with Redis 6.2: clients get \
-     NOSCRIPT, and must load them again";
+pub(super) const SCRIPTS_STAY: &str =
+    "loaded scripts are not carried over: clients get NOSCRIPT, and must load them again";
 
 pub(super) fn nothing_to_finish() -> CliError {
     CliError::NotDone("the target follows no source, so there is nothing to finish".into())

@@ -52,7 +52,7 @@ impl FirstCopy<'_> {
                 source.name
             ));
         }
-        if shard == 0 && Lineage::ask(&mut session).is_ok_and(|it| it.scripts() > 0) {
+        if shard == 0 && Lineage::ask(&mut session).is_ok_and(|it| it.withholds_scripts()) {
             note(SCRIPTS_STAY);
         }
         let mut link = match Link::attach(source, None)? {

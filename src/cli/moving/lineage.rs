@@ -65,8 +65,10 @@ impl Lineage {
         (self.number("expired_keys"), self.number("expired_subkeys") + self.number("expired_fields"))
     }
 
-    pub(super) fn scripts(&self) -> u64 {
-        self.number("number_of_cached_scripts")
+    /// Whether it has loaded scripts that it sends to no replica, as all servers since Redis 7.
+    pub(super) fn withholds_scripts(&self) -> bool {
+        self.number("number_of_cached_scripts") > 0
+            && !self.info.get("redis_version").is_some_and(|it| it.starts_with("6."))
     }
 
     /// The number of keys in a database, with those whose time is over and that it has not removed yet.
@@ -79,6 +81,7 @@ impl Lineage {
 /// The words for a source that does not [continue](Lineage::continues) a position.
 pub(super) fn other_history(name: &str) -> String {
     format!(
-        "{name} does not continue what the target has: it has restarted, has lost writes, has got its slots from another shard, or is another server"
+        "{name} does not continue what the target has: it has restarted, has lost writes, has got its slots from \
+         another shard, or is another server"
     )
 }

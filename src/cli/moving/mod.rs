@@ -6,6 +6,12 @@
 //! Redis or Valkey ── PSYNC ──► link ──► changes ──► applying ── MULTI, with its position ──► Annulus
 //! Annulus ── CAPTURE ──► feeding ──► receiver ── RESTORE ──► Redis, Valkey or Annulus
 //! ```
+//!
+//! | command | begins in | proves its success in |
+//! |---|---|---|
+//! | `import --follow` | `follow`, and then `first_copy` and `applying` | `finish`, with `source_watch` |
+//! | `export --follow` | `feeding` | `quiet` for the source, and `witness` for the destination |
+//! | `verify` | `verify`, which reads with `states` and `walk` | `findings` |
 
 mod ahead;
 mod applying;

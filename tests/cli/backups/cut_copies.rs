@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
