@@ -75,8 +75,8 @@ fn repeated(count: usize, text: impl Fn(usize) -> String) -> String {
 }
 
 fn valkey(options: &[&str]) -> Option<Server> {
-    // A server that is made a replica would leave a file, which the next ones would load.
-    let options = [&["--repl-diskless-load", "swapdb"], options].concat();
+    // A server that is made a replica leaves a temporary file.
+    let options = [&["--dir", env!("CARGO_TARGET_TMPDIR")], options].concat();
     Need::Valkey.is_met().then(|| Server::reference_with(Reference::Valkey9, &options))
 }
 

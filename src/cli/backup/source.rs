@@ -23,9 +23,10 @@ use crate::backup::{
     open_incremental,
 };
 use crate::cli::clock::wall_time;
-use crate::cli::output::CliError;
+use crate::cli::output::{CliError, note};
 use crate::cli::times::{TypedTime, in_utc};
 use crate::command::glob::Pattern;
+use crate::command::keyspace::held::hides_times;
 use crate::message::peer::Cell;
 use crate::server::machine::purge;
 use crate::space::Space;
@@ -378,6 +379,12 @@ impl KeySource {
         for found in self.keys(selection)? {
             match found? {
                 FileEntry::Key(key) => {
+                    if hides_times(&key.key, &key.value, key.expires_at) {
+                        note(
+                            "warning: these keys are of an unfinished import of release 0.6.4, and do not expire \
+                             until `annulus import --finish` has run",
+                        );
+                    }
                     contents.keys += 1;
                     contents.types.count(key.value_type);
                     *contents.databases.entry(Space::of(&key.key).0.number()).or_default() += 1;

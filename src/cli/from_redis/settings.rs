@@ -30,7 +30,7 @@ const NEEDLESS: [(&str, &str); 4] = [
     ),
     (
         "latency- acllog- client-output-buffer-limit maxmemory-clients commandlog- slowlog- active- \
-      lazyfree- hash- list- set- zset- stream- max-new-",
+      lazyfree- hash- list- set- zset- stream- array- max-new-",
         "it tunes or observes something that works differently here",
     ),
 ];

@@ -169,7 +169,7 @@ fn hashed(rule: &str) -> String {
 }
 
 /// The user with these rules, whose selectors allow neither the `hidden` commands nor the twins of forbidden ones.
-fn user_of(rules: &[String], hidden: &[&str]) -> Result<User, CommandError> {
+pub(in crate::cli) fn user_of(rules: &[String], hidden: &[&str]) -> Result<User, CommandError> {
     let user = User::new("").changed(rules, &mut Default::default)?;
     let rules_name_select = user.describe().contains("+select|");
     let mut rules = vec!["clearselectors".to_owned()];

@@ -2,6 +2,7 @@
 //!
 //! Invariant: nothing is written until all snapshots are checked. The target counts as incomplete until it has them.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::thread;
 
@@ -12,7 +13,7 @@ use super::link::{Attached, Feed, Link};
 use super::position::{
     COPYING, Position, PositionNotes, Standing, connect_in_order, key_of, must_begin_again, store_all,
 };
-use super::server::Session;
+use super::server::{Server, Session};
 use super::showing::{Phase, Shown};
 use super::snapshot::Snapshot;
 use super::users::announce_users;
@@ -23,6 +24,9 @@ use crate::cli::target::Target;
 
 /// Below this backlog, a source under load forgets its changes within a second.
 const BACKLOG_BYTES_LOW: u64 = 64 << 20;
+
+/// Each snapshot costs the source a fork.
+const TRIES_MAX: u32 = 3;
 
 pub(super) struct FirstCopy<'a> {
     pub(super) applying: &'a Applying,
@@ -38,7 +42,44 @@ impl FirstCopy<'_> {
                 "it evicts keys, which a copy must not: set maxmemory-policy to noeviction until the end";
             return Err(target.failure(&why));
         }
+        if let Err(error) = target.ask(&[b"EVAL", b"return 0", b"0"]) {
+            note(&format!("{error}; --finish needs a user who may run scripts"));
+        }
         self.applying.target.shards()?.iter().try_for_each(|shard| shard.connect()?.check_is_empty(true))
+    }
+
+    /// Asks for a snapshot, and again if the source gives one up, as it does at a FLUSHALL.
+    fn fetch(&self, source: &Server, session: &Session) -> Result<(Snapshot, Link), CliError> {
+        let (directory, mut tries) = (std::env::temp_dir(), 1);
+        loop {
+            let mut link = match Link::attach(source, None)? {
+                Attached::Begins(link) => link,
+                Attached::Continues(_) => return Err(session.failure(&"it sends no snapshot")),
+                Attached::Refuses(why) => {
+                    let advice = "the source must be a Redis or Valkey that allows PSYNC and REPLCONF";
+                    return Err(session.failure(&format_args!("{why}; {advice}")));
+                }
+            };
+            let mut receive = || {
+                let file = FileDraft::create(&directory)?.file()?;
+                link.receive_snapshot(file.try_clone()?, &self.shown.done).map(|()| file)
+            };
+            match receive() {
+                Ok(file) => return Ok((Snapshot(file), link)),
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
+                        && tries < TRIES_MAX =>
+                {
+                    tries += 1
+                }
+                Err(error) => {
+                    let why =
+                        format!("cannot receive its snapshot into {} (TMPDIR): {error}", directory.display());
+                    return Err(session.failure(&why));
+                }
+            }
+            note(&format!("{} has given up its snapshot; trying again", source.name));
+        }
     }
 
     /// Receives the snapshot of a shard, and begins to read its stream.
@@ -55,23 +96,7 @@ impl FirstCopy<'_> {
         if shard == 0 && Lineage::ask(&mut session).is_ok_and(|it| it.withholds_scripts()) {
             note(SCRIPTS_STAY);
         }
-        let mut link = match Link::attach(source, None)? {
-            Attached::Begins(link) => link,
-            Attached::Continues(_) => return Err(session.failure(&"it sends no snapshot")),
-            Attached::Refuses(why) => {
-                let advice = "the source must be a Redis or Valkey that allows PSYNC and REPLCONF";
-                return Err(session.failure(&format_args!("{why}; {advice}")));
-            }
-        };
-        let directory = std::env::temp_dir();
-        let mut receive = || {
-            let file = FileDraft::create(&directory)?.file()?;
-            link.receive_snapshot(file.try_clone()?, &self.shown.done).map(|()| file)
-        };
-        let failed =
-            |error| format!("cannot receive its snapshot into {} (TMPDIR): {error}", directory.display());
-        let file = receive().map_err(|error| session.failure(&failed(error)))?;
-        let snapshot = Snapshot(file);
+        let (snapshot, mut link) = self.fetch(source, &session)?;
         link.start.database = snapshot.stream_database()?;
         let (source, slots) = (shards.named.name.clone(), shards.digest());
         link.start.notes = Some(PositionNotes { source, slots, ..PositionNotes::default() });

@@ -6,7 +6,7 @@
 use std::mem;
 
 use super::server::{Server, Session};
-use crate::cli::output::CliError;
+use crate::cli::output::{CliError, note};
 use crate::client::CommandReply;
 use crate::space::{Space, Spaces};
 
@@ -66,6 +66,12 @@ impl Shard {
         let databases =
             Spaces::DATABASES.iter().filter(has).fold(0, |bits, it| bits | Spaces::from(it).bits());
         session.check_is_empty(true)?;
+        if session.ask(&[b"FUNCTION", b"LIST"]).is_ok_and(|list| !list.items().is_empty()) {
+            note(&format!(
+                "{} has libraries of functions, and keeps those that the source lacks",
+                server.name
+            ));
+        }
         let [word_bytes_max, request_bytes_max] = [WORD_LIMIT, REQUEST_LIMIT]
             .map(|(name, default)| session.setting(name).and_then(|it| it.parse().ok()).unwrap_or(default));
         Ok(Self {

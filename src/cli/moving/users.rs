@@ -3,9 +3,14 @@
 //! Invariant: no user of the target changes, and nobody gets in without a password. Whoever is not carried over is
 //! named, and no message has the hash of a password.
 
+use std::collections::BTreeSet;
+
 use super::server::{Server, Session};
+use crate::cli::from_redis::users::user_of;
 use crate::cli::output::{CliError, note};
 use crate::client::CommandReply;
+use crate::command::spec::{entry, find};
+use crate::command::users::join_selectors;
 
 const ADVICE: &str = "`annulus config from-redis --users` converts them";
 
@@ -14,6 +19,36 @@ fn users_of(source: &Server) -> Result<Vec<Vec<Vec<u8>>>, CliError> {
     let words =
         |line: &CommandReply| line.bytes().split(|byte| *byte == b' ').skip(1).map(Vec::from).collect();
     Ok(source.connect()?.ask(&[b"ACL", b"LIST"])?.items().iter().map(words).collect())
+}
+
+/// The commands that `rename-command` hides from all users. ACL CAT still lists them.
+fn hidden_commands(source: &Server) -> Result<Vec<&'static str>, CliError> {
+    let (mut session, mut names) = (source.connect()?, BTreeSet::new());
+    for category in [b"fast", b"slow"] {
+        let known =
+            |name: &CommandReply| Some(entry(find(name.bytes().split(|it| *it == b'|').next()?)?).name);
+        names.extend(session.ask(&[b"ACL", b"CAT", category])?.items().iter().filter_map(known));
+    }
+    let words: Vec<_> = ["COMMAND", "INFO"].iter().chain(&names).map(|word| word.as_bytes()).collect();
+    let described = session.ask(&words)?;
+    Ok(names
+        .into_iter()
+        .zip(described.items())
+        .filter(|(_, it)| it.items().is_empty())
+        .map(|(name, _)| name)
+        .collect())
+}
+
+/// Creates a user that may do no more than with these rules on the source.
+fn create(target: &mut Session, name: &[u8], rules: &[Vec<u8>], hidden: &[&str]) -> Option<()> {
+    let rules: Vec<String> =
+        rules.iter().map(|rule| String::from_utf8(rule.clone()).ok()).collect::<Option<_>>()?;
+    let rules = user_of(&join_selectors(&rules).ok()?, hidden).ok()?.describe();
+    let words: Vec<&[u8]> = [b"ACL", &b"SETUSER"[..], name]
+        .into_iter()
+        .chain(rules.split_ascii_whitespace().map(str::as_bytes))
+        .collect();
+    target.ask(&words).ok().map(drop)
 }
 
 fn say_unlisted() {
@@ -34,7 +69,7 @@ pub(super) fn announce_users(source: &Server) {
 /// Creates the users that the target lacks.
 pub(super) fn carry_users(source: &Server, target: &mut Session) {
     let Ok(users) = users_of(source) else { return say_unlisted() };
-    let mut known = None;
+    let (mut known, mut hidden) = (None, None);
     for words in &users {
         let (Some(name), has) = (words.first(), |rule: &[u8]| words.iter().skip(1).any(|it| it == rule))
         else {
@@ -44,17 +79,18 @@ pub(super) fn carry_users(source: &Server, target: &mut Session) {
         if name == b"default" && is_open && words.last().is_some_and(|rule| rule == b"+@all") {
             continue;
         }
-        let command: Vec<&[u8]> =
-            [&b"ACL"[..], b"SETUSER"].into_iter().chain(words.iter().map(Vec::as_slice)).collect();
         let why = match known.get_or_insert_with(|| target.ask(&[b"ACL", b"USERS"])) {
             Err(_) => "the target does not answer ACL USERS",
             Ok(known) if known.items().iter().any(|it| it.bytes() == name) => "the target keeps its own",
             Ok(_) if is_open => "it has no password",
-            Ok(_) if target.ask(&command).is_err() => "the target refuses ACL SETUSER with its rules",
-            Ok(_) => {
-                note(&format!("the user \"{shown}\" was created"));
-                continue;
-            }
+            Ok(_) => match hidden.get_or_insert_with(|| hidden_commands(source)) {
+                Err(_) => "the source does not answer ACL CAT and COMMAND INFO",
+                Ok(hidden) if create(target, name, &words[1..], hidden).is_some() => {
+                    note(&format!("the user \"{shown}\" was created"));
+                    continue;
+                }
+                Ok(_) => "the target refuses ACL SETUSER with its rules",
+            },
         };
         note(&format!("the user \"{shown}\" is not carried over, because {why}"));
     }

@@ -136,7 +136,8 @@ impl FromStr for TargetAddress {
         let (host, database) = place.split_once('/').unwrap_or((place, ""));
         if !["", "0"].contains(&database) {
             return Err(
-                "a URL names only the database 0: end it with its port, and name another one with --database",
+                "a URL names only the database 0: end it with its port, and name another one with --database; \
+                 --follow and verify cover all databases",
             );
         }
         let lacks_port = !host.is_empty() && (!host.contains(':') || host.ends_with(']'));

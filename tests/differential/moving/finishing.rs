@@ -246,6 +246,34 @@ fn a_failover_chooses_the_real_replica_and_the_import_follows_it_with_the_users(
 }
 
 #[test]
+fn a_carried_user_gains_neither_a_hidden_command_nor_the_twin_of_a_forbidden_one() {
+    let Some(it) = moving_into(Server::annulus) else { return };
+    let options = ["--rename-command", "FLUSHALL", "hidden", "--repl-diskless-sync-delay", "0"];
+    let it = Move { source: Server::reference_with(it.reference, &options), ..it };
+    run(&mut it.source.client(), "ACL SETUSER app on >secret ~* +@all -get");
+    let _following = it.follow(&[]);
+    Move::expect(&mut it.line("--finish"), 0, &["was created"]);
+    let target = &mut it.target.client();
+    run(target, "AUTH app secret; SET k v");
+    assert!(["FLUSHALL", "GETV k"].iter().all(|line| call(target, line).error().starts_with("NOPERM")));
+}
+
+#[test]
+fn a_snapshot_that_a_flush_ends_is_asked_for_again() {
+    let Some(it) = moving_into(Server::annulus) else { return };
+    let source = &mut it.source.client();
+    run(source, "SET early 1; CONFIG SET repl-diskless-sync no rdb-key-save-delay 600000000");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            wait_until("it saves", || tells(&it.source, "INFO", "rdb_bgsave_in_progress:1"));
+            run(source, "CONFIG SET rdb-key-save-delay 0; FLUSHALL; SET late 1");
+        });
+        drop(it.follow(&[]));
+    });
+    assert_eq!(call(&mut it.target.client(), "EXISTS early late late"), Reply::Integer(2));
+}
+
+#[test]
 fn the_source_stops_without_waiting_for_the_importer() {
     let Some(it) = moving_into(Server::annulus) else { return };
     let (source, _following) = (&mut it.source.client(), it.follow(&[]));
