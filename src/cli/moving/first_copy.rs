@@ -70,7 +70,7 @@ impl FirstCopy<'_> {
                     if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
                         && tries < TRIES_MAX =>
                 {
-                    tries += 1
+                    tries += 1;
                 }
                 Err(error) => {
                     let why =

@@ -77,6 +77,8 @@ impl Read for Wire {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "it has been silent for a minute"));
                 }
+                // A process that was suspended gets this.
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 read => return read,
             }
         }

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use annulus::local::free_addresses;
-use support::harness::{Client, Reply, StopOnDrop, wait_until};
+use rustix::process::Signal;
+use support::harness::{Client, Reply, StopOnDrop, kill, wait_until};
 use support::needs::Need;
 
 use super::{Move, run};
@@ -271,6 +272,19 @@ fn a_snapshot_that_a_flush_ends_is_asked_for_again() {
         drop(it.follow(&[]));
     });
     assert_eq!(call(&mut it.target.client(), "EXISTS early late late"), Reply::Integer(2));
+}
+
+#[test]
+fn an_importer_that_was_suspended_goes_on() {
+    let Some(it) = moving_into(Server::annulus) else { return };
+    let (source, following) = (&mut it.source.client(), it.follow(&[]));
+    for _ in 0..3 {
+        kill(following.0.id(), Signal::STOP);
+        run(source, "INCR n; WAIT 1 50");
+        kill(following.0.id(), Signal::CONT);
+        replicate(source, "INCR n");
+    }
+    assert_eq!(call(&mut it.target.client(), "GET n"), Reply::bulk("6"));
 }
 
 #[test]
