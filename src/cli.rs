@@ -21,6 +21,7 @@ mod moving;
 mod options;
 mod output;
 mod program;
+mod redis_rules;
 mod target;
 mod times;
 mod values;

@@ -9,7 +9,7 @@ mod addresses;
 mod conversion;
 mod lines;
 mod settings;
-pub(super) mod users;
+mod users;
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::conversion::{Conversion, Fate};
 use super::lines::{Line, Source};
+use crate::cli::redis_rules::user_of;
 use crate::command::CommandError;
 use crate::command::error::WrongWord;
 use crate::command::spec::{entry, find};
@@ -15,10 +16,6 @@ use crate::command::users::password::PasswordHash;
 use crate::command::users::{DEFAULT_RULES, DEFAULT_USER, User, is_about_passwords, join_selectors};
 use crate::config::PASSWORD_BYTES_MAX;
 use crate::config::topology::{USERS_BYTES_MAX, USERS_MAX};
-
-/// Commands of Annulus, each with the command of Redis whose ban it would get around.
-const TWINS: [(&str, &str); 5] =
-    [("getv", "get"), ("setv", "set"), ("delv", "del"), ("dumpblocks", "dump"), ("restoreparts", "restore")];
 
 /// A user of the server.
 pub(super) struct Account<'a> {
@@ -166,27 +163,4 @@ fn hashed(rule: &str) -> String {
         Some(("<", password)) => format!("!{}", PasswordHash::sha256(password.as_bytes()).text()),
         _ => rule.to_owned(),
     }
-}
-
-/// The user with these rules, whose selectors allow neither the `hidden` commands nor the twins of forbidden ones.
-pub(in crate::cli) fn user_of(rules: &[String], hidden: &[&str]) -> Result<User, CommandError> {
-    let user = User::new("").changed(rules, &mut Default::default)?;
-    let rules_name_select = user.describe().contains("+select|");
-    let mut rules = vec!["clearselectors".to_owned()];
-    for (place, selector) in user.selectors().iter().enumerate() {
-        let lacks = |name| !selector.allows(name) || hidden.contains(&name);
-        let twins = TWINS.iter().filter(|(own, other)| selector.allows(own) && lacks(*other));
-        // Only this rule keeps clients of the native protocol out of the other databases.
-        let select = (place == 0 && !selector.allows("select") && !rules_name_select).then_some(&"select");
-        let bans =
-            hidden.iter().chain(twins.map(|(own, _)| own)).chain(select).map(|name| format!("-{name}"));
-        if place == 0 {
-            rules.extend(bans);
-        } else {
-            let mut text = String::from("(");
-            selector.describe(&mut text);
-            rules.push(bans.fold(text, |text, ban| text + " " + &ban) + ")");
-        }
-    }
-    user.changed(&rules, &mut Default::default)
 }

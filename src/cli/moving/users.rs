@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use super::server::{Server, Session};
-use crate::cli::from_redis::users::user_of;
 use crate::cli::output::{CliError, note};
+use crate::cli::redis_rules::user_of;
 use crate::client::CommandReply;
 use crate::command::spec::{entry, find};
 use crate::command::users::join_selectors;
