@@ -313,10 +313,9 @@ impl Cell {
 
     #[inline]
     fn base(&self) -> NonNull<u8> {
-        let untagged = |address: NonZeroUsize| {
-            NonZeroUsize::new(address.get() & BELOW_USES & !TAGS).expect("an aligned allocation is not at 1")
-        };
-        self.tagged.map_addr(untagged)
+        // No closure: builds with several units have left a call of it in every read.
+        let untagged = NonZeroUsize::new(self.tagged.addr().get() & BELOW_USES & !TAGS);
+        self.tagged.with_addr(untagged.expect("an aligned allocation is not at 1"))
     }
 
     /// The address of the cell, to prefetch it.

@@ -586,7 +586,8 @@ fn charged(cell: &Cell) -> i64 {
 
 #[inline]
 fn live(cell: Option<&Cell>, now: WallTime) -> Option<LiveCell<'_>> {
-    cell.filter(|cell| is_live(cell, now)).map(LiveCell)
+    let cell = cell?;
+    if is_live(cell, now) { Some(LiveCell(cell)) } else { None }
 }
 
 /// Whether the cell has a value that has not expired.
