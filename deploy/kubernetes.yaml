@@ -74,7 +74,7 @@ spec:
                 matchLabels: {app: annulus}
       containers:
         - name: annulus
-          image: annulus:0.6.5
+          image: annulus:0.6.6-dev
           ports:
             - {name: clients, containerPort: 7400}
             - {name: peers, containerPort: 7500}
