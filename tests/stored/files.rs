@@ -273,6 +273,11 @@ fn the_files_of_release_0_5_1_open() {
 }
 
 #[test]
+fn the_files_of_release_0_6_5_open() {
+    opens("0.6.5", 24, Stores::Collections);
+}
+
+#[test]
 fn every_version_that_this_program_speaks_has_a_sample() {
     let version =
         |sample: fs::DirEntry| metadata(&sample.path(), 1).persistent_state.latest_topology().protocol;
