@@ -311,9 +311,9 @@ impl Cell {
         self.tagged = self.tagged.map_addr(counted);
     }
 
-    #[inline]
+    #[inline(always)]
     fn base(&self) -> NonNull<u8> {
-        // No closure: builds with several units have left a call of it in every read.
+        // The compiler takes a GET for a rare branch of the worker, and would call a closure there.
         let untagged = NonZeroUsize::new(self.tagged.addr().get() & BELOW_USES & !TAGS);
         self.tagged.with_addr(untagged.expect("an aligned allocation is not at 1"))
     }

@@ -315,7 +315,10 @@ impl Store {
             key,
             #[inline(always)]
             |cell| {
-                read(cell.filter(|cell| cell.never_expires() || self.is_live_now(cell, now)).map(LiveCell))
+                read(match cell {
+                    Some(cell) if cell.never_expires() || self.is_live_now(cell, now) => Some(LiveCell(cell)),
+                    _ => None,
+                })
             },
         )
     }
