@@ -1,4 +1,4 @@
-//! Reads the [capture](crate::store::Capture) of one node, with the command CAPTURE.
+//! Reads the [capture](annulus_store::Capture) of one node, with the command CAPTURE.
 //!
 //! Invariant: a capture lasts as long as its connection, so no request is repeated once it has begun. What a follower
 //! gives has every write that was acknowledged before, and only committed ones, as what the primary gives.
@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use super::change::{BackupError, Change, Sink, Torn};
 use super::commands::{Commands, checked};
-use crate::client::{ClientOptions, CommandClient, CommandReply, Error};
-use crate::command::rdb::DOUBLED_BYTES_MAX;
-use crate::message::Refusal;
-use crate::message::address::Address;
-use crate::protocol::record::Record;
-use crate::space::Space;
-use crate::types::WallTime;
+use annulus_client::{ClientOptions, CommandClient, CommandReply, Error};
+use annulus_command::rdb::DOUBLED_BYTES_MAX;
+use annulus_core::message::Refusal;
+use annulus_core::message::address::Address;
+use annulus_core::protocol::record::Record;
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
 
 /// A follower that is further behind leaves the backup to its primary.
 const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -28,10 +28,10 @@ const LONG_RECORD_BYTES: usize = 1 << 30;
 
 /// The connection that has a capture.
 #[derive(Debug)]
-pub(crate) struct CaptureReader {
+pub struct CaptureReader {
     client: CommandClient,
     /// The moment of the present pass.
-    pub(crate) moment: WallTime,
+    pub moment: WallTime,
     /// The beginning of a record whose rest is still to come.
     unread: Vec<u8>,
 }
@@ -57,20 +57,20 @@ impl CaptureReader {
     }
 
     /// Begins a capture on a standalone node, or on the primary of a mirror. With `follows`, changes follow the keys.
-    pub(super) fn begin(commands: Commands, follows: bool) -> Result<Self, BackupError> {
+    pub fn begin(commands: Commands, follows: bool) -> Result<Self, BackupError> {
         let verb: &[u8] = if follows { b"FOLLOW" } else { b"BEGIN" };
         let (client, reply) = commands.call_and_keep(vec![b"CAPTURE", verb]).map_err(refused)?;
         Ok(Self::new(client, &reply)?)
     }
 
     /// Begins one on this node of a ring.
-    pub(super) fn begin_on(mut client: CommandClient) -> Result<Self, BackupError> {
+    pub(crate) fn begin_on(mut client: CommandClient) -> Result<Self, BackupError> {
         let reply = checked(client.call(&[b"CAPTURE", b"BEGIN"])?).map_err(refused)?;
         Ok(Self::new(client, &reply)?)
     }
 
     /// Begins one on a follower of a mirror; `None` if it cannot give one.
-    pub(super) fn begin_on_follower(
+    pub(crate) fn begin_on_follower(
         commands: Commands,
         follower: Address,
         options: &ClientOptions,
@@ -92,13 +92,13 @@ impl CaptureReader {
     }
 
     /// Sends another request of CAPTURE.
-    pub(super) fn ask(&mut self, verb: &[u8]) -> Result<CommandReply, BackupError> {
+    pub fn ask(&mut self, verb: &[u8]) -> Result<CommandReply, BackupError> {
         let reply = self.client.call(&[b"CAPTURE", verb]);
         Ok(checked(reply.map_err(|error| BackupError::Broken(error.to_string()))?)?)
     }
 
     /// The stored keys for those of these names that the process with the capture lacks now.
-    pub(super) fn absent(&mut self, database: Space, names: &[&[u8]]) -> Result<Vec<Vec<u8>>, BackupError> {
+    pub fn absent(&mut self, database: Space, names: &[&[u8]]) -> Result<Vec<Vec<u8>>, BackupError> {
         let (number, mut replies) = (database.number().to_string(), Vec::new());
         let mut commands: Vec<[&[u8]; 2]> = names.iter().map(|name| [&b"EXISTS"[..], name]).collect();
         // A user of database 0 alone needs no +select.
@@ -119,7 +119,7 @@ impl CaptureReader {
     }
 
     /// Reads a pass: the first one, or the changes since the last one.
-    pub(crate) fn pass(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
+    pub fn pass(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
         loop {
             let reply = self.ask(b"NEXT")?;
             self.moment = time_in(reply.item(0))?;

@@ -6,15 +6,15 @@ use std::io;
 use std::ops::ControlFlow;
 
 use super::file::KeyFileError;
-use crate::client::Error;
-use crate::message::peer::Cell;
-use crate::protocol::record::Record;
-use crate::space::Spaces;
-use crate::types::Stamp;
+use annulus_client::Error;
+use annulus_core::message::peer::Cell;
+use annulus_core::protocol::record::Record;
+use annulus_core::space::Spaces;
+use annulus_core::types::Stamp;
 
 /// The state of a stored key, or of whole databases.
 #[derive(Clone, Copy)]
-pub(crate) enum Change<'a> {
+pub enum Change<'a> {
     Value(&'a [u8], Cell<'a>),
     Absent(&'a [u8]),
     /// It is as in the backup that is continued, so its value may not have been read.
@@ -24,7 +24,7 @@ pub(crate) enum Change<'a> {
 
 impl<'a> Change<'a> {
     /// The change in a record of a capture or a spool.
-    pub(super) const fn of(record: Record<'a>) -> Option<Self> {
+    pub const fn of(record: Record<'a>) -> Option<Self> {
         Some(match record {
             Record::Stored { key, cell } => Self::Value(key, cell),
             Record::Dropped { key, number: 0, .. } => Self::Absent(key),
@@ -34,7 +34,7 @@ impl<'a> Change<'a> {
         })
     }
 
-    pub(super) const fn record(self) -> Record<'a> {
+    pub const fn record(self) -> Record<'a> {
         let until = Stamp(0);
         match self {
             Self::Value(key, cell) => Record::Stored { key, cell },

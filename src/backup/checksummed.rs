@@ -2,21 +2,21 @@
 
 use std::io::{self, Read};
 
-use crate::command::rdb::{crc64, reserve_if_long};
+use annulus_command::rdb::{crc64, reserve_if_long};
 
 /// A reader with the checksum of everything that was read.
 #[derive(Debug)]
-pub(super) struct Checksummed<R> {
+pub(crate) struct Checksummed<R> {
     input: R,
-    pub(super) checksum: u64,
+    pub(crate) checksum: u64,
     /// Number of bytes that were read.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     /// The copy, and the length above which it is given up.
-    pub(super) copy: Option<(Vec<u8>, usize)>,
+    pub(crate) copy: Option<(Vec<u8>, usize)>,
 }
 
 impl<R> Checksummed<R> {
-    pub(super) const fn new(input: R) -> Self {
+    pub(crate) const fn new(input: R) -> Self {
         Self { input, checksum: 0, offset: 0, copy: None }
     }
 }

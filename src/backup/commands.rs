@@ -8,36 +8,36 @@ use std::collections::VecDeque;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Error};
-use crate::command::dump::TOO_LARGE;
-use crate::command::error::WRONG_TYPE;
-use crate::config::client::{PAUSE_MAX, PAUSE_MIN};
-use crate::message::Refusal;
-use crate::message::address::Address;
-use crate::space::Space;
+use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Error};
+use annulus_command::dump::TOO_LARGE;
+use annulus_command::error::WRONG_TYPE;
+use annulus_core::config::client::{PAUSE_MAX, PAUSE_MIN};
+use annulus_core::message::Refusal;
+use annulus_core::message::address::Address;
+use annulus_core::space::Space;
 
 /// How often a command without a known outcome is repeated.
-pub(super) const REPETITIONS_MAX: u32 = 5;
+pub(crate) const REPETITIONS_MAX: u32 = 5;
 
 /// Whether a request of the native protocol was refused because its key holds a collection.
-pub(crate) fn is_of_collection(error: &Error) -> bool {
+pub fn is_of_collection(error: &Error) -> bool {
     let text = WRONG_TYPE.trim_start_matches("WRONGTYPE ");
     matches!(error, Error::Refused { message, .. } if message.ends_with(text))
 }
 
 /// The words of a command.
-pub(super) type Words<'w> = Vec<&'w [u8]>;
+pub(crate) type Words<'w> = Vec<&'w [u8]>;
 
 /// What has become of a command.
-pub(super) struct Sent {
-    pub(super) reply: Result<CommandReply, Error>,
+pub struct Sent {
+    pub reply: Result<CommandReply, Error>,
     /// How many times its outcome was unknown.
-    pub(super) doubts: u32,
+    pub doubts: u32,
 }
 
 /// A connection to one of the nodes.
 #[derive(Debug)]
-pub(crate) struct Commands {
+pub struct Commands {
     /// The first one is used.
     addresses: VecDeque<Address>,
     options: ClientOptions,
@@ -47,20 +47,20 @@ pub(crate) struct Commands {
 
 impl Commands {
     /// For the nodes and with the options of this client.
-    pub(crate) fn beside(client: &ClusterClient) -> Self {
+    pub fn beside(client: &ClusterClient) -> Self {
         let (addresses, options) = client.addresses_and_options();
         Self { addresses: addresses.into(), options, connection: None }
     }
 
     /// Another connection, which waits so much longer for replies.
-    pub(super) fn patient(&self, longer: Duration) -> Self {
+    pub(crate) fn patient(&self, longer: Duration) -> Self {
         let read_timeout = self.options.read_timeout.map(|timeout| timeout + longer);
         let options = ClientOptions { read_timeout, ..self.options.clone() };
         Self { addresses: self.addresses.clone(), options, connection: None }
     }
 
     /// Sends one command, and returns the connection on which it has succeeded too.
-    pub(super) fn call_and_keep(
+    pub(crate) fn call_and_keep(
         mut self,
         command: Words<'_>,
     ) -> Result<(CommandClient, CommandReply), Error> {
@@ -69,12 +69,12 @@ impl Commands {
     }
 
     /// Sends one command.
-    pub(super) fn call(&mut self, database: Space, command: Words<'_>) -> Sent {
+    pub fn call(&mut self, database: Space, command: Words<'_>) -> Sent {
         self.call_all(database, &[command]).pop().expect("each command has an outcome")
     }
 
     /// Sends commands together. Either they or their replies must be short, because nothing is read meanwhile.
-    pub(super) fn call_all(&mut self, database: Space, commands: &[Words<'_>]) -> Vec<Sent> {
+    pub fn call_all(&mut self, database: Space, commands: &[Words<'_>]) -> Vec<Sent> {
         let mut all: Vec<_> =
             commands.iter().map(|_| Sent { reply: Err(Error::NotConnected), doubts: 0 }).collect();
         let mut left: Vec<usize> = (0..commands.len()).collect();
@@ -149,7 +149,7 @@ fn unsent(error: &Error) -> Error {
 }
 
 /// Turns an error reply into the error that the native protocol would have.
-pub(super) fn checked(reply: CommandReply) -> Result<CommandReply, Error> {
+pub(crate) fn checked(reply: CommandReply) -> Result<CommandReply, Error> {
     let CommandReply::Error(message) = reply else { return Ok(reply) };
     let reason = match message.split(' ').next().unwrap_or_default() {
         "TIMEOUT" => return Err(Error::Unknown { message }),

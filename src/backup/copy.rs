@@ -8,10 +8,10 @@ use super::change::{BackupError, Change, KeysDone};
 use super::description::BackupDescription;
 use super::layers::Unmet;
 use super::source::{AllKeys, Counter};
-use crate::client::ClusterClient;
-use crate::config::durability::PAGE_BYTES;
-use crate::durability::{CellFileWriter, DiskFile};
-use crate::store::{Generation, Records};
+use annulus_client::ClusterClient;
+use annulus_core::config::durability::PAGE_BYTES;
+use annulus_store::durability::{CellFileWriter, DiskFile};
+use annulus_store::{Generation, Records};
 
 /// The size of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -25,7 +25,7 @@ pub struct Copied {
 }
 
 /// Writes all keys to an empty file. After an error the file is incomplete, and cannot be restored.
-pub(crate) fn back_up<F: DiskFile>(
+pub fn back_up<F: DiskFile>(
     (keys, client): (AllKeys, &mut ClusterClient),
     file: F,
     description: &BackupDescription,
@@ -40,7 +40,7 @@ pub(crate) fn back_up<F: DiskFile>(
 }
 
 /// Writes all keys but those that `earlier` has as they are. Returns how many exist, and how many were written.
-pub(super) fn copy_keys<F: DiskFile>(
+pub(crate) fn copy_keys<F: DiskFile>(
     (keys, client): (AllKeys, &mut ClusterClient),
     earlier: &Unmet,
     file: &mut CellFileWriter<F>,

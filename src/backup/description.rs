@@ -10,9 +10,9 @@ use std::io;
 use serde::{Deserialize, Serialize};
 
 use super::libraries::SavedLibrary;
-use crate::durability::{CellFileError, CellFileReader, CellFileWriter, DiskFile};
-use crate::message::topology::UserRules;
-use crate::store::Generation;
+use annulus_core::message::topology::UserRules;
+use annulus_store::Generation;
+use annulus_store::durability::{CellFileError, CellFileReader, CellFileWriter, DiskFile};
 
 /// The rules of each user as ACL LIST shows them, with the hashes of its passwords.
 pub type SavedUsers = BTreeMap<String, UserRules>;
@@ -48,17 +48,13 @@ pub struct BackupDescription {
 
 impl BackupDescription {
     /// Begins a backup in an empty file.
-    pub(super) fn begin<F: DiskFile>(
-        &self,
-        file: F,
-        generation: Generation,
-    ) -> io::Result<CellFileWriter<F>> {
+    pub fn begin<F: DiskFile>(&self, file: F, generation: Generation) -> io::Result<CellFileWriter<F>> {
         let generation = if self.libraries.is_empty() { generation } else { Generation::ExpiringFields };
         CellFileWriter::begin_backup(file, fastrand::u64(..), &serde_json::to_vec(self)?, generation)
     }
 
     /// Reads it from a file that was just opened; `None` if its format has no description.
-    pub(super) fn read<F: DiskFile>(file: &mut CellFileReader<F>) -> Result<Option<Self>, CellFileError> {
+    pub fn read<F: DiskFile>(file: &mut CellFileReader<F>) -> Result<Option<Self>, CellFileError> {
         if !file.is_described() {
             return Ok(None);
         }

@@ -29,7 +29,7 @@ pub struct FileDraft {
 }
 
 /// Creates a file that only its owner can read. It never overwrites a file or follows a link.
-pub(super) fn create_new(path: &Path) -> io::Result<File> {
+pub(crate) fn create_new(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
@@ -61,7 +61,7 @@ impl FileDraft {
     }
 
     /// Creates an empty directory in another one, and returns its temporary path too.
-    pub(super) fn create_directory(parent: &Path) -> io::Result<(Self, PathBuf)> {
+    pub(crate) fn create_directory(parent: &Path) -> io::Result<(Self, PathBuf)> {
         let temporary = temporary_name(parent);
         DirBuilder::new().mode(0o700).create(&temporary)?;
         Ok((Self::named(File::open(&temporary)?, temporary.clone()), temporary))

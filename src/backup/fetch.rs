@@ -1,4 +1,4 @@
-//! Reads collections from a running cluster, in [blocks](crate::command::dump::blocks).
+//! Reads collections from a running cluster, in [blocks](annulus_command::dump::blocks).
 //!
 //! Invariant: a collection is returned exactly as it was at one moment, with its type and expiry time of that moment.
 //! Long ones are read one at a time.
@@ -8,13 +8,13 @@ use std::mem;
 use super::commands::{Commands, Words};
 use super::known::KnownBlocks;
 use super::saved_key::{LONG_BYTES, SavedKey};
-use crate::client::{CommandReply, Error};
-use crate::command::dump::blocks::{BLOCK_BYTES, BLOCKS_MAX, Digest, digest};
-use crate::command::rdb::DOUBLED_BYTES_MAX;
-use crate::config::client::SENT_AT_ONCE_BYTES_MAX;
-use crate::message::Refusal;
-use crate::space::Space;
-use crate::types::{ValueType, WallTime};
+use annulus_client::{CommandReply, Error};
+use annulus_command::dump::blocks::{BLOCK_BYTES, BLOCKS_MAX, Digest, digest};
+use annulus_command::rdb::DOUBLED_BYTES_MAX;
+use annulus_core::config::client::SENT_AT_ONCE_BYTES_MAX;
+use annulus_core::message::Refusal;
+use annulus_core::space::Space;
+use annulus_core::types::{ValueType, WallTime};
 
 /// How often all blocks of a value are compared before it counts as changing too fast.
 const PASSES_MAX: u32 = 100;
@@ -36,10 +36,10 @@ struct Blocks {
 }
 
 /// What a reply says apart from its blocks.
-pub(crate) struct Head {
-    pub(crate) value_type: ValueType,
+pub struct Head {
+    pub value_type: ValueType,
     expires_at: Option<WallTime>,
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     /// The block at which the reply has stopped, unless it has reached the end.
     next: Option<usize>,
 }
@@ -103,12 +103,12 @@ impl Blocks {
 
 impl Commands {
     /// The type and the length of a key's value, if it exists.
-    pub(crate) fn describe(&mut self, key: &[u8]) -> Result<Option<Head>, Error> {
+    pub fn describe(&mut self, key: &[u8]) -> Result<Option<Head>, Error> {
         Blocks::default().add(self.call(Space::of(key).0, request(key, "0", "0", &[])).reply?)
     }
 
     /// Reads keys of one database, and passes each to `each`, with what it holds if it exists.
-    pub(super) fn fetch_all<E: From<Error>>(
+    pub(crate) fn fetch_all<E: From<Error>>(
         &mut self,
         keys: &[&[u8]],
         mut known: Option<&mut KnownBlocks>,

@@ -11,8 +11,8 @@ use super::layers::Layers;
 use super::libraries::SavedLibrary;
 use super::rdb::{RdbError, RdbReader};
 use super::saved_key::SavedKey;
-use crate::durability::{CellFileError, CellFileReader, DiskFile, NO_SEGMENT};
-use crate::space::Space;
+use annulus_core::space::Space;
+use annulus_store::durability::{CellFileError, CellFileReader, DiskFile, NO_SEGMENT};
 
 /// An entry of a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,7 +45,7 @@ pub enum FileEntry {
 
 impl FileEntry {
     /// The same without names; `None` if it is no key.
-    pub(super) fn found(self) -> Option<Found> {
+    pub(crate) fn found(self) -> Option<Found> {
         match self {
             Self::Key(saved) => Some(Found::Key(saved)),
             Self::LeftOut { why, .. } => Some(Found::LeftOut(why)),
@@ -90,7 +90,7 @@ pub enum LeftOut {
 
 impl SavedKey {
     /// Turns a key of the database `from` of a file, which has only its name, into an entry of `database`.
-    pub(crate) fn moved(self, from: u64, database: Space) -> FileEntry {
+    pub fn moved(self, from: u64, database: Space) -> FileEntry {
         if database != Space::DEFAULT {
             FileEntry::Key(Self { key: database.key(&self.key), ..self })
         } else if Space::of(&self.key).0 == database {
@@ -205,11 +205,7 @@ impl<F: DiskFile + Read> KeyFile<F> {
         Ok(Self::backup(Layers::new(vec![file]), Vec::new(), description))
     }
 
-    pub(super) fn backup(
-        layers: Layers<F>,
-        names: Vec<String>,
-        description: Option<BackupDescription>,
-    ) -> Self {
+    pub fn backup(layers: Layers<F>, names: Vec<String>, description: Option<BackupDescription>) -> Self {
         Self::Backup { layers, names, description: description.map(Box::new), keys: Vec::new().into_iter() }
     }
 

@@ -20,12 +20,12 @@ use super::draft::{FileDraft, create_new, directory_of};
 use super::file::{Found, KeyFile, KeyFileError};
 use super::layers::{Layers, Unmet};
 use super::source::AllKeys;
-use crate::client::ClusterClient;
-use crate::config::durability::PAGE_BYTES;
-use crate::durability::{CellFileError, CellFileReader, CellFileWriter, Manifest, NO_SEGMENT, Part};
-use crate::protocol::record::Record;
-use crate::store::{Generation, Records};
-use crate::types::Stamp;
+use annulus_client::ClusterClient;
+use annulus_core::config::durability::PAGE_BYTES;
+use annulus_core::protocol::record::Record;
+use annulus_core::types::Stamp;
+use annulus_store::durability::{CellFileError, CellFileReader, CellFileWriter, Manifest, NO_SEGMENT, Part};
+use annulus_store::{Generation, Records};
 
 /// The name of the manifest.
 const LIST: &str = "list";
@@ -80,7 +80,7 @@ pub fn open_incremental(directory: &Path) -> Result<KeyFile<File>, KeyFileError>
 pub struct Earlier {
     directory: PathBuf,
     parts: Vec<Part>,
-    pub(crate) keys: Unmet,
+    pub keys: Unmet,
 }
 
 impl Earlier {
@@ -138,7 +138,7 @@ impl Earlier {
 }
 
 /// Copies all keys to a new directory at `path`, sharing what `earlier` has of them. After an error nothing is left.
-pub(crate) fn back_up_changes(
+pub fn back_up_changes(
     keys: (AllKeys, &mut ClusterClient),
     earlier: Earlier,
     path: &Path,

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::draft::FileDraft;
-use crate::command::dump::blocks::{BLOCK_BYTES, Digest};
+use annulus_command::dump::blocks::{BLOCK_BYTES, Digest};
 
 /// Maximum number of such values.
 const KNOWN_MAX: usize = 64;
@@ -20,29 +20,29 @@ struct Known {
     digests: Vec<Digest>,
 }
 
-pub(super) struct KnownBlocks {
+pub(crate) struct KnownBlocks {
     directory: PathBuf,
     values: HashMap<Vec<u8>, Known>,
 }
 
 impl KnownBlocks {
-    pub(super) fn new(directory: &Path) -> Self {
+    pub(crate) fn new(directory: &Path) -> Self {
         Self { directory: directory.into(), values: HashMap::new() }
     }
 
     /// The last value of a key, and the digests of its blocks.
-    pub(super) fn get(&self, key: &[u8]) -> Option<(Vec<u8>, Vec<Digest>)> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<(Vec<u8>, Vec<Digest>)> {
         let known = self.values.get(key)?;
         let mut value = vec![0; known.bytes];
         known.file.read_exact_at(&mut value, 0).ok().map(|()| (value, known.digests.clone()))
     }
 
-    pub(super) fn forget(&mut self, key: &[u8]) {
+    pub(crate) fn forget(&mut self, key: &[u8]) {
         self.values.remove(key);
     }
 
     /// Keeps a value, if there is room.
-    pub(super) fn keep(&mut self, key: &[u8], value: &[u8], digests: Vec<Digest>) {
+    pub(crate) fn keep(&mut self, key: &[u8], value: &[u8], digests: Vec<Digest>) {
         let (file, before) = match self.values.remove(key) {
             Some(known) => (Ok(known.file), known.digests),
             None if self.values.len() >= KNOWN_MAX => return,

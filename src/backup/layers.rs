@@ -10,15 +10,15 @@ use ring::digest::{SHA256, digest};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::saved_key::{LONG_BYTES, SavedKey};
-use crate::durability::{CellFileError, CellFileReader, DiskFile};
-use crate::message::peer::{Cell, Content};
-use crate::protocol::record::Record;
-use crate::types::Version;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::protocol::record::Record;
+use annulus_core::types::Version;
+use annulus_store::durability::{CellFileError, CellFileReader, DiskFile};
 
 /// What stands for a key in memory.
 type KeyId = [u8; 16];
 
-pub(super) fn id_of(key: &[u8]) -> KeyId {
+pub(crate) fn id_of(key: &[u8]) -> KeyId {
     *digest(&SHA256, key).as_ref().first_chunk().expect("it is longer")
 }
 
@@ -33,17 +33,17 @@ pub struct Layers<F> {
 
 impl<F: DiskFile> Layers<F> {
     /// Begins to read these files, the oldest first.
-    pub(super) fn new(files: Vec<CellFileReader<F>>) -> Self {
+    pub fn new(files: Vec<CellFileReader<F>>) -> Self {
         Self { files, decided: HashSet::new() }
     }
 
     /// Number of files that were not read to their end.
-    pub(super) const fn files_left(&self) -> usize {
+    pub(crate) const fn files_left(&self) -> usize {
         self.files.len()
     }
 
     /// The keys of the next page that exist; `None` after the last one.
-    pub(super) fn page(&mut self) -> Result<Option<Vec<SavedKey>>, CellFileError> {
+    pub(crate) fn page(&mut self) -> Result<Option<Vec<SavedKey>>, CellFileError> {
         let is_oldest = self.files.len() == 1;
         let Some(file) = self.files.last_mut() else { return Ok(None) };
         let offset = file.offset();
@@ -76,7 +76,7 @@ impl<F: DiskFile> Layers<F> {
 
 /// The keys of an earlier backup that the next one has not met yet, each with a digest of its state.
 #[derive(Default, Debug)]
-pub(crate) struct Unmet(RefCell<HashMap<KeyId, u64>>);
+pub struct Unmet(RefCell<HashMap<KeyId, u64>>);
 
 /// The digest of a key's state. A version changes with the value, so beside one the beginning of the value is enough.
 /// The collections of a ring are read without their versions.
@@ -92,21 +92,21 @@ fn state(Cell { version, content }: Cell<'_>) -> u64 {
 
 impl Unmet {
     /// Adds a key of the earlier backup.
-    pub(super) fn add(&mut self, saved: &SavedKey) {
+    pub fn add(&mut self, saved: &SavedKey) {
         self.0.get_mut().insert(id_of(&saved.key), state(saved.cell()));
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }
 
     /// Whether a key is unmet, and as it was.
-    pub(super) fn is_unchanged(&self, key: &[u8], cell: Cell<'_>) -> bool {
+    pub(crate) fn is_unchanged(&self, key: &[u8], cell: Cell<'_>) -> bool {
         !self.is_empty() && self.0.borrow().get(&id_of(key)) == Some(&state(cell))
     }
 
     /// Meets a key; returns whether it was unmet.
-    pub(super) fn meet(&self, key: &[u8]) -> bool {
+    pub(crate) fn meet(&self, key: &[u8]) -> bool {
         !self.is_empty() && self.0.borrow_mut().remove(&id_of(key)).is_some()
     }
 }

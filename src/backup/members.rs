@@ -7,15 +7,15 @@ use std::net::ToSocketAddrs;
 use std::thread;
 use std::time::Duration;
 
-use crate::client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
-use crate::message::address::Address;
-use crate::message::description::{Cluster, ClusterNode};
+use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
+use annulus_core::message::address::Address;
+use annulus_core::message::description::{Cluster, ClusterNode};
 
 /// An address that does not answer in this time counts as out of reach.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The ways to the nodes of a ring.
-pub(crate) struct Members {
+pub struct Members {
     cluster: String,
     relay: Option<Address>,
     options: ClientOptions,
@@ -23,13 +23,13 @@ pub(crate) struct Members {
 
 impl Members {
     /// For a client that has just been answered.
-    pub(crate) fn of(ring: &Cluster, client: &ClusterClient) -> Self {
+    pub fn of(ring: &Cluster, client: &ClusterClient) -> Self {
         let (addresses, options) = client.addresses_and_options();
         Self { cluster: ring.id.clone(), relay: addresses.first().copied(), options }
     }
 
     /// A connection on which this node answers CAPTURE and INFO.
-    pub(crate) fn connect(&self, node: &ClusterNode) -> Option<CommandClient> {
+    pub fn connect(&self, node: &ClusterNode) -> Option<CommandClient> {
         let ask = |address, options: &ClientOptions| {
             let mut client = CommandClient::connect_with(&[address], options).ok()?;
             let reply =
@@ -55,10 +55,7 @@ impl Members {
 }
 
 /// Does something for all items at the same time, because each takes a round trip.
-pub(crate) fn at_once<T: Send, R: Send>(
-    items: impl Iterator<Item = T>,
-    act: impl Fn(T) -> R + Sync,
-) -> Vec<R> {
+pub fn at_once<T: Send, R: Send>(items: impl Iterator<Item = T>, act: impl Fn(T) -> R + Sync) -> Vec<R> {
     thread::scope(|scope| {
         let threads: Vec<_> = items.map(|item| scope.spawn(|| act(item))).collect();
         threads.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()

@@ -13,14 +13,14 @@ use std::collections::hash_map::Entry;
 
 use super::libraries::SavedLibrary;
 use super::saved_key::SavedKey;
-use crate::cluster::ring::Ring;
-use crate::command::functions::is_source_key;
-use crate::message::peer::{Cell, Content, Rank};
-use crate::message::topology::{Flush, NodeState, Topology};
-use crate::space::{Space, Spaces};
-use crate::transaction::step::settle::Records;
-use crate::types::ValueType;
-use crate::types::{KeyHash, NodeNumber, WallTime};
+use annulus_command::functions::is_source_key;
+use annulus_core::message::peer::{Cell, Content, Rank};
+use annulus_core::message::topology::{Flush, NodeState, Topology};
+use annulus_core::ring::Ring;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::ValueType;
+use annulus_core::types::{KeyHash, NodeNumber, WallTime};
+use annulus_program::transaction::step::settle::Records;
 
 /// What a node of a cluster knew about that cluster.
 #[derive(Clone, Debug)]
@@ -342,10 +342,10 @@ fn settle_locks(cells: &mut HashMap<Vec<u8>, NewestCell>, are_standalone: bool) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cells::lock::{AttemptId, Lock};
-    use crate::patch::{Draft, Edits};
-    use crate::transaction::step::{Blob, Value};
-    use crate::types::{Epoch, Version};
+    use annulus_core::cells::lock::{AttemptId, Lock};
+    use annulus_core::patch::{Draft, Edits};
+    use annulus_core::types::{Epoch, Version};
+    use annulus_program::transaction::step::{Blob, Value};
 
     #[test]
     fn a_locked_collection_gets_the_patch_or_the_value_of_its_record_or_stays_as_it_was() {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a file that ends early, or whose checksum is wrong, is an error. Memory is taken only for what the file
 //! really has. A value is passed over to find its end, and a copy of its bytes is then
-//! [decoded](crate::command::rdb). Values of types that Annulus lacks are only named.
+//! [decoded](annulus_command::rdb). Values of types that Annulus lacks are only named.
 //!
 //! Source: the files of Redis 3 to 8.8 and Valkey 7 to 9.1, and `rdb.h` of Redis 8. The metadata of keys and the
 //! templates of hashes follow descriptions of Redis 8.6 and 8.10.
@@ -13,12 +13,12 @@ use super::checksummed::Checksummed;
 use super::file::{FileEntry, Found, LeftOut, PassedOver};
 use super::libraries::SavedLibrary;
 use super::saved_key::SavedKey;
-use crate::command::rdb::{
+use annulus_command::rdb::{
     DOUBLED_BYTES_MAX, Decoder, Length, ValueError, decompress, reserve_if_long, signed,
 };
-use crate::config::VALUE_BYTES_MAX_BOUND;
-use crate::space::Space;
-use crate::types::{ValueType, WallTime};
+use annulus_core::config::VALUE_BYTES_MAX_BOUND;
+use annulus_core::space::Space;
+use annulus_core::types::{ValueType, WallTime};
 
 /// Why an RDB file cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -77,9 +77,9 @@ pub struct RdbReader<R> {
     lost: Option<PassedOver>,
     next: Option<FileEntry>,
     /// The database that the stream after a snapshot for replicas has selected. It stands before the first key.
-    pub(crate) stream_database: u64,
+    pub stream_database: u64,
     /// If this is set, it gets the loaded scripts, which Redis 6 sends to its replicas.
-    pub(crate) scripts: Option<Vec<SavedLibrary>>,
+    pub scripts: Option<Vec<SavedLibrary>>,
 }
 
 impl<R: Read> RdbReader<R> {
@@ -116,7 +116,7 @@ impl<R: Read> RdbReader<R> {
     }
 
     /// Has the fields that expire before a time returned with expiry times that are so much later.
-    pub(crate) const fn delay_fields(&mut self, before: WallTime, by_ms: u64) {
+    pub const fn delay_fields(&mut self, before: WallTime, by_ms: u64) {
         self.decoder.delays_fields = (before, by_ms);
     }
 

@@ -11,18 +11,18 @@ use super::commands::{Commands, is_of_collection};
 use super::known::KnownBlocks;
 use super::layers::Unmet;
 use super::saved_key::LONG_BYTES;
-use crate::client::{ClusterClient, Error, Operations, is_absent};
-use crate::config::client::PAGE_KEYS;
-use crate::message::peer::{Cell, Content};
-use crate::message::{Reply, Request};
-use crate::space::{Space, Spaces};
+use annulus_client::{ClusterClient, Error, Operations, is_absent};
+use annulus_core::config::client::PAGE_KEYS;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::message::{Reply, Request};
+use annulus_core::space::{Space, Spaces};
 
 /// The beginnings of so many strings take at most 16 MiB.
 const STRINGS_AT_ONCE: usize = (16 << 20) / LONG_BYTES;
 
 /// Reads the keys of a cluster.
-pub(crate) struct KeyReader<'r> {
-    pub(super) client: &'r mut ClusterClient,
+pub struct KeyReader<'r> {
+    pub client: &'r mut ClusterClient,
     commands: Commands,
     /// The keys of the backup that is continued.
     earlier: &'r Unmet,
@@ -30,7 +30,7 @@ pub(crate) struct KeyReader<'r> {
 }
 
 impl<'r> KeyReader<'r> {
-    pub(super) fn new(client: &'r mut ClusterClient, earlier: &'r Unmet) -> Self {
+    pub fn new(client: &'r mut ClusterClient, earlier: &'r Unmet) -> Self {
         Self {
             commands: Commands::beside(client),
             client,
@@ -40,12 +40,12 @@ impl<'r> KeyReader<'r> {
     }
 
     /// The same reader with its temporary files in this directory.
-    pub(super) fn with_scratch(self, directory: &Path) -> Self {
+    pub(crate) fn with_scratch(self, directory: &Path) -> Self {
         Self { known: KnownBlocks::new(directory), ..self }
     }
 
     /// Reads the keys of these databases. `between_pages` runs after each page.
-    pub(super) fn scan(
+    pub fn scan(
         &mut self,
         databases: Spaces,
         sink: Sink<'_>,
@@ -68,7 +68,7 @@ impl<'r> KeyReader<'r> {
     }
 
     /// Reads stored keys that have changed. It keeps the blocks of long collections, which may change again.
-    pub(super) fn read(&mut self, mut keys: Vec<Vec<u8>>, sink: Sink<'_>) -> Result<(), BackupError> {
+    pub fn read(&mut self, mut keys: Vec<Vec<u8>>, sink: Sink<'_>) -> Result<(), BackupError> {
         keys.sort_unstable_by_key(|key| Space::of(key).0);
         let databases = keys.chunk_by(|one, other| Space::of(one).0 == Space::of(other).0);
         databases

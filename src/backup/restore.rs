@@ -7,12 +7,12 @@ use std::ops::ControlFlow;
 
 use super::commands::{Commands, REPETITIONS_MAX, is_of_collection};
 use super::saved_key::SavedKey;
-use crate::client::{ClusterClient, Error, Operations, is_absent};
-use crate::command::hash::times::Outlook;
-use crate::message::{Condition, ExpiryChange, Refusal, Request};
-use crate::protocol::Field;
-use crate::space::Space;
-use crate::types::WallTime;
+use annulus_client::{ClusterClient, Error, Operations, is_absent};
+use annulus_core::message::{Condition, ExpiryChange, Refusal, Request};
+use annulus_core::protocol::Field;
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
+use annulus_value::hash::times::Outlook;
 
 /// Number of keys that are sent together.
 pub const KEYS_AT_ONCE: usize = 1024;

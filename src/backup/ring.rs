@@ -14,11 +14,11 @@ use super::change::{BackupError, Change, Sink, Torn};
 use super::commands::Commands;
 use super::members::{Members, at_once};
 use super::reader::KeyReader;
-use crate::client::{ClusterClient, Error, Operations};
-use crate::config::capture::{HOLD, HOLD_INTERVAL};
-use crate::message::description::{Cluster, ClusterNode};
-use crate::space::Spaces;
-use crate::types::WallTime;
+use annulus_client::{ClusterClient, Error, Operations};
+use annulus_core::config::capture::{HOLD, HOLD_INTERVAL};
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::space::Spaces;
+use annulus_core::types::WallTime;
 
 /// How often the nodes are asked during a scan, which keeps their lists of changes short.
 const ASKING_INTERVAL: Duration = Duration::from_millis(250);
@@ -110,14 +110,14 @@ impl Reports {
 }
 
 /// A copy of a ring.
-pub(crate) struct RingCopy<'r> {
+pub struct RingCopy<'r> {
     reader: KeyReader<'r>,
     reports: Reports,
 }
 
 impl<'r> RingCopy<'r> {
     /// Has the nodes report their changes from now on.
-    pub(super) fn begin(reader: KeyReader<'r>, cluster: Cluster) -> Result<Self, BackupError> {
+    pub fn begin(reader: KeyReader<'r>, cluster: Cluster) -> Result<Self, BackupError> {
         let now = Instant::now();
         let (captures, changed, flushed) = Default::default();
         let mut reports = Reports { captures, cluster, looked_at: now, asked_at: now, changed, flushed };
@@ -133,12 +133,12 @@ impl<'r> RingCopy<'r> {
     }
 
     /// A time at which the last report was complete.
-    pub(crate) fn moment(&self) -> WallTime {
+    pub fn moment(&self) -> WallTime {
         self.reports.captures.values().map(|capture| capture.moment).min().unwrap_or_default()
     }
 
     /// Reads all keys of these databases.
-    pub(crate) fn scan(&mut self, databases: Spaces, sink: Sink<'_>) -> Result<(), BackupError> {
+    pub fn scan(&mut self, databases: Spaces, sink: Sink<'_>) -> Result<(), BackupError> {
         let reports = &mut self.reports;
         let gather =
             &mut || if reports.asked_at.elapsed() < ASKING_INTERVAL { Ok(()) } else { reports.gather() };
@@ -159,7 +159,7 @@ impl<'r> RingCopy<'r> {
     }
 
     /// The same, after nodes that have joined or returned were asked to report too.
-    pub(crate) fn pass(&mut self, sink: Sink<'_>) -> Result<bool, BackupError> {
+    pub fn pass(&mut self, sink: Sink<'_>) -> Result<bool, BackupError> {
         if self.reports.looked_at.elapsed() >= LOOKING_INTERVAL {
             self.reports.cluster = self.reader.client.cluster()?.ok_or(Error::UnexpectedAnswer)?;
             // A new capture has missed earlier changes, so it counts only after the others have reported them.
@@ -171,7 +171,7 @@ impl<'r> RingCopy<'r> {
     }
 
     /// Reads changes until the keys that were read are the state of [one moment](Self::moment).
-    pub(super) fn settle(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
+    pub fn settle(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
         let (mut tries, mut last_took, mut holds_from) = (0, Duration::MAX, Instant::now());
         while tries < TRIES_MAX {
             let begun = Instant::now();

@@ -4,13 +4,13 @@
 
 use std::borrow::Cow;
 
-use crate::command::keyspace::held::{is_position, with_true_times};
-use crate::message::peer::{Cell, Content};
-use crate::transaction::step::settle::Records;
-use crate::types::{ValueType, Version, WallTime};
+use annulus_command::keyspace::held::{is_position, with_true_times};
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::types::{ValueType, Version, WallTime};
+use annulus_program::transaction::step::settle::Records;
 
 /// Values of this length and longer are requested one at a time.
-pub(super) const LONG_BYTES: usize = 64 << 10;
+pub(crate) const LONG_BYTES: usize = 64 << 10;
 
 /// A key in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,7 +30,7 @@ pub struct SavedKey {
 impl SavedKey {
     /// The key with this cell of a backup, if it exists. A standalone node of release 0.5.0 has given locks to backups
     /// if it was started on the files of a member.
-    pub(super) fn of(key: &[u8], cell: Cell<'_>) -> Option<Self> {
+    pub fn of(key: &[u8], cell: Cell<'_>) -> Option<Self> {
         let Content::Value { value, value_type, expires_at } = cell.content else { return None };
         let is_locked = expires_at.is_some_and(WallTime::marks_lock);
         let (value, expires_at, value_type) = match is_locked.then(|| Records::default().settle(key, cell)) {
@@ -41,7 +41,7 @@ impl SavedKey {
     }
 
     /// The key as it is outside an unfinished import: with its true times, or expired if it is a position of that.
-    pub(crate) fn unheld(self) -> Self {
+    pub fn unheld(self) -> Self {
         let expires_at = match is_position(&self.key, &self.value) {
             true => Some(WallTime(1)),
             false => self.expires_at.map(WallTime::unheld),
@@ -54,7 +54,7 @@ impl SavedKey {
     }
 
     /// Its cell in a backup. An unknown version is the default one there.
-    pub(super) fn cell(&self) -> Cell<'_> {
+    pub fn cell(&self) -> Cell<'_> {
         let Self { value, value_type, expires_at, version, .. } = self;
         let content = Content::Value { value, value_type: *value_type, expires_at: *expires_at };
         Cell { version: version.unwrap_or_default(), content }

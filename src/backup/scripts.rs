@@ -10,10 +10,10 @@ use std::time::Duration;
 use super::commands::Commands;
 use super::libraries::SavedLibrary;
 use super::members::{Members, at_once};
-use crate::client::{ClusterClient, CommandReply, Error};
-use crate::message::Refusal;
-use crate::message::description::Cluster;
-use crate::space::Space;
+use annulus_client::{ClusterClient, CommandReply, Error};
+use annulus_core::message::Refusal;
+use annulus_core::message::description::Cluster;
+use annulus_core::space::Space;
 
 /// A node that is still storing a script is asked so often, with this pause.
 const TRIES_MAX: usize = 10;
@@ -39,7 +39,7 @@ fn stored_scripts(mut call: impl FnMut(&[&[u8]]) -> Result<CommandReply, Error>)
 }
 
 /// The scripts of all nodes that tell them; `None` if the user may not read them. A node of a ring has only some.
-pub(crate) fn read_scripts(client: &ClusterClient, cluster: Option<&Cluster>) -> Option<Vec<SavedLibrary>> {
+pub fn read_scripts(client: &ClusterClient, cluster: Option<&Cluster>) -> Option<Vec<SavedLibrary>> {
     let mut commands = Commands::beside(client);
     let mut all = vec![stored_scripts(|words| commands.call(Space::DEFAULT, words.into()).reply)?];
     if let Some(ring) = cluster.filter(|cluster| cluster.mirror.is_none()) {
@@ -52,7 +52,7 @@ pub(crate) fn read_scripts(client: &ClusterClient, cluster: Option<&Cluster>) ->
 }
 
 /// Loads scripts into a cluster, until one is refused.
-pub(crate) fn restore_scripts(client: &ClusterClient, scripts: &[SavedLibrary]) -> Result<(), Error> {
+pub fn restore_scripts(client: &ClusterClient, scripts: &[SavedLibrary]) -> Result<(), Error> {
     let mut commands = Commands::beside(client);
     let load =
         |script: &SavedLibrary| commands.call(Space::DEFAULT, vec![b"SCRIPT", b"LOAD", &script.0]).reply;

@@ -13,14 +13,14 @@ use super::reader::KeyReader;
 use super::ring::RingCopy;
 use super::saved_key::SavedKey;
 use super::spool::Spool;
-use crate::client::{Client, ClusterClient, Operations};
-use crate::message::address::Address;
-use crate::message::description::Cluster;
-use crate::space::{Space, Spaces};
-use crate::types::WallTime;
+use annulus_client::{Client, ClusterClient, Operations};
+use annulus_core::message::address::Address;
+use annulus_core::message::description::Cluster;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::WallTime;
 
 /// The keys of a backup, which can be read once.
-pub(crate) enum AllKeys {
+pub enum AllKeys {
     Captured(Box<CaptureReader>),
     Spooled(Spool, WallTime),
     /// They are read one after another, while they change.
@@ -29,13 +29,13 @@ pub(crate) enum AllKeys {
 }
 
 /// Counts the changes that pass through it, and lets the operator interrupt.
-pub(super) struct Counter<'c> {
-    pub(super) done: KeysDone<'c>,
-    pub(super) count: u64,
+pub(crate) struct Counter<'c> {
+    pub(crate) done: KeysDone<'c>,
+    pub(crate) count: u64,
 }
 
 impl Counter<'_> {
-    pub(super) fn add_one(&mut self) -> Result<(), BackupError> {
+    pub(crate) fn add_one(&mut self) -> Result<(), BackupError> {
         self.count += 1;
         let is_interrupted = self.count % 64 == 1 && (self.done)(self.count).is_break();
         if is_interrupted { Err(BackupError::Interrupted) } else { Ok(()) }
@@ -57,7 +57,7 @@ fn on_follower(client: &ClusterClient, named: Address) -> Option<CaptureReader> 
 impl AllKeys {
     /// Fixes the moment. The node that the operator has `named` gives the keys, if it can. Those of a ring are read
     /// now, into a temporary file in `scratch`, without the values that the `earlier` backup has.
-    pub(crate) fn of_one_moment(
+    pub fn of_one_moment(
         client: &mut ClusterClient,
         named: Option<Address>,
         (scratch, earlier): (&Path, &Unmet),
@@ -91,7 +91,7 @@ impl AllKeys {
     }
 
     /// The moment, or why there is none.
-    pub(crate) fn moment(&self) -> Result<WallTime, Torn> {
+    pub fn moment(&self) -> Result<WallTime, Torn> {
         match self {
             Self::Captured(capture) => Ok(capture.moment),
             Self::Spooled(_, moment) => Ok(*moment),
@@ -101,7 +101,7 @@ impl AllKeys {
     }
 
     /// Passes each key to `sink`.
-    pub(crate) fn read(
+    pub fn read(
         self,
         client: &mut ClusterClient,
         earlier: &Unmet,
@@ -124,7 +124,7 @@ fn history_of(client: &mut ClusterClient) -> Result<Option<(String, u32)>, Backu
 }
 
 /// A source whose changes are read again and again.
-pub(crate) enum FollowedKeys<'r> {
+pub enum FollowedKeys<'r> {
     /// With the [history](history_of) of a mirror.
     Captured(Box<CaptureReader>, &'r mut ClusterClient, Option<(String, u32)>),
     /// The copy, and whether all keys were read.
@@ -132,7 +132,7 @@ pub(crate) enum FollowedKeys<'r> {
 }
 
 impl<'r> FollowedKeys<'r> {
-    pub(crate) fn begin(client: &'r mut ClusterClient, none: &'r Unmet) -> Result<Self, BackupError> {
+    pub fn begin(client: &'r mut ClusterClient, none: &'r Unmet) -> Result<Self, BackupError> {
         Ok(match ring_of(client)? {
             Some(ring) => Self::Ring(Box::new(RingCopy::begin(KeyReader::new(client, none), ring)?), false),
             None => {
@@ -143,7 +143,7 @@ impl<'r> FollowedKeys<'r> {
     }
 
     /// A time that the source has reached.
-    pub(crate) fn moment(&self) -> WallTime {
+    pub fn moment(&self) -> WallTime {
         match self {
             Self::Captured(capture, ..) => capture.moment,
             Self::Ring(copy, _) => copy.moment(),
@@ -152,7 +152,7 @@ impl<'r> FollowedKeys<'r> {
 
     /// Goes on after `error` if it was the end of a mirror's primary, and returns it otherwise. The next pass has all
     /// keys. A source that may have lost keys is not followed, because the copy may be all that is left of them.
-    pub(crate) fn resume(&mut self, error: BackupError) -> Result<(), BackupError> {
+    pub fn resume(&mut self, error: BackupError) -> Result<(), BackupError> {
         let (Self::Captured(capture, client, history @ Some(_)), BackupError::Broken(_)) = (self, &error)
         else {
             return Err(error);
@@ -163,14 +163,14 @@ impl<'r> FollowedKeys<'r> {
     }
 
     /// The stored keys for those of these names that a mirror lacks. If one is created later, a pass has it.
-    pub(crate) fn absent(&mut self, database: Space, names: &[&[u8]]) -> Result<Vec<Vec<u8>>, BackupError> {
+    pub fn absent(&mut self, database: Space, names: &[&[u8]]) -> Result<Vec<Vec<u8>>, BackupError> {
         let Self::Captured(capture, ..) = self else { unreachable!("only a mirror is resumed") };
         capture.absent(database, names)
     }
 
     /// Passes on all keys, or what has changed since the last call. Returns a time: what was acknowledged before it is
     /// included. Except in a ring, nothing later is.
-    pub(crate) fn pass(&mut self, sink: Sink<'_>) -> Result<WallTime, BackupError> {
+    pub fn pass(&mut self, sink: Sink<'_>) -> Result<WallTime, BackupError> {
         match self {
             Self::Captured(capture, ..) => capture.pass(sink).map(|()| capture.moment),
             Self::Ring(copy, is_scanned) => {

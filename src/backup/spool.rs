@@ -11,13 +11,13 @@ use std::path::Path;
 use super::change::{BackupError, Change, Sink};
 use super::draft::FileDraft;
 use super::layers::id_of;
-use crate::config::durability::PAGE_BYTES;
-use crate::durability::DiskFile;
-use crate::protocol::record::Record;
-use crate::space::{Space, Spaces};
-use crate::store::Records;
+use annulus_core::config::durability::PAGE_BYTES;
+use annulus_core::protocol::record::Record;
+use annulus_core::space::{Space, Spaces};
+use annulus_store::Records;
+use annulus_store::durability::DiskFile;
 
-pub(crate) struct Spool {
+pub struct Spool {
     file: File,
     _draft: FileDraft,
     /// Where each page ends.
@@ -28,7 +28,7 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    pub(super) fn create(directory: &Path) -> io::Result<Self> {
+    pub fn create(directory: &Path) -> io::Result<Self> {
         let draft = FileDraft::create(directory)?;
         Ok(Self {
             file: draft.file()?,
@@ -39,7 +39,7 @@ impl Spool {
         })
     }
 
-    pub(super) fn add(&mut self, change: Change<'_>) -> io::Result<()> {
+    pub fn add(&mut self, change: Change<'_>) -> io::Result<()> {
         self.page.push(&change.record());
         if self.page.bytes() >= PAGE_BYTES { self.end_page() } else { Ok(()) }
     }
@@ -54,12 +54,12 @@ impl Spool {
     }
 
     /// Notes that whatever follows replaces keys that were added.
-    pub(super) fn begin_changes(&mut self) -> io::Result<()> {
+    pub(crate) fn begin_changes(&mut self) -> io::Result<()> {
         self.end_page().map(|()| self.first_pages = self.ends.len())
     }
 
     /// Passes on the last state of each key that exists.
-    pub(super) fn replay(mut self, sink: Sink<'_>) -> Result<(), BackupError> {
+    pub(crate) fn replay(mut self, sink: Sink<'_>) -> Result<(), BackupError> {
         self.end_page()?;
         let (mut met, mut flushed) = (HashSet::new(), Spaces::default());
         while let Some(end) = self.ends.pop() {

@@ -8,11 +8,11 @@ use std::time::Duration;
 use super::commands::{Commands, Sent, Words};
 use super::restore::Existing;
 use super::saved_key::SavedKey;
-use crate::client::{CommandReply, Error};
-use crate::command::dump::payload::{TRAILER_BYTES, seal};
-use crate::config::VALUE_BYTES_MAX_DEFAULT;
-use crate::message::Refusal;
-use crate::space::Space;
+use annulus_client::{CommandReply, Error};
+use annulus_command::dump::payload::{TRAILER_BYTES, seal};
+use annulus_core::config::VALUE_BYTES_MAX_DEFAULT;
+use annulus_core::message::Refusal;
+use annulus_core::space::Space;
 
 /// A payload up to this length fits into a request, whatever the limit of values is.
 const SHORT_BYTES: usize = 60 << 10;
@@ -42,7 +42,7 @@ fn request<'w>(sealed: &'w SavedKey, expiry: &'w str, existing: Existing) -> Wor
 impl Commands {
     /// Writes collections of one database. Returns the outcome for each, and whether it may have been written although
     /// it has failed. Their values are payloads afterwards.
-    pub(super) fn store_all(
+    pub(crate) fn store_all(
         &mut self,
         keys: &mut [SavedKey],
         existing: Existing,

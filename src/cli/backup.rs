@@ -4,14 +4,14 @@
 //! `annulus restore`, and what both commands share.
 
 mod destination;
-pub(super) mod omissions;
-pub(super) mod progress;
+pub(crate) mod omissions;
+pub(crate) mod progress;
 mod restore;
 mod rotation;
 mod settings;
 mod source;
 mod survivors;
-pub(super) mod undo;
+pub(crate) mod undo;
 mod users;
 
 use std::num::NonZeroUsize;
@@ -26,19 +26,19 @@ use super::clock::now_in_utc;
 use super::output::{CliError, EXIT_PART, note, print};
 use super::target::Target;
 use super::times::in_utc;
-use crate::backup::{
+use annulus_backup::{
     AllKeys, BackupDescription, BackupError, Copied, Earlier, FileDraft, MergedKeys, Torn, Unmet, back_up,
     back_up_changes, directory_of, is_incremental, read_libraries, read_scripts, remove_abandoned,
 };
-use crate::client::{ClusterClient, Error, Operations};
-use crate::durability::DiskFile;
-use crate::message::Refusal;
-use crate::message::address::Address;
-use crate::types::Level;
-pub(super) use destination::Destination;
-pub(super) use progress::Progress;
+use annulus_client::{ClusterClient, Error, Operations};
+use annulus_core::message::Refusal;
+use annulus_core::message::address::Address;
+use annulus_core::types::Level;
+use annulus_store::durability::DiskFile;
+pub(crate) use destination::Destination;
+pub(crate) use progress::Progress;
 pub use restore::Restore;
-pub(super) use source::{KeySource, Selection, TypeCounts, each_cell, is_data_dir};
+pub(crate) use source::{KeySource, Selection, TypeCounts, each_cell, is_data_dir};
 
 /// Options of the `backup` command.
 #[derive(Args, Clone, Debug)]
@@ -152,7 +152,7 @@ impl Job {
 }
 
 impl Backup {
-    pub(super) fn run(&self) -> Result<ExitCode, CliError> {
+    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         if (self.keep.is_some() || self.incremental) && !self.file.is_dir() {
             let option = if self.incremental { "--incremental" } else { "--keep" };
             return Err(CliError::Usage(format!("{option} needs a directory that exists")));
@@ -298,7 +298,7 @@ impl Backup {
 }
 
 /// A backup of a cluster in a file without a name, and lines about what it lacks.
-pub(super) fn temporary_backup(target: &Target, allow_torn: bool) -> Result<(KeySource, String), CliError> {
+pub(crate) fn temporary_backup(target: &Target, allow_torn: bool) -> Result<(KeySource, String), CliError> {
     let (file, target) = (std::env::temp_dir(), target.clone());
     let backup = Backup {
         file,

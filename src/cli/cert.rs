@@ -15,8 +15,8 @@ use serde_json::json;
 use super::clock::since_1970;
 use super::options::input;
 use super::output::{CliError, print};
-use crate::message::topology::Name;
-use crate::tls::authority::{Authority, Holder, Validity};
+use annulus_core::message::topology::Name;
+use annulus_core::tls::authority::{Authority, Holder, Validity};
 
 /// Commands for certificates.
 #[derive(Subcommand, Debug)]
@@ -129,7 +129,7 @@ fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), CliError> {
 }
 
 impl CertCommand {
-    pub(super) fn run(&self) -> Result<ExitCode, CliError> {
+    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         match self {
             Self::Init(place) => {
                 let (certificate, key) = Authority::generate(place.validity());

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{self, FormatTime};
 
-use crate::types::WallTime;
+use annulus_core::types::WallTime;
 
 /// The current time in UTC, in RFC 3339 format.
 #[must_use]
@@ -24,27 +24,27 @@ pub fn now_in_utc() -> String {
 }
 
 /// The time of day in UTC, with milliseconds.
-pub(super) fn time_of_day() -> String {
+pub(crate) fn time_of_day() -> String {
     let now = since_1970();
     let (seconds, millis) = (now.as_secs() % 86_400, now.subsec_millis());
     format!("{:02}:{:02}:{:02}.{millis:03}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
 /// The time of day and the date, since the beginning of 1970.
-pub(super) fn since_1970() -> Duration {
+pub(crate) fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// The same in milliseconds.
-pub(super) fn wall_time() -> WallTime {
+pub(crate) fn wall_time() -> WallTime {
     WallTime(since_1970().as_millis() as u64)
 }
 
-pub(super) fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
 /// Sleeps.
-pub(super) fn pause(time: Duration) {
+pub(crate) fn pause(time: Duration) {
     thread::sleep(time); // What is waited for happens in other processes.
 }

@@ -28,13 +28,13 @@ use super::output::CliError;
 use super::output::{EXIT_NO, print};
 use super::target::Target;
 use super::values::in_words;
-use crate::cluster::placement::Placement;
-use crate::message::description::{Cluster, ClusterNode};
-use crate::message::settings::{ARGUMENT_HELP, ClusterRow};
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::message::settings::{ARGUMENT_HELP, ClusterRow};
+use annulus_core::placement::Placement;
 
 use changes::RingOptions;
 use operator::Operator;
-pub(super) use status::status;
+pub(crate) use status::status;
 use wait::Waiting;
 
 /// Commands for a cluster.
@@ -259,7 +259,7 @@ Examples:
 }
 
 impl ClusterCommand {
-    pub(super) fn run(&self) -> Result<ExitCode, CliError> {
+    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         match self {
             Self::Status { check, target } => status::print_status(target, *check),
             Self::Wait { nodes, target } => wait::settled(target, nodes),

@@ -7,9 +7,9 @@ use clap::Args;
 
 use super::output::CliError;
 use super::target::Target;
-use crate::client::CommandReply;
-use crate::command::CommandError;
-use crate::space::Space;
+use annulus_client::CommandReply;
+use annulus_command::CommandError;
+use annulus_core::space::Space;
 
 /// The database of a command's keys.
 #[derive(Args, Debug)]
@@ -21,7 +21,7 @@ pub struct Database {
 
 impl Database {
     /// The database, if the nodes offer it.
-    pub(super) fn space(&self, target: &Target) -> Result<Space, CliError> {
+    pub(crate) fn space(&self, target: &Target) -> Result<Space, CliError> {
         if self.database != Space::DEFAULT {
             check_offered(target)?;
         }
@@ -29,7 +29,7 @@ impl Database {
     }
 
     /// The stored key of a name in the database.
-    pub(super) fn key(&self, name: &[u8], target: &Target) -> Result<Vec<u8>, CliError> {
+    pub(crate) fn key(&self, name: &[u8], target: &Target) -> Result<Vec<u8>, CliError> {
         let key = self.space(target)?.key(name);
         if Space::of(&key).0 != self.database {
             return Err(CliError::Usage(CommandError::ReservedKey.to_string().replacen("ERR ", "", 1)));
@@ -38,12 +38,12 @@ impl Database {
     }
 }
 
-pub(super) fn parse_database(text: &str) -> Result<Space, &'static str> {
+pub(crate) fn parse_database(text: &str) -> Result<Space, &'static str> {
     text.parse().ok().and_then(Space::database).ok_or("expected a number from 0 to 15")
 }
 
 /// Refuses nodes that have only database 0, and a cluster that still has such nodes.
-pub(super) fn check_offered(target: &Target) -> Result<(), CliError> {
+pub(crate) fn check_offered(target: &Target) -> Result<(), CliError> {
     let mut client = target.commands()?;
     // Only a command about a key asks for the version of the cluster's protocol.
     for command in [[&b"SELECT"[..], b"1"], [b"TYPE", b""]] {

@@ -11,13 +11,13 @@ use serde_json::json;
 use super::clock::{self, time_of_day};
 use super::output::CliError;
 use super::output::write;
-use crate::client::{Client, ClientOptions, Operations};
-use crate::config::local::{DEMO_NODES, DEMO_WITHIN};
-use crate::local::{LocalAddresses, Nodes, Plan, ask, free_addresses, workers_each};
-use crate::message::OperationStats;
-use crate::message::description::{Cluster, ClusterNode};
-use crate::message::topology::ClusterLayout;
-use crate::types::Level;
+use annulus_client::local::{LocalAddresses, Nodes, Plan, ask, free_addresses, workers_each};
+use annulus_client::{Client, ClientOptions, Operations};
+use annulus_core::config::local::{DEMO_NODES, DEMO_WITHIN};
+use annulus_core::message::OperationStats;
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::message::topology::ClusterLayout;
+use annulus_core::types::Level;
 
 /// Keys, values, and the node that each is written through.
 const PEOPLE: [(&str, &str, usize); 5] = [
@@ -55,7 +55,7 @@ struct Play {
 }
 
 impl Demo {
-    pub(super) fn run(&self) -> Result<ExitCode, CliError> {
+    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         let addresses = free_addresses(2 * DEMO_NODES)?;
         let place = |pair: &[_]| LocalAddresses { clients: pair[0], peers: pair[1], advertised: pair[1] };
         let plan = Plan {

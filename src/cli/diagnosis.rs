@@ -7,9 +7,9 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use super::options::files::invisible;
-use crate::client::{Client, ClientOptions, Error, open_socket};
-use crate::message::Refusal;
-use crate::message::address::Address;
+use annulus_client::{Client, ClientOptions, Error, open_socket};
+use annulus_core::message::Refusal;
+use annulus_core::message::address::Address;
 
 /// How long to wait for a program's first reply.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 const TLS_ALERT: [u8; 2] = [21, 3];
 
 /// Why a client with these options could not connect to these addresses and failed with `error`.
-pub(super) fn explain(addresses: &[Address], options: &ClientOptions, error: &Error) -> String {
+pub(crate) fn explain(addresses: &[Address], options: &ClientOptions, error: &Error) -> String {
     let named = || addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match error {
         Error::Refused { reason: Refusal::AuthenticationRequired, .. } => {
@@ -119,7 +119,7 @@ fn unreachable(address: Address, timeout: Duration, error: &io::Error) -> String
 /// Which side has refused a handshake of TLS, and why; `None` if the other side does not speak TLS.
 fn refusal_of_tls(error: &io::Error) -> Option<String> {
     let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
-    let reason = crate::tls::reason(error);
+    let reason = annulus_core::tls::reason(error);
     match error {
         rustls::Error::InvalidMessage(_) => None,
         rustls::Error::InvalidCertificate(_) => {

@@ -14,7 +14,7 @@ use super::options::defaults::{defaults, examples};
 use super::options::given::{Given, Place, Problem};
 use super::options::{Options, input};
 
-use crate::config::settings::unaliased;
+use annulus_core::config::settings::unaliased;
 
 /// Maximum number of syntax errors that are reported. A file with more is no configuration file.
 const ERRORS_MAX: usize = 50;
@@ -27,7 +27,7 @@ const REDIS_NAMES: [(&str, &str); 2] =
 const FORMER_NAMES: [(&str, &str); 1] = [("confirm-stopped", "i-have-stopped")];
 
 /// Reads the options in a file, without parsing their values; with what is no TOML, and values that no option has.
-pub(super) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
+pub(crate) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
     let file = path.display().to_string();
     let text = match text_of(path) {
         Ok(text) => text,
@@ -101,7 +101,7 @@ fn as_argument(value: &DeValue<'_>) -> Option<String> {
 }
 
 /// A configuration file with each option commented out and explained.
-pub(super) fn default_text() -> String {
+pub(crate) fn default_text() -> String {
     let (defaults, examples) = (defaults(), examples());
     let command = Options::command();
     let mut text = String::from(
@@ -121,7 +121,7 @@ pub(super) fn default_text() -> String {
 }
 
 /// The defaults as JSON. It includes the switches that are off and the lists that are empty, which a file leaves out.
-pub(super) fn default_json() -> Value {
+pub(crate) fn default_json() -> Value {
     let mut defaults = defaults();
     for (name, example) in examples().as_object().into_iter().flatten() {
         defaults[name] = match example {
@@ -141,7 +141,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::cli::{Configuration, ProcessOptions};
+    use crate::{Configuration, ProcessOptions};
 
     fn configuration(name: &str, text: &str) -> Configuration {
         let path = std::env::temp_dir().join(format!("annulus-{name}-{}.toml", std::process::id()));

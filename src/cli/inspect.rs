@@ -17,15 +17,15 @@ use super::backup::{KeySource, Progress, Selection, TypeCounts, each_cell, is_da
 use super::database::parse_database;
 use super::output::{CliError, note, print, write};
 use super::times::{TypedTime, in_utc};
-use crate::backup::{FileEntry, SavedKey};
-use crate::command::keyspace::held::is_position;
-use crate::message::peer::Content;
-use crate::server::disk::locks::resolve_locks;
-use crate::server::disk::shortfall::Shortfall;
-use crate::server::{ValuesError, adopt_values, read_metadata, read_values};
-use crate::space::Space;
-use crate::store::{Store, Wanted};
-use crate::types::{ValueType, WallTime};
+use annulus_backup::{FileEntry, SavedKey};
+use annulus_command::keyspace::held::is_position;
+use annulus_core::message::peer::Content;
+use annulus_core::space::Space;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_server::disk::locks::resolve_locks;
+use annulus_server::disk::shortfall::Shortfall;
+use annulus_server::{ValuesError, adopt_values, read_metadata, read_values};
+use annulus_store::{Store, Wanted};
 use collections::{Contents, put_command, shown};
 
 /// Options of the `inspect` command.
@@ -126,7 +126,7 @@ impl Inspect {
         }
     }
 
-    pub(super) fn run(&self) -> Result<ExitCode, CliError> {
+    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         let is_file = !is_data_dir(&self.path);
         if self.accept_loss && (is_file || self.format().is_none()) {
             return Err(CliError::Usage("--accept-loss needs a --data-dir, and --commands or --dump".into()));

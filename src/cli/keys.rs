@@ -14,11 +14,11 @@ use super::output::CliError;
 use super::output::{EXIT_NO, bytes_as_json, escaped, print, write};
 use super::target::Target;
 use super::values::{Milliseconds, whole_number};
-use crate::backup::{Commands, is_of_collection};
-use crate::client::{ClusterClient, ConditionalWrite, Error, Operations};
-use crate::config::VALUE_BYTES_MAX_BOUND;
-use crate::message::{Condition, ExpiryChange};
-use crate::types::{Level, Version};
+use annulus_backup::{Commands, is_of_collection};
+use annulus_client::{ClusterClient, ConditionalWrite, Error, Operations};
+use annulus_core::config::VALUE_BYTES_MAX_BOUND;
+use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::types::{Level, Version};
 
 /// Options of requests for a key.
 #[derive(Args, Debug)]
@@ -155,7 +155,7 @@ impl RequestOptions {
 }
 
 impl KeyCommand {
-    pub(super) fn run(&self) -> Result<ExitCode, CliError> {
+    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         match self {
             Self::Get { key, options } => get(&options.key(key)?, options),
             Self::Put { key, value, ttl_ms, if_absent, options } => {

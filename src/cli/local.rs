@@ -19,10 +19,10 @@ use super::options::OptionsError;
 use super::output::CliError;
 use super::output::print;
 use super::values::Microseconds;
-use crate::config::local::TICK_INTERVAL;
-use crate::config::mirror::MEMBERS_MAX;
-use crate::local::{Delay, LocalAddresses, Nodes, Plan, workers_each};
-use crate::message::topology::{ClusterLayout, RedisMode, Settings};
+use annulus_client::local::{Delay, LocalAddresses, Nodes, Plan, workers_each};
+use annulus_core::config::local::TICK_INTERVAL;
+use annulus_core::config::mirror::MEMBERS_MAX;
+use annulus_core::message::topology::{ClusterLayout, RedisMode, Settings};
 
 /// Options of the `local` command.
 #[derive(Args, Debug)]
@@ -88,7 +88,7 @@ impl Local {
         Err(CliError::Usage(why))
     }
 
-    pub(super) fn run(&self) -> Result<ExitCode, CliError> {
+    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         self.check_layout()?;
         let stop = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {

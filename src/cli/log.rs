@@ -14,11 +14,11 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::options::LogFormat;
-use crate::config::LogLevel;
-use crate::server::log_level;
+use annulus_core::config::LogLevel;
+use annulus_server::log_level;
 
 /// Starts logging to standard error, with the level that [`log_level`] has at the time of each message.
-pub(super) fn begin(format: LogFormat) {
+pub(crate) fn begin(format: LogFormat) {
     // A log that cannot be written must not stop the node.
     let log = tracing_subscriber::fmt().with_writer(io::stderr).log_internal_errors(false);
     let log = log.with_target(false).with_max_level(Level::DEBUG);

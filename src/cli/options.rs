@@ -5,13 +5,13 @@
 
 mod check;
 mod combinations;
-pub(super) mod defaults;
+pub(crate) mod defaults;
 mod error;
-pub(super) mod files;
-pub(super) mod given;
-pub(super) mod input;
-pub(super) mod redis_names;
-pub(super) mod renewal;
+pub(crate) mod files;
+pub(crate) mod given;
+pub(crate) mod input;
+pub(crate) mod redis_names;
+pub(crate) mod renewal;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -24,23 +24,23 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
 
 use super::values::{self, Microseconds, Named, Size, Whole};
-use crate::config::settings::{NODE_ROWS, PROGRAM_BYTES_LEAST, aliases_of};
-use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
-use crate::config::{
+use annulus_core::config::settings::{NODE_ROWS, PROGRAM_BYTES_LEAST, aliases_of};
+use annulus_core::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
+use annulus_core::config::{
     BUFFERED_SHARE, ClusterConfig, Config, CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction,
     HugePages, LISTEN_DEFAULT, Limits, LogLevel, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT,
     PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig,
     VALUE_BYTES_MAX_BOUND, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
-use crate::message::address::SocketPath;
-use crate::message::endpoint::Endpoint;
-use crate::message::notification::EventClasses;
-use crate::message::settings::row::{SettingRow, Unit};
-use crate::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
-use crate::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
-use crate::server::machine::memory;
-use crate::tls::{ClientCertificates, Identity};
-use crate::types::WORKERS_MAX;
+use annulus_core::message::address::SocketPath;
+use annulus_core::message::endpoint::Endpoint;
+use annulus_core::message::notification::EventClasses;
+use annulus_core::message::settings::row::{SettingRow, Unit};
+use annulus_core::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
+use annulus_core::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
+use annulus_core::tls::{ClientCertificates, Identity};
+use annulus_core::types::WORKERS_MAX;
+use annulus_server::machine::memory;
 
 pub use error::OptionsError;
 
@@ -289,7 +289,7 @@ pub enum LogFormat {
 
 impl Options {
     /// A command that has the options of a node alone.
-    pub(super) fn command() -> Command {
+    pub(crate) fn command() -> Command {
         let mut flags: Vec<Arg> = Self::augment_args(Command::new("")).get_arguments().cloned().collect();
         for row in flag_rows() {
             let place = flags.iter().position(|flag| flag.get_long() == row.flag_before);
@@ -497,7 +497,7 @@ fn random_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::PASSWORD_BYTES_MAX;
+    use annulus_core::config::PASSWORD_BYTES_MAX;
 
     fn config(arguments: &[&str]) -> Result<Config, String> {
         let matches =

@@ -11,14 +11,14 @@ use std::process::ExitCode;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::client::Error;
-use crate::local::LocalError;
+use annulus_client::Error;
+use annulus_client::local::LocalError;
 
 /// The answer is no: the key does not exist, or the condition is not met.
-pub(super) const EXIT_NO: u8 = 3;
+pub(crate) const EXIT_NO: u8 = 3;
 
 /// A part was not done.
-pub(super) const EXIT_PART: u8 = 5;
+pub(crate) const EXIT_PART: u8 = 5;
 
 /// Why a command has failed.
 #[derive(Debug, thiserror::Error)]
@@ -90,7 +90,7 @@ impl From<io::Error> for CliError {
 }
 
 /// Prints a result, as JSON or text.
-pub(super) fn print(
+pub(crate) fn print(
     json: bool,
     value: &impl Serialize,
     words: impl FnOnce() -> String,
@@ -108,7 +108,7 @@ pub(super) fn print(
 }
 
 /// Writes to standard output. A closed pipe is not an error.
-pub(super) fn write(bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write(bytes: &[u8]) -> io::Result<()> {
     let mut out = io::stdout().lock();
     let shown = out.is_terminal().then(|| escaped(bytes, LAYOUT));
     match out.write_all(shown.as_ref().map_or(bytes, String::as_bytes)) {
@@ -118,7 +118,7 @@ pub(super) fn write(bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Writes a line to standard error, which often ends in a log. An error in writing it changes no outcome.
-pub(super) fn note(line: &str) {
+pub(crate) fn note(line: &str) {
     let _ = writeln!(io::stderr(), "{}", escaped(line.as_bytes(), LAYOUT));
 }
 
@@ -127,7 +127,7 @@ const LAYOUT: &[char] = &['\n', '\t'];
 
 /// Bytes as text that cannot steer a terminal. Control characters but those in `kept` are written as in JSON, which
 /// thus stays valid, and so are the marks that reverse the direction of text. Bytes that are not UTF-8 become `\xNN`.
-pub(super) fn escaped(bytes: &[u8], kept: &[char]) -> String {
+pub(crate) fn escaped(bytes: &[u8], kept: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
@@ -145,7 +145,7 @@ pub(super) fn escaped(bytes: &[u8], kept: &[char]) -> String {
 }
 
 /// Formats bytes for JSON: as text if they are UTF-8, otherwise in hexadecimal under another name.
-pub(super) fn bytes_as_json(name: &str, bytes: &[u8]) -> (String, serde_json::Value) {
+pub(crate) fn bytes_as_json(name: &str, bytes: &[u8]) -> (String, serde_json::Value) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (name.to_owned(), text.into()),
         Err(_) => {
@@ -156,7 +156,7 @@ pub(super) fn bytes_as_json(name: &str, bytes: &[u8]) -> (String, serde_json::Va
 }
 
 /// Formats a table with aligned columns.
-pub(super) fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
+pub(crate) fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
     let mut text = String::new();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: [usize; COLUMNS] = std::array::from_fn(width);

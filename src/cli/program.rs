@@ -18,11 +18,11 @@ use signal_hook::iterator::Signals;
 use super::options::renewal::Renewal;
 use super::values::with_home_in_paths;
 use super::{Cli, CliError, Command, Configuration, log, wants_json};
-use crate::config::process::{RENEWAL_INTERVAL, other_descriptors};
-use crate::config::{Config, HugePages};
-use crate::message::topology::Denial;
-use crate::server::machine::clock::pause;
-use crate::server::{
+use annulus_core::config::process::{RENEWAL_INTERVAL, other_descriptors};
+use annulus_core::config::{Config, HugePages};
+use annulus_core::message::topology::Denial;
+use annulus_server::machine::clock::pause;
+use annulus_server::{
     BeginError, OldValues, RunningNode, StartError, Stopper, raise_open_files_for, set_log_level,
 };
 

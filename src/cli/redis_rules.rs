@@ -2,15 +2,15 @@
 //!
 //! Invariant: no command or protocol that only Annulus has gets around a ban.
 
-use crate::command::CommandError;
-use crate::command::users::User;
+use annulus_command::CommandError;
+use annulus_command::users::User;
 
 /// Commands of Annulus, each with the command of Redis whose ban it would get around.
 const TWINS: [(&str, &str); 5] =
     [("getv", "get"), ("setv", "set"), ("delv", "del"), ("dumpblocks", "dump"), ("restoreparts", "restore")];
 
 /// The user with these rules, whose selectors allow neither the `hidden` commands nor the twins of forbidden ones.
-pub(super) fn user_of(rules: &[String], hidden: &[&str]) -> Result<User, CommandError> {
+pub(crate) fn user_of(rules: &[String], hidden: &[&str]) -> Result<User, CommandError> {
     let user = User::new("").changed(rules, &mut Default::default)?;
     let rules_name_select = user.describe().contains("+select|");
     let mut rules = vec!["clearselectors".to_owned()];

@@ -12,16 +12,16 @@ use super::diagnosis;
 use super::options::{OptionsError, files};
 use super::output::CliError;
 use super::values::Seconds;
-use crate::client::{Client, ClientOptions, ClusterClient, CommandClient, Error};
-use crate::command::users::DEFAULT_USER;
-use crate::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
-use crate::message::address::Address;
-use crate::message::description::Cluster;
-use crate::message::settings::{CLUSTER_ROWS, ClusterRow};
-use crate::protocol::FrameLimits;
-use crate::tls::TlsOptions;
-pub(super) use address::GivenAddress;
+pub(crate) use address::GivenAddress;
 pub use address::TargetAddress;
+use annulus_client::{Client, ClientOptions, ClusterClient, CommandClient, Error};
+use annulus_command::users::DEFAULT_USER;
+use annulus_core::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
+use annulus_core::message::address::Address;
+use annulus_core::message::description::Cluster;
+use annulus_core::message::settings::{CLUSTER_ROWS, ClusterRow};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::tls::TlsOptions;
 
 /// Which nodes to ask, and how.
 #[derive(Args, Debug, Clone)]
@@ -109,7 +109,7 @@ fn common<T: PartialEq>(what: &str, mut values: impl Iterator<Item = T>) -> Resu
 }
 
 /// Limits that allow the longest value that any node can have.
-pub(super) fn widest_limits() -> FrameLimits {
+pub(crate) fn widest_limits() -> FrameLimits {
     let (usual, value_bytes_max) = (FrameLimits::default(), VALUE_BYTES_MAX_BOUND as u32);
     let frame_bytes_max = value_bytes_max + (usual.frame_bytes_max - usual.value_bytes_max);
     FrameLimits { value_bytes_max, frame_bytes_max, ..usual }
@@ -117,7 +117,7 @@ pub(super) fn widest_limits() -> FrameLimits {
 
 impl Target {
     /// The settings of the target's cluster. One that its description lacks is left out unless CONFIG GET tells it.
-    pub(super) fn settings_of(&self, cluster: &Cluster) -> Vec<(&'static ClusterRow, i64)> {
+    pub(crate) fn settings_of(&self, cluster: &Cluster) -> Vec<(&'static ClusterRow, i64)> {
         let ask = |name: &str| {
             self.commands().ok()?.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.item(1).parse()
         };
@@ -127,7 +127,7 @@ impl Target {
     }
 
     /// The options of the client. Its limits allow the longest value that any node can have.
-    pub(super) fn options(&self) -> Result<ClientOptions, CliError> {
+    pub(crate) fn options(&self) -> Result<ClientOptions, CliError> {
         let targets = self.targets()?;
         let usage = |text: &str| Err(CliError::Usage(text.into()));
         if self.tls.tls_ca.is_none() && targets.iter().any(|target| target.needs_tls) {
@@ -156,14 +156,14 @@ impl Target {
     }
 
     /// Connects to the cluster.
-    pub(super) fn connect(&self) -> Result<ClusterClient, CliError> {
+    pub(crate) fn connect(&self) -> Result<ClusterClient, CliError> {
         let (options, addresses) = (self.options()?, self.addresses()?);
         ClusterClient::connect_to(addresses.clone(), options)
             .map_err(|error| self.explain(&addresses, &error))
     }
 
     /// Connects to the first node that answers, for commands of the Redis protocol.
-    pub(super) fn commands(&self) -> Result<CommandClient, CliError> {
+    pub(crate) fn commands(&self) -> Result<CommandClient, CliError> {
         let (options, addresses) = (self.options()?, self.addresses()?);
         let mut failed = Error::NotConnected;
         for &address in &addresses {
@@ -179,7 +179,7 @@ impl Target {
     }
 
     /// Why no node at these addresses could be used, if the last one failed with `error`.
-    pub(super) fn explain(&self, addresses: &[Address], error: &Error) -> CliError {
+    pub(crate) fn explain(&self, addresses: &[Address], error: &Error) -> CliError {
         match self.options() {
             Ok(options) => CliError::NotDone(diagnosis::explain(addresses, &options, error)),
             Err(error) => error,
@@ -192,7 +192,7 @@ impl Target {
     }
 
     /// The timeout of connecting, reading and writing.
-    pub(super) fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.timeout.duration()
     }
 
@@ -203,7 +203,7 @@ impl Target {
     }
 
     /// All addresses of all names. A name that cannot be resolved is an error only if no other can.
-    pub(super) fn addresses(&self) -> Result<Vec<Address>, CliError> {
+    pub(crate) fn addresses(&self) -> Result<Vec<Address>, CliError> {
         let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
         for target in self.targets()? {
             match target.resolve() {

@@ -13,8 +13,8 @@ use jiff::fmt::strtime;
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, ToSpan};
 
-use crate::config::parse_duration;
-use crate::types::WallTime;
+use annulus_core::config::parse_duration;
+use annulus_core::types::WallTime;
 
 const EXAMPLES: &str = "expected a time such as `2026-03-01 14:05:30`, `2026-03-01T14:05:30.250Z`, `14:05`, \
                         `Mar 1 3pm`, `yesterday 23:00`, `10m ago`, or Unix seconds";
@@ -30,7 +30,7 @@ fn timestamp(time: WallTime) -> Timestamp {
 }
 
 /// A time in the format of RFC 3339, with milliseconds.
-pub(super) fn in_utc(time: WallTime) -> String {
+pub(crate) fn in_utc(time: WallTime) -> String {
     format!("{:.3}", timestamp(time))
 }
 
@@ -279,7 +279,7 @@ impl TypedTime {
     }
 
     /// The one time in `kept` that it means, or why there is none.
-    pub(super) fn within(
+    pub(crate) fn within(
         &self,
         kept: &RangeInclusive<WallTime>,
         local: &TimeZone,

@@ -16,12 +16,12 @@ use std::thread;
 use std::time::Instant;
 
 use super::{Answers, Client, ClientOptions, Error, Operations, refusal_or_reply, resolve, unix_address};
-use crate::cluster::placement::Placement;
-use crate::config::client::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN, UNUSED_MAX};
-use crate::message::address::Address;
-use crate::message::description::{Cluster, ClusterNode};
-use crate::message::{Refusal, Reply, Request};
-use crate::types::{Level, NodeNumber};
+use annulus_core::config::client::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN, UNUSED_MAX};
+use annulus_core::message::address::Address;
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::message::{Refusal, Reply, Request};
+use annulus_core::placement::Placement;
+use annulus_core::types::{Level, NodeNumber};
 
 /// The cached state of the cluster.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl ClusterClient {
         Self::connect_to(vec![unix_address(path.as_ref())?], options)
     }
 
-    pub(crate) fn connect_to(seeds: Vec<Address>, options: ClientOptions) -> Result<Self, Error> {
+    pub fn connect_to(seeds: Vec<Address>, options: ClientOptions) -> Result<Self, Error> {
         let (clients, silent, asked) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
         let mut client = Self {
             seeds,
@@ -177,7 +177,7 @@ impl ClusterClient {
 
     /// All known addresses, the most promising first, and the options of connections to them.
     #[cfg(feature = "cli")]
-    pub(crate) fn addresses_and_options(&self) -> (Vec<Address>, ClientOptions) {
+    pub fn addresses_and_options(&self) -> (Vec<Address>, ClientOptions) {
         (self.others(&[]), self.options.clone())
     }
 

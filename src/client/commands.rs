@@ -11,9 +11,9 @@ use std::time::Duration;
 use super::connection::open_stream;
 use super::stream::Stream;
 use super::{ClientOptions, Error};
-use crate::message::Refusal;
-use crate::message::address::Address;
-use crate::protocol::resp::reply::{END, array_head, bulk_head};
+use annulus_core::message::Refusal;
+use annulus_core::message::address::Address;
+use annulus_core::protocol::resp::reply::{END, array_head, bulk_head};
 
 /// Maximum length of a reply without a declared length.
 const LINE_BYTES_MAX: u64 = 64 << 10;
@@ -26,7 +26,7 @@ const DEPTH_MAX: u32 = 8;
 
 /// A reply in version 2 of the Redis protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum CommandReply {
+pub enum CommandReply {
     /// A short text, such as `OK`.
     Status(String),
     /// An error, without its minus sign.
@@ -39,14 +39,14 @@ pub(crate) enum CommandReply {
 
 /// A connection to one node.
 #[derive(Debug)]
-pub(crate) struct CommandClient {
+pub struct CommandClient {
     /// `None` after an error, so that no late reply is taken for that of another command.
     stream: Option<BufReader<Stream>>,
 }
 
 impl CommandClient {
     /// Connects to the first of `addresses` that accepts, and logs in if the options contain a password.
-    pub(crate) fn connect_with(addresses: &[Address], options: &ClientOptions) -> Result<Self, Error> {
+    pub fn connect_with(addresses: &[Address], options: &ClientOptions) -> Result<Self, Error> {
         let (stream, address) = open_stream(addresses, options)?;
         let mut client = Self { stream: Some(BufReader::new(stream)) };
         let Some(password) = &options.password else { return Ok(client) };
@@ -65,13 +65,13 @@ impl CommandClient {
     }
 
     /// Sends a command, and returns its reply. An error of the node is a reply too.
-    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<CommandReply, Error> {
+    pub fn call(&mut self, words: &[&[u8]]) -> Result<CommandReply, Error> {
         let mut last = CommandReply::Null;
         self.call_all(&[words], |reply| last = reply).map(|()| last)
     }
 
     /// Sends all commands, and then passes their replies to `each`.
-    pub(crate) fn call_all(
+    pub fn call_all(
         &mut self,
         commands: &[&[&[u8]]],
         mut each: impl FnMut(CommandReply),
@@ -99,12 +99,12 @@ impl CommandClient {
     }
 
     /// Sends bytes to which no reply belongs, as a replica of Redis does.
-    pub(crate) fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.as_ref().ok_or(io::ErrorKind::NotConnected)?.get_ref().write_all(bytes)
     }
 
     /// Reads bytes that are no reply. The error `WouldBlock` means that none have come in time.
-    pub(crate) fn receive_bytes(&mut self, buffer: &mut [u8], patience: Duration) -> io::Result<usize> {
+    pub fn receive_bytes(&mut self, buffer: &mut [u8], patience: Duration) -> io::Result<usize> {
         let stream = self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         stream.get_ref().set_read_timeout(patience)?;
         stream.read(buffer)
@@ -113,12 +113,12 @@ impl CommandClient {
 
 impl CommandReply {
     /// The reply at the beginning of these bytes.
-    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         read_reply(&mut bytes, 0).ok()
     }
 
     /// Its text; other replies have none.
-    pub(crate) fn bytes(&self) -> &[u8] {
+    pub fn bytes(&self) -> &[u8] {
         match self {
             Self::Bulk(bytes) => bytes,
             Self::Status(text) | Self::Error(text) => text.as_bytes(),
@@ -127,7 +127,7 @@ impl CommandReply {
     }
 
     /// What its number or string stands for.
-    pub(crate) fn parse<T: FromStr>(&self) -> Option<T> {
+    pub fn parse<T: FromStr>(&self) -> Option<T> {
         match self {
             Self::Integer(number) => number.to_string().parse().ok(),
             Self::Bulk(bytes) => str::from_utf8(bytes).ok()?.parse().ok(),
@@ -136,17 +136,17 @@ impl CommandReply {
     }
 
     /// Its items; other replies have none.
-    pub(crate) fn items(&self) -> &[Self] {
+    pub fn items(&self) -> &[Self] {
         if let Self::Array(items) = self { items } else { &[] }
     }
 
     /// One of its items, or nil.
-    pub(crate) fn item(&self, place: usize) -> &Self {
+    pub fn item(&self, place: usize) -> &Self {
         self.items().get(place).unwrap_or(&Self::Null)
     }
 
     /// The item after a name, or nil.
-    pub(crate) fn field(&self, name: &str) -> &Self {
+    pub fn field(&self, name: &str) -> &Self {
         let found = self.items().as_chunks().0.iter().find(|[known, _]| known.bytes() == name.as_bytes());
         found.map_or(&Self::Null, |[_, value]| value)
     }

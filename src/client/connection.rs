@@ -10,13 +10,15 @@ use std::thread;
 
 use super::stream::{Stream, open_socket};
 use super::{ClientOptions, Error};
-use crate::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
-use crate::message::address::Address;
-use crate::message::{Refusal, RequestId};
-use crate::protocol::FrameLimits;
-use crate::protocol::client::decode_response;
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::preamble::{Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble};
+use annulus_core::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
+use annulus_core::message::address::Address;
+use annulus_core::message::{Refusal, RequestId};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::client::decode_response;
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::preamble::{
+    Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble,
+};
 
 /// When so much of a frame has arrived, it gets room for the rest, because a buffer that doubles leaves copies behind.
 const LONG_FRAME_BYTES: usize = 4 << 20;
@@ -24,7 +26,7 @@ const LONG_FRAME_BYTES: usize = 4 << 20;
 /// What a node sends in place of a greeting while it loads its values or waits to join. The reason follows.
 const LOADING: &[u8; PREAMBLE_BYTES] = b"-LOADING";
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     stream: Stream,
     limits: FrameLimits,
     chunk: Box<[u8]>,
@@ -32,13 +34,13 @@ pub(super) struct Connection {
 
 /// Positions of the responses in the received bytes: that of request `first_id + i` is `places[i]`.
 #[derive(Debug)]
-pub(super) struct Places {
-    pub(super) first_id: u32,
-    pub(super) places: Vec<Option<Range<usize>>>,
+pub(crate) struct Places {
+    pub(crate) first_id: u32,
+    pub(crate) places: Vec<Option<Range<usize>>>,
 }
 
 impl Places {
-    pub(super) fn awaiting(first_id: RequestId, count: u32) -> Self {
+    pub(crate) fn awaiting(first_id: RequestId, count: u32) -> Self {
         Self { first_id: first_id.0, places: vec![None; count as usize] }
     }
 
@@ -55,7 +57,7 @@ impl Places {
 }
 
 impl Connection {
-    pub(super) fn open(addresses: &[Address], options: &ClientOptions) -> Result<Self, Error> {
+    pub(crate) fn open(addresses: &[Address], options: &ClientOptions) -> Result<Self, Error> {
         let (stream, address) = open_stream(addresses, options)?;
         let greeting = greet(&stream, options).map_err(|source| Error::unreached(Some(address), source))?;
         if greeting == *LOADING {
@@ -73,12 +75,12 @@ impl Connection {
     }
 
     /// Whether the node has sent data or closed the connection while no request was outstanding.
-    pub(super) fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.stream.is_stale()
     }
 
     /// Sends one frame, and receives the response.
-    pub(super) fn exchange(
+    pub(crate) fn exchange(
         &mut self,
         sent: &[u8],
         received: &mut Vec<u8>,
@@ -91,7 +93,7 @@ impl Connection {
     }
 
     /// Sends several frames while receiving their responses.
-    pub(super) fn exchange_many(
+    pub(crate) fn exchange_many(
         &mut self,
         sent: &[u8],
         received: &mut Vec<u8>,
@@ -164,7 +166,7 @@ fn fill(mut stream: &Stream, chunk: &mut [u8], received: &mut Vec<u8>) -> io::Re
 }
 
 /// Connects to the first of `addresses` that accepts, with TLS if the options ask for it; returns that address too.
-pub(super) fn open_stream(
+pub(crate) fn open_stream(
     addresses: &[Address],
     options: &ClientOptions,
 ) -> Result<(Stream, Address), Error> {
@@ -222,7 +224,7 @@ fn send(mut stream: &Stream, sent: &[u8]) -> Result<(), Error> {
 }
 
 /// Finds the responses within a batch response, which is the end of `received` from `at` on.
-pub(super) fn place_items(
+pub(crate) fn place_items(
     received: &[u8],
     mut at: usize,
     limits: &FrameLimits,

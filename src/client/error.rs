@@ -6,9 +6,9 @@
 use std::io;
 use std::net::SocketAddr;
 
-use crate::message::Refusal;
-use crate::message::address::Address;
-use crate::protocol::{Field, ProtocolError};
+use annulus_core::message::Refusal;
+use annulus_core::message::address::Address;
+use annulus_core::protocol::{Field, ProtocolError};
 
 /// Why a request has failed.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +81,7 @@ fn to(address: Option<SocketAddr>) -> String {
 
 impl Error {
     /// An error for a failed connection; `address` is the last one that was tried.
-    pub(super) fn unreached(address: Option<Address>, source: io::Error) -> Self {
+    pub(crate) fn unreached(address: Option<Address>, source: io::Error) -> Self {
         // Blocking sockets report a timeout with this error.
         let source = match source.kind() {
             io::ErrorKind::WouldBlock => io::Error::new(io::ErrorKind::TimedOut, "no answer in time"),
@@ -116,7 +116,7 @@ impl Error {
     }
 
     /// Converts an error of an open connection.
-    pub(super) fn of_socket(source: io::Error) -> Self {
+    pub fn of_socket(source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::TimedOut,
             _ => Self::Disconnected { source },

@@ -3,10 +3,10 @@
 //! Invariant: each is a typed form of [`Operations::call`].
 
 use super::{ConditionalWrite, Entry, Error, Scan, wrong_kind};
-use crate::message::description::Cluster;
-use crate::message::{Condition, ExpiryChange, Refusal, Reply, Request, Stats};
-use crate::protocol::{Fault, Field, ProtocolError};
-use crate::types::Version;
+use annulus_core::message::description::Cluster;
+use annulus_core::message::{Condition, ExpiryChange, Refusal, Reply, Request, Stats};
+use annulus_core::protocol::{Fault, Field, ProtocolError};
+use annulus_core::types::Version;
 
 /// Typed requests of the native protocol.
 pub trait Operations {
@@ -190,7 +190,7 @@ pub trait Operations {
 }
 
 /// Whether a read has found no key. Release 0.3 answers a range of a missing key with a value without a version.
-pub(crate) fn is_absent(reply: &Reply<'_>) -> bool {
+pub fn is_absent(reply: &Reply<'_>) -> bool {
     matches!(reply, Reply::Absent)
         || matches!(reply, Reply::Value { version, .. } if *version == Version::default())
 }

@@ -7,10 +7,10 @@ use std::fmt;
 
 use super::connection::{Places, place_items};
 use super::{Client, Error, refusal_or_reply};
-use crate::message::{Envelope, Outcome, Reply, Request, RequestId};
-use crate::protocol::client::{RequestBatchWriter, decode_response, encode_request};
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::{Field, FrameLimits};
+use annulus_core::message::{Envelope, Outcome, Reply, Request, RequestId};
+use annulus_core::protocol::client::{RequestBatchWriter, decode_response, encode_request};
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::{Field, FrameLimits};
 
 /// Requests that are sent together and answered individually.
 pub struct Pipeline<'c> {
@@ -31,7 +31,7 @@ impl fmt::Debug for Pipeline<'_> {
 }
 
 impl<'c> Pipeline<'c> {
-    pub(super) const fn new(client: &'c mut Client) -> Self {
+    pub const fn new(client: &'c mut Client) -> Self {
         let first_id = RequestId(client.next_id);
         Self { client, sent: Vec::new(), first_id, count: 0 }
     }
@@ -90,7 +90,7 @@ impl fmt::Debug for Batch<'_> {
 }
 
 impl<'c> Batch<'c> {
-    pub(super) fn new(client: &'c mut Client) -> Self {
+    pub fn new(client: &'c mut Client) -> Self {
         let mut sent = Vec::new();
         let id = client.next_id();
         let writer = RequestBatchWriter::begin(id, client.level, client.options.durable, &mut sent);
@@ -192,7 +192,7 @@ impl Answers {
 }
 
 /// Decodes the outcome in a frame that was validated when it was received.
-pub(super) fn outcome_at<'a>(frame: &'a [u8], limits: &FrameLimits) -> Outcome<'a> {
+pub(crate) fn outcome_at<'a>(frame: &'a [u8], limits: &FrameLimits) -> Outcome<'a> {
     let Ok(Split::Frame(frame)) = split_frame(frame, limits) else {
         unreachable!("a received frame is whole");
     };

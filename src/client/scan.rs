@@ -4,9 +4,9 @@
 //! meanwhile may be missing or returned twice. Pages are requested only when needed.
 
 use super::{Error, Operations, wrong_kind};
-use crate::config::client::PAGE_KEYS;
-use crate::message::{Reply, Request};
-use crate::space::Space;
+use annulus_core::config::client::PAGE_KEYS;
+use annulus_core::message::{Reply, Request};
+use annulus_core::space::Space;
 
 /// An iterator over keys. An error ends it.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct Scan<'c, C> {
 }
 
 impl<'c, C: Operations> Scan<'c, C> {
-    pub(super) fn new(client: &'c mut C) -> Self {
+    pub fn new(client: &'c mut C) -> Self {
         Self { client, database: Space::DEFAULT, cursor: Some(0), page: Vec::new().into_iter() }
     }
 

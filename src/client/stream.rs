@@ -13,10 +13,10 @@ use std::time::Duration;
 use rustls::ClientConnection;
 
 #[cfg(feature = "tls")]
-use crate::config::client::CHUNK_BYTES;
-use crate::message::address::{Address, SocketPath};
+use annulus_core::config::client::CHUNK_BYTES;
+use annulus_core::message::address::{Address, SocketPath};
 #[cfg(feature = "tls")]
-use crate::tls::TlsOptions;
+use annulus_core::tls::TlsOptions;
 
 /// Opens a blocking socket. A Unix socket gets the type of a TCP stream too, because only its addresses differ.
 ///
@@ -49,7 +49,7 @@ fn open_unix_socket(_: SocketPath, _: Duration) -> io::Result<TcpStream> {
 }
 
 #[derive(Debug)]
-pub(super) struct Stream {
+pub(crate) struct Stream {
     socket: TcpStream,
     #[cfg(feature = "tls")]
     session: Option<Mutex<Session>>,
@@ -64,7 +64,7 @@ struct Session {
 }
 
 impl Stream {
-    pub(super) const fn plain(socket: TcpStream) -> Self {
+    pub(crate) const fn plain(socket: TcpStream) -> Self {
         Self {
             socket,
             #[cfg(feature = "tls")]
@@ -74,7 +74,7 @@ impl Stream {
 
     /// Encrypts the connection; blocks until both sides are authenticated.
     #[cfg(feature = "tls")]
-    pub(super) fn encrypted(mut socket: TcpStream, options: &TlsOptions) -> io::Result<Self> {
+    pub(crate) fn encrypted(mut socket: TcpStream, options: &TlsOptions) -> io::Result<Self> {
         let mut connection = options.connect().map_err(io::Error::other)?;
         while connection.is_handshaking() {
             connection.complete_io(&mut socket)?;
@@ -83,19 +83,19 @@ impl Stream {
     }
 
     /// Whether the node has sent data or closed the connection.
-    pub(super) fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         let peeked = self.socket.set_nonblocking(true).and_then(|()| self.socket.peek(&mut [0]));
         let idle = peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
         self.socket.set_nonblocking(false).is_err() || !idle
     }
 
     #[cfg(feature = "cli")]
-    pub(super) fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
+    pub(crate) fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         self.socket.set_read_timeout(Some(timeout))
     }
 
     /// Closes the connection, which unblocks a thread that reads or writes.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         // An error means that it is closed already.
         let _ = self.socket.shutdown(Shutdown::Both);
     }

@@ -7,12 +7,12 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::*;
-use crate::message::OperationStats;
-use crate::message::{Condition, ExpiryChange, Refusal, Stats};
-use crate::protocol::client::{BatchWriter, KeyPageWriter, decode_request, encode_response};
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::preamble::{Greeting, decode_preamble, encode_greeting};
-use crate::types::{Stamp, WriterId};
+use annulus_core::message::OperationStats;
+use annulus_core::message::{Condition, ExpiryChange, Refusal, Stats};
+use annulus_core::protocol::client::{BatchWriter, KeyPageWriter, decode_request, encode_response};
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::preamble::{Greeting, decode_preamble, encode_greeting};
+use annulus_core::types::{Stamp, WriterId};
 
 const VERSION: Version = Version { stamp: Stamp(5), writer: WriterId(1) };
 

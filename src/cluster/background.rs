@@ -13,10 +13,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::background::{
+use annulus_core::config::background::{
     ACTIVE_FOR, GROWTH, HURRIED_SHARE, LATE_SHARE_MAX, REST_MAX, SHARE_MIN, SNAPSHOT_SHARE_MAX, WINDOW,
 };
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// A kind of background work, or one of several jobs of a kind that advance independently.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

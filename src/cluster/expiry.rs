@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use crate::config::EXPIRY_SETTINGS_HELD;
-use crate::types::{Timestamp, WallTime};
+use annulus_core::config::EXPIRY_SETTINGS_HELD;
+use annulus_core::types::{Timestamp, WallTime};
 
 /// How long values are kept after their expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

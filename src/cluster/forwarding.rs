@@ -10,10 +10,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use slab::Slab;
 
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::peer::{OperationId, Proposal, ProposalOutcome, ReplicaResponse, ReplicaResult};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Timestamp, WORKERS_MAX};
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::peer::{OperationId, Proposal, ProposalOutcome, ReplicaResponse, ReplicaResult};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp, WORKERS_MAX};
 
 /// A message from one worker to another.
 #[derive(Debug)]
@@ -223,7 +223,7 @@ impl OwnedProposal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::peer::Proposed;
+    use annulus_core::message::peer::Proposed;
 
     const SENT_AT: Timestamp = Timestamp(5_000_000);
 

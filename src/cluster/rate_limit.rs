@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::invariant::{assert_invariants, first_violation};
-use crate::types::Timestamp;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::types::Timestamp;
 
 /// The state of a token bucket.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ impl RateLimit {
     }
 
     /// Returns the first invariant that is violated.
-    pub(super) fn first_violation(&self) -> Option<&'static str> {
+    pub(crate) fn first_violation(&self) -> Option<&'static str> {
         first_violation!([(self.left <= self.burst, "unused events accrue only up to the burst")])
     }
 }

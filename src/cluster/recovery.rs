@@ -20,13 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::ring::Ring;
-use crate::cluster::view::RoutingView;
-use crate::config::streaming::TURNS_PER_TIMEOUT;
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::peer::{Fetch, OperationId};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};
+use crate::view::RoutingView;
+use annulus_core::config::streaming::TURNS_PER_TIMEOUT;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::peer::{Fetch, OperationId};
+use annulus_core::ring::Ring;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};
 
 /// The progress of a source.
 #[derive(Clone, Copy, Debug)]
@@ -181,7 +181,7 @@ impl Recovery {
     }
 
     /// Records a page whose cells were merged. The next one of this source is requested at `next_at`, as the budget for
-    /// [background work](crate::cluster::background) says.
+    /// [background work](crate::background) says.
     pub fn page(&mut self, next_at: Timestamp, from: NodeNumber, page: &MergedPage) {
         let Some(source) = self.sources.get_mut(&from) else { return };
         let MergedPage { operation, next, latest } = *page;
@@ -319,8 +319,8 @@ fn salvaged(view: &RoutingView) -> Vec<NodeNumber> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::ring::{Member, Ring};
-    use crate::types::Zone;
+    use annulus_core::ring::{Member, Ring};
+    use annulus_core::types::Zone;
     use std::num::NonZeroUsize;
     use std::sync::Arc;
 

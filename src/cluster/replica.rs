@@ -7,34 +7,15 @@
 
 use std::time::Duration;
 
-pub use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
-use crate::config::CLOCK_AHEAD_MAX;
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::peer::{
+pub use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
+use annulus_core::config::CLOCK_AHEAD_MAX;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::peer::{
     Cell, Content, OperationId, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult,
-    ReplicaTask, Room, Supersession,
+    ReplicaTask, Room,
 };
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, Version, WallTime};
-
-impl Accepted {
-    /// Converts the result for a cell of `version` and the next ballot into an answer.
-    fn result<'a>(self, version: Version, next: Option<Version>) -> ReplicaResult<'a> {
-        match self {
-            Self::Stored { promises_next } => {
-                assert_invariants(first_violation!([(
-                    !promises_next || next.is_some(),
-                    "a replica promises the next ballot only if asked"
-                )]));
-                ReplicaResult::Accepted { promises_next }
-            }
-            Self::Superseded(by) => by.result(version),
-            Self::NotPromised => ReplicaResult::Refused(ReplicaRefusal::NotPromised),
-            Self::OtherBase => ReplicaResult::Refused(ReplicaRefusal::NeedsWhole),
-            Self::Holds(cell) => ReplicaResult::Summary(cell),
-        }
-    }
-}
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, Version, WallTime};
 
 /// The answer to a request to accept a cell of `version`, and to promise the next ballot.
 fn answer<'a>(
@@ -54,15 +35,6 @@ fn promised(cell: Option<Cell<'_>>, room: Room, ballot: Version, whole: bool) ->
         _ => None,
     };
     ReplicaResult::Promised(Promise { summary: cell.as_ref().map(Cell::summary), value, room })
-}
-
-impl Full {
-    const fn result<'a>(self) -> ReplicaResult<'a> {
-        ReplicaResult::Refused(match self {
-            Self::Values => ReplicaRefusal::OutOfMemory,
-            Self::DeadCells => ReplicaRefusal::DeadCells,
-        })
-    }
 }
 
 /// The role of a replica.
@@ -92,19 +64,6 @@ pub struct Replica {
     pub clock_bound: WallTime,
     /// How long the process was suspended before this turn, in milliseconds: requests may have waited for so long.
     pub suspended_ms: u64,
-}
-
-impl Superseded {
-    /// Converts it into the answer to a write or a ballot of `version`.
-    fn result<'a>(self, version: Version) -> ReplicaResult<'a> {
-        // An unused promise also holds off plain writes above it for a while.
-        let is_above = self.by >= version || self.what == Supersession::Promise;
-        assert_invariants(first_violation!([(
-            is_above,
-            "a superseding version is not below the refused one"
-        )]));
-        ReplicaResult::Superseded { by: self.by, what: self.what }
-    }
 }
 
 impl Replica {
@@ -261,9 +220,9 @@ const fn source_of_repair(operation: OperationId) -> Source {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariant::violated;
-    use crate::message::peer::{Content, OperationId, Rank};
-    use crate::types::{Stamp, WriterId};
+    use annulus_core::invariant::violated;
+    use annulus_core::message::peer::{Content, OperationId, Rank};
+    use annulus_core::types::{Stamp, WriterId};
 
     fn bounded_at(clock_bound: WallTime) -> Replica {
         let drift_max = Duration::from_millis(500);

@@ -11,12 +11,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::ring::Ring;
-use crate::cluster::view::RoutingView;
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::peer::{Kind, Rank};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{CURSOR_SHIFT, Epoch, NodeNumber, Token, Version, WallTime};
+use crate::view::RoutingView;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::peer::{Kind, Rank};
+use annulus_core::ring::Ring;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{CURSOR_SHIFT, Epoch, NodeNumber, Token, Version, WallTime};
 
 /// A key as one node reports it.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ pub struct ClusterPage {
     /// The live keys, in the order of the ring.
     pub keys: Vec<Box<[u8]>>,
     /// The type of each key.
-    pub types: Vec<crate::types::ValueType>,
+    pub types: Vec<annulus_core::types::ValueType>,
     /// Total number of keys in the cluster: exact if replicas agree and all owners have answered.
     pub total: u64,
     /// The keys that a transaction holds, each with the version of its lock. They are among the live keys if they had a
@@ -219,8 +219,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::ring::Member;
-    use crate::types::{Stamp, Version, WriterId, Zone};
+    use annulus_core::ring::Member;
+    use annulus_core::types::{Stamp, Version, WriterId, Zone};
 
     const NOW: WallTime = WallTime(1_000);
 

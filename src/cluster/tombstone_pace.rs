@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use crate::config::cache::BURST;
-use crate::types::Timestamp;
+use annulus_core::config::cache::BURST;
+use annulus_core::types::Timestamp;
 
 /// The bytes of tombstones that a worker may make.
 #[derive(Default, Debug)]

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::anti_entropy::answer::ComparedCells;
-use crate::cluster::replica::Cells;
-use crate::cluster::ring::{Ring, lacks, pairs};
-use crate::message::peer::ReplicaRequest;
-use crate::message::topology::ProtocolVersions;
-use crate::seeded_bug::seeded_bug;
-use crate::space::Space;
-use crate::types::{Epoch, NodeNumber, Token, Version, WallTime};
+use crate::anti_entropy::answer::ComparedCells;
+use crate::replica::Cells;
+use annulus_core::message::peer::ReplicaRequest;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::ring::{Ring, lacks, pairs};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::{Epoch, NodeNumber, Token, Version, WallTime};
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug)]
@@ -275,8 +275,8 @@ mod tests {
     use std::num::NonZeroUsize;
 
     use super::*;
-    use crate::cluster::ring::Member;
-    use crate::types::Zone;
+    use annulus_core::ring::Member;
+    use annulus_core::types::Zone;
 
     #[test]
     fn a_former_owner_sends_nothing_though_it_is_to_own_the_key_again() {

@@ -2,7 +2,7 @@
 
 /// Why a command about the node or its clients failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum AdminError {
+pub enum AdminError {
     /// The setting means something in Redis that would not happen here.
     #[error("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")]
     FixedSetting { name: &'static str, reason: &'static str },
@@ -16,6 +16,6 @@ pub(crate) enum AdminError {
     FilterNotAnInteger(&'static str),
     #[error("ERR {0} should be greater than 0")]
     FilterNotPositive(&'static str),
-    #[error("ERR DB number should be between 0 and {}", crate::space::DATABASES - 1)]
+    #[error("ERR DB number should be between 0 and {}", annulus_core::space::DATABASES - 1)]
     FilterDatabase,
 }

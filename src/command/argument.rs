@@ -1,8 +1,8 @@
 //! Reads single arguments, for the parsers of commands and for the commands of collections.
 
-use crate::command::error::CommandError;
-use crate::command::string;
-use crate::protocol::resp::request::Arguments;
+use crate::error::CommandError;
+use crate::string;
+use annulus_core::protocol::resp::request::Arguments;
 
 /// An argument that the arity guarantees.
 #[inline(always)]
@@ -11,6 +11,6 @@ pub(crate) fn word<'a>(arguments: &Arguments<'a>, at: usize) -> &'a [u8] {
 }
 
 /// Parses an integer.
-pub(crate) fn integer(argument: &[u8]) -> Result<i64, CommandError> {
+pub fn integer(argument: &[u8]) -> Result<i64, CommandError> {
     string::parse_integer(argument).ok_or(CommandError::NotAnInteger)
 }

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::role::{Blocking, Role};
-use crate::command::spec::Spec;
-use crate::protocol::resp::request::Arguments;
-use crate::types::{KeyHash, ValueType};
+use crate::role::{Blocking, Role};
+use crate::spec::Spec;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{KeyHash, ValueType};
 
 /// What a client waits for at a key. The waiters of one lane compete for the same elements, except in `Stream`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub(crate) enum Lane {
+pub enum Lane {
     List,
     SortedSet,
     /// Every waiter gets every entry.
@@ -26,7 +26,7 @@ pub(crate) enum Lane {
 impl Lane {
     /// Whether a try may end when its key has this type, or is absent. That of a group ends with an error if the key
     /// is no stream.
-    pub(crate) fn suits(self, value_type: Option<ValueType>) -> bool {
+    pub fn suits(self, value_type: Option<ValueType>) -> bool {
         match self {
             Self::List => value_type == Some(ValueType::List),
             Self::SortedSet => value_type == Some(ValueType::SortedSet),
@@ -38,7 +38,7 @@ impl Lane {
 
 /// The order of a blocking command's arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Form {
+pub enum Form {
     /// The keys, and the timeout.
     Pop,
     /// The timeout, the number of keys, the keys, and options.
@@ -51,17 +51,17 @@ pub(crate) enum Form {
 
 /// A command that can block.
 #[derive(Clone, Debug)]
-pub(crate) struct Shape {
-    pub(crate) lane: Lane,
-    pub(crate) form: Form,
+pub struct Shape {
+    pub lane: Lane,
+    pub form: Form,
     /// The indexes of the keys that it waits for, and that of its timeout.
-    pub(crate) keys: Range<usize>,
+    pub keys: Range<usize>,
     timeout_at: usize,
 }
 
 impl Shape {
     /// The shape of a command whose arity was checked; `None` if it never blocks, or names no key.
-    pub(crate) fn of(spec: &Spec, arguments: &Arguments<'_>) -> Option<Self> {
+    pub fn of(spec: &Spec, arguments: &Arguments<'_>) -> Option<Self> {
         let last = arguments.len() - 1;
         let Role::Blocks(blocking) = spec.role else { return None };
         let (lane, form, timeout_at) = match blocking {
@@ -84,7 +84,7 @@ impl Shape {
     }
 
     /// The words of the same command with only the key of this number.
-    pub(crate) fn narrowed<'a>(&self, arguments: &Arguments<'a>, number: usize) -> Vec<&'a [u8]> {
+    pub fn narrowed<'a>(&self, arguments: &Arguments<'a>, number: usize) -> Vec<&'a [u8]> {
         let (mut words, Range { start, end }) = (arguments.iter_from(0, 1).collect::<Vec<_>>(), &self.keys);
         if end - start > 1 {
             match self.form {
@@ -98,7 +98,7 @@ impl Shape {
     }
 
     /// The timeout, for as long as no try has told it; zero if there is none, and `None` if it is invalid.
-    pub(crate) fn timeout(&self, arguments: &Arguments<'_>) -> Option<Duration> {
+    pub fn timeout(&self, arguments: &Arguments<'_>) -> Option<Duration> {
         let number: f64 = str::from_utf8(arguments.get(self.timeout_at)?).ok()?.parse().ok()?;
         Duration::try_from_secs_f64(if self.form == Form::Read { number / 1000.0 } else { number }).ok()
     }
@@ -124,7 +124,7 @@ fn options_of_read(arguments: &Arguments<'_>) -> Option<(Lane, usize)> {
 }
 
 /// Whether a command with this name changes a stream without giving any reader more to read.
-pub(crate) fn only_consumes(name: &[u8]) -> bool {
+pub fn only_consumes(name: &[u8]) -> bool {
     const NAMES: [&str; 9] =
         ["xack", "xackdel", "xautoclaim", "xclaim", "xdel", "xdelex", "xnack", "xreadgroup", "xtrim"];
     NAMES.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
@@ -133,8 +133,8 @@ pub(crate) fn only_consumes(name: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::spec::{entry, find};
-    use crate::command::words::Words;
+    use crate::spec::{entry, find};
+    use crate::words::Words;
 
     /// The command with only its second key, and its timeout in milliseconds.
     fn second(command: &str) -> Option<(String, Option<u128>)> {

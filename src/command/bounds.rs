@@ -1,20 +1,20 @@
 //! The limits and the time with which the arguments of a command are read.
 
-use crate::command::error::CommandError;
-use crate::space::Space;
-use crate::types::WallTime;
+use crate::error::CommandError;
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
 
 /// Limits and time for parsing.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
+pub struct Bounds {
     /// The time of the request, from which relative expiry times count.
-    pub(crate) now: WallTime,
+    pub now: WallTime,
     /// Maximum length of a key.
-    pub(crate) key_bytes_max: usize,
+    pub key_bytes_max: usize,
     /// Maximum length of a value.
-    pub(crate) value_bytes_max: usize,
+    pub value_bytes_max: usize,
     /// The database of the request. The keys among its arguments are stored keys of this space.
-    pub(crate) space: Space,
+    pub space: Space,
 }
 
 impl Bounds {
@@ -28,7 +28,7 @@ impl Bounds {
 
     /// Refuses a stored key whose name is too long, or that would belong to another space.
     #[inline(always)]
-    pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), CommandError> {
+    pub fn check_key(&self, key: &[u8]) -> Result<(), CommandError> {
         match Space::of(key) {
             (space, _) if space != self.space => Err(CommandError::ReservedKey),
             (_, name) if name.len() > self.key_bytes_max => {

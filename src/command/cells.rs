@@ -1,14 +1,14 @@
 //! The set of cells against which a command is evaluated.
 
-use crate::command::error::CommandError;
-use crate::command::events::Events;
-use crate::command::mutation::{Current, Mutation};
-use crate::patch::View;
-use crate::types::Version;
+use crate::error::CommandError;
+use crate::events::Events;
+use annulus_core::patch::View;
+use annulus_core::types::Version;
+use annulus_value::mutation::{Current, Mutation};
 
 /// The cells of a program. Nothing else changes them during the evaluation. A change that fails has exceeded a limit,
 /// which ends the program without any effect, so no command has to undo its earlier changes.
-pub(crate) trait Cells {
+pub trait Cells {
     /// Passes the live cell of a key to `read`.
     fn read<R>(&mut self, key: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R;
 

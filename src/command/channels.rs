@@ -2,20 +2,20 @@
 //!
 //! Invariant: nothing here knows a connection. The server keeps the subscriptions and carries the messages.
 
-pub(crate) mod audience;
-pub(crate) mod error;
+pub mod audience;
+pub mod error;
 
-use crate::command::role::ChannelUse;
-use crate::command::spec::{CommandId, NodeCommand, Subject, entry};
-use crate::command::users::actions::Action;
-use crate::command::users::categories::has_subcommands;
-use crate::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES};
-use crate::message::peer::Subscription;
-use crate::protocol::resp::request::Arguments;
-pub(crate) use error::ChannelError;
+use crate::role::ChannelUse;
+use crate::spec::{CommandId, NodeCommand, Subject, entry};
+use crate::users::actions::Action;
+use crate::users::categories::has_subcommands;
+use annulus_core::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES};
+use annulus_core::message::peer::Subscription;
+use annulus_core::protocol::resp::request::Arguments;
+pub use error::ChannelError;
 
 /// Refuses a channel's name or a pattern that is too long.
-pub(crate) const fn check_name(kind: Subscription, name: &[u8]) -> Result<(), ChannelError> {
+pub const fn check_name(kind: Subscription, name: &[u8]) -> Result<(), ChannelError> {
     match kind {
         Subscription::Pattern if name.len() > PATTERN_BYTES_MAX => Err(ChannelError::PatternTooLong),
         _ if name.len() > NAME_BYTES_MAX => Err(ChannelError::NameTooLong),
@@ -24,13 +24,13 @@ pub(crate) const fn check_name(kind: Subscription, name: &[u8]) -> Result<(), Ch
 }
 
 /// The memory that is charged for a subscription to this channel or pattern.
-pub(crate) const fn subscription_bytes(name: &[u8]) -> usize {
+pub const fn subscription_bytes(name: &[u8]) -> usize {
     SUBSCRIPTION_BYTES + name.len()
 }
 
 /// The error for a command that a subscriber must not send in RESP2, where it could not tell the reply from a message.
 /// A malformed command fails with its own error instead.
-pub(crate) fn refusal_of_subscriber(id: CommandId, arguments: &Arguments<'_>) -> Option<ChannelError> {
+pub fn refusal_of_subscriber(id: CommandId, arguments: &Arguments<'_>) -> Option<ChannelError> {
     let spec = entry(id);
     let is_allowed =
         matches!(spec.subject, Subject::Node(NodeCommand::Ping | NodeCommand::Quit | NodeCommand::Reset))

@@ -8,47 +8,47 @@ use std::marker::PhantomData;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::command::mutation::Rejection;
-use crate::command::reply::Reply;
-use crate::command::update::Update;
-use crate::types::Version;
+use crate::reply::Reply;
+use crate::update::Update;
+use annulus_core::types::Version;
+use annulus_value::mutation::Rejection;
 
 /// The bytes have no meaning in this version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Unknown;
+pub struct Unknown;
 
 /// Maximum encoded length of an update without its values.
-pub(crate) const OVERHEAD_BYTES_MAX: usize = 64;
+pub const OVERHEAD_BYTES_MAX: usize = 64;
 
 /// Encodes an update, and whether its client gets the key's version.
-pub(crate) fn encode(update: &Update<'_>, returns_version: bool) -> Vec<u8> {
+pub fn encode(update: &Update<'_>, returns_version: bool) -> Vec<u8> {
     let bytes = Vec::with_capacity(OVERHEAD_BYTES_MAX + update.profile().carried_bytes);
     postcard::to_extend(&(returns_version, update), bytes).expect("a vector takes all")
 }
 
 /// Decodes the updates of a change, each with whether its client gets the key's version.
-pub(crate) const fn updates(change: &[u8]) -> Each<'_, (bool, Update<'_>)> {
+pub const fn updates(change: &[u8]) -> Each<'_, (bool, Update<'_>)> {
     Each { bytes: change, of: PhantomData }
 }
 
 /// The result of an update.
 #[derive(PartialEq, Eq, Debug, Deserialize)]
-pub(crate) struct ChangeReply<'a> {
+pub struct ChangeReply<'a> {
     /// The new version of the key, if the client gets it.
-    pub(crate) version: Option<Version>,
+    pub version: Option<Version>,
     #[serde(borrow)]
-    pub(crate) reply: Result<Reply<'a>, Rejection>,
+    pub reply: Result<Reply<'a>, Rejection>,
 }
 
 impl<'a> ChangeReply<'a> {
     /// A result without a version.
-    pub(crate) const fn plain(reply: Result<Reply<'a>, Rejection>) -> Self {
+    pub const fn plain(reply: Result<Reply<'a>, Rejection>) -> Self {
         Self { version: None, reply }
     }
 }
 
 /// Appends the result of an update.
-pub(crate) fn encode_reply(decided: &ChangeReply<'_>, out: &mut Vec<u8>) {
+pub fn encode_reply(decided: &ChangeReply<'_>, out: &mut Vec<u8>) {
     let reply = match &decided.reply {
         Ok(Reply::Text(text)) => &Ok(Reply::Value(&text.0)),
         reply => reply,
@@ -57,12 +57,12 @@ pub(crate) fn encode_reply(decided: &ChangeReply<'_>, out: &mut Vec<u8>) {
 }
 
 /// Decodes the results of a change's updates, in their order.
-pub(crate) const fn replies(reply: &[u8]) -> Each<'_, ChangeReply<'_>> {
+pub const fn replies(reply: &[u8]) -> Each<'_, ChangeReply<'_>> {
     Each { bytes: reply, of: PhantomData }
 }
 
 /// Iterates over encoded elements. After [`Unknown`] it ends.
-pub(crate) struct Each<'a, T> {
+pub struct Each<'a, T> {
     bytes: &'a [u8],
     of: PhantomData<T>,
 }
@@ -92,32 +92,32 @@ impl Serialize for Whole<'_> {
 }
 
 /// Encodes a value.
-pub(super) fn whole<S: Serializer>(value: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn whole<S: Serializer>(value: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
     Whole(value).serialize(serializer)
 }
 
 /// Encodes owned bytes.
-pub(crate) fn owned_whole<S: Serializer>(value: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+pub fn owned_whole<S: Serializer>(value: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     Whole(value).serialize(serializer)
 }
 
 /// Decodes them with one copy.
-pub(crate) fn owned_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+pub fn owned_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
     <&[u8]>::deserialize(deserializer).map(<[u8]>::to_vec)
 }
 
 /// Encodes an optional value.
-pub(super) fn whole_or_none<S: Serializer>(value: &Option<&[u8]>, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn whole_or_none<S: Serializer>(value: &Option<&[u8]>, serializer: S) -> Result<S::Ok, S::Error> {
     value.map(Whole).serialize(serializer)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::string::comparison::Comparison;
-    use crate::command::update::{ExpiryRule, SetReply};
-    use crate::message::{Condition, ExpiryChange};
-    use crate::types::{Stamp, Version, WallTime, WriterId};
+    use crate::string::comparison::Comparison;
+    use crate::update::{ExpiryRule, SetReply};
+    use annulus_core::message::{Condition, ExpiryChange};
+    use annulus_core::types::{Stamp, Version, WallTime, WriterId};
 
     fn updates() -> Vec<Update<'static>> {
         let version = Version { stamp: Stamp(7), writer: WriterId(9) };

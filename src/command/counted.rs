@@ -1,8 +1,8 @@
 //! The operations of the metrics: the RESP commands, in the order of the table, then the requests of the native
 //! protocol.
 
-use crate::command::spec::{COMMANDS, Flags, NodeCommand, Subject};
-use crate::message::Request;
+use crate::spec::{COMMANDS, Flags, NodeCommand, Subject};
+use annulus_core::message::Request;
 
 /// The requests of the native protocol, as named in metrics.
 const NATIVE: [&str; 14] = [
@@ -23,14 +23,14 @@ const NATIVE: [&str; 14] = [
 ];
 
 /// Number of operations.
-pub(crate) const OPERATIONS: usize = COMMANDS.len() + NATIVE.len();
+pub const OPERATIONS: usize = COMMANDS.len() + NATIVE.len();
 
 /// The operation of malformed requests of the native protocol.
-pub(crate) const BAD_REQUEST: u16 = OPERATIONS as u16 - 1;
+pub const BAD_REQUEST: u16 = OPERATIONS as u16 - 1;
 
 /// The operation of a request of the native protocol.
 #[inline]
-pub(crate) const fn operation_of(request: &Request<'_>) -> u16 {
+pub const fn operation_of(request: &Request<'_>) -> u16 {
     let number = match request {
         Request::Ping => 0,
         Request::Authenticate { .. } => 1,
@@ -51,7 +51,7 @@ pub(crate) const fn operation_of(request: &Request<'_>) -> u16 {
 
 /// Whether requests of the operation may contain passwords: this holds for all that unauthenticated clients can send,
 /// for ACL and CONFIG, and for AT if what follows it is not valid.
-pub(crate) fn tells_secrets(operation: u16) -> bool {
+pub fn tells_secrets(operation: u16) -> bool {
     match COMMANDS.get(usize::from(operation)) {
         Some(command) => {
             command.is_allowed_unauthenticated()
@@ -66,12 +66,12 @@ pub(crate) fn tells_secrets(operation: u16) -> bool {
 
 /// Whether the operation may change keys.
 #[inline]
-pub(crate) fn is_write(operation: u16) -> bool {
+pub fn is_write(operation: u16) -> bool {
     COMMANDS.get(usize::from(operation)).is_some_and(|command| command.flags.has(Flags::WRITE))
 }
 
 /// The name of an operation in metrics.
-pub(crate) fn operation_name(number: usize) -> &'static str {
+pub fn operation_name(number: usize) -> &'static str {
     match COMMANDS.get(number) {
         Some(command) => command.name,
         None => NATIVE[number - COMMANDS.len()],

@@ -11,22 +11,22 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::cell_size::cell_bytes;
-use crate::cells::change::{CellAction, ChangeInput, Evaluated};
-use crate::command::codec::{ChangeReply, encode, encode_reply, replies, updates};
-use crate::command::mutation::{Current, Mutation, NewValue, Rejection};
-use crate::command::owned::OwnedCommand;
-use crate::command::parse::Bounds;
-use crate::command::string::bits;
-use crate::command::{self, Command, CommandError, Computed, Dialect, Reply, Update};
-use crate::config::KEY_BYTES_MAX;
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::work::CHANGES_PER_ROUND_MAX;
-use crate::message::peer::{Content, Kind};
-use crate::patch::{Draft, PATCHED_BYTES_ABOVE, View};
-use crate::protocol::resp::RespVersion;
-use crate::space::Space;
-use crate::types::{Version, WallTime};
+use crate::codec::{ChangeReply, encode, encode_reply, replies, updates};
+use crate::owned::OwnedCommand;
+use crate::parse::Bounds;
+use crate::string::bits;
+use crate::{Command, CommandError, Computed, Dialect, Reply, Update};
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated};
+use annulus_core::config::KEY_BYTES_MAX;
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_core::message::peer::{Content, Kind};
+use annulus_core::patch::{Draft, PATCHED_BYTES_ABOVE, View};
+use annulus_core::protocol::resp::RespVersion;
+use annulus_core::space::Space;
+use annulus_core::types::{Version, WallTime};
+use annulus_value::mutation::{Current, Mutation, NewValue, Rejection};
 
 /// Encodes the update of one key that a RESP request contains, as it is sent to the proposer; `None` if the request
 /// does anything else or is invalid. Expiry times are relative to `now`.
@@ -45,10 +45,10 @@ pub fn resp_reply(reply: &[u8]) -> Vec<u8> {
     for reply in replies(reply) {
         match reply {
             Ok(ChangeReply { reply: Ok(reply), .. }) => {
-                command::write(dialect, &reply, Version::default(), &mut output);
+                crate::write(dialect, &reply, Version::default(), &mut output);
             }
-            Ok(ChangeReply { reply: Err(why), .. }) => command::refuse(dialect, "", &why.into(), &mut output),
-            Err(_) => command::refuse(dialect, "", &CommandError::Unknown, &mut output),
+            Ok(ChangeReply { reply: Err(why), .. }) => crate::refuse(dialect, "", &why.into(), &mut output),
+            Err(_) => crate::refuse(dialect, "", &CommandError::Unknown, &mut output),
         }
     }
     output
@@ -105,7 +105,7 @@ pub fn decide(
 
 /// Whether an update may be sent to the proposer in one batch with others of its key: its work and its reply are short
 /// however long the value is, and it does not return a version, because the batch gets a single one.
-pub(crate) fn is_combinable(returns_version: bool, update: &Update<'_>) -> bool {
+pub fn is_combinable(returns_version: bool, update: &Update<'_>) -> bool {
     !returns_version && update.profile().is_short
 }
 
@@ -269,12 +269,12 @@ fn write_whole(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Update;
-    use crate::command::update::{ExpiryRule, SetReply};
-    use crate::message::peer::Cell;
-    use crate::message::{Condition, ExpiryChange, Request};
-    use crate::patch::Edits;
-    use crate::types::{Stamp, ValueType, WriterId};
+    use crate::Update;
+    use crate::update::{ExpiryRule, SetReply};
+    use annulus_core::message::peer::Cell;
+    use annulus_core::message::{Condition, ExpiryChange, Request};
+    use annulus_core::patch::Edits;
+    use annulus_core::types::{Stamp, ValueType, WriterId};
 
     const VERSION: Version = Version { stamp: Stamp(70 << 16), writer: WriterId(9) };
     const BEFORE: Version = Version { stamp: Stamp(60 << 16), writer: WriterId(3) };

@@ -1,15 +1,15 @@
 //! The limit of the length of a collection's elements.
 
-use crate::command::error::CommandError;
-use crate::command::spec::Spec;
-use crate::protocol::resp::request::Arguments;
+use crate::error::CommandError;
+use crate::spec::Spec;
+use annulus_core::protocol::resp::request::Arguments;
 
 /// Options, numbers and ids are no longer than this, and pass whatever the limit of elements is.
 const OPTION_BYTES_MAX: usize = 64;
 
 /// Refuses a command that adds elements if one of its words, other than a key, is longer than a value may be.
 #[inline]
-pub(crate) fn check_elements(
+pub fn check_elements(
     spec: &Spec,
     arguments: &Arguments<'_>,
     value_bytes_max: usize,

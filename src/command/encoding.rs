@@ -1,11 +1,11 @@
 //! The name that OBJECT ENCODING gives a collection.
 
-use crate::collection::{Collection, Damaged};
-use crate::command::{hash, list, set, sorted_set, stream};
-use crate::types::ValueType;
+use crate::{hash, list, set, sorted_set, stream};
+use annulus_core::types::ValueType;
+use annulus_value::collection::{Collection, Damaged};
 
 /// The encoding that Valkey would report for a collection.
-pub(super) fn of_collection(value_type: ValueType, value: &[u8]) -> Result<&'static str, Damaged> {
+pub(crate) fn of_collection(value_type: ValueType, value: &[u8]) -> Result<&'static str, Damaged> {
     let collection = Collection::new(value.into())?;
     Ok(match value_type {
         ValueType::String => return Err(Damaged),

@@ -2,41 +2,42 @@
 //!
 //! Invariant: arguments of clients are quoted only up to a limit. Nothing is written here.
 
-use crate::command::admin_error::AdminError;
-use crate::command::channels::error::ChannelError;
-use crate::command::glob::Pattern;
-use crate::command::mutation::Rejection;
-use crate::command::program_error::ProgramError;
-use crate::command::string::error::StringError;
-use crate::command::tracking_error::TrackingError;
-use crate::command::users::error::{RuleError, UserError};
-use crate::config::work::{
+use crate::admin_error::AdminError;
+use crate::channels::error::ChannelError;
+use crate::program_error::ProgramError;
+use crate::string::error::StringError;
+use crate::tracking_error::TrackingError;
+use crate::users::error::{RuleError, UserError};
+use annulus_core::config::work::{
     CLIENT_NAME_BYTES_MAX, NAME_PATTERN_BYTES_MAX, NAMES_MAX, QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX,
     WORD_BYTES_MAX,
 };
-use crate::message::Refusal;
-use crate::message::failure::{Cause, Failure};
-use crate::message::topology::Denial;
-use crate::metrics::ErrorKind;
-use crate::protocol::ProtocolError;
-use crate::types::Version;
+use annulus_core::message::Refusal;
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::topology::Denial;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::ProtocolError;
+use annulus_core::types::Version;
+use annulus_value::demand::OutOfMemory;
+use annulus_value::glob::Pattern;
+use annulus_value::mutation::Rejection;
 
 /// The error for a key of another type.
-pub(crate) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
+pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// The error for a collection whose bytes are wrong.
 pub(crate) const DAMAGED: &str = "ERR nothing was changed: the bytes of a collection are damaged: keep a copy of \
                                   the node's files, and restore the key from a backup";
 
 /// The part of `bytes` to quote. Like Redis, it ends at a zero byte.
-pub(crate) fn quoted(bytes: &[u8], bytes_max: usize) -> &[u8] {
+pub fn quoted(bytes: &[u8], bytes_max: usize) -> &[u8] {
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
     &bytes[..end.min(bytes_max)]
 }
 
 /// Why a command failed. Nothing was changed, unless the text says that a part was done.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum CommandError {
+pub enum CommandError {
     #[error("ERR wrong number of arguments")]
     Arity,
     #[error("ERR syntax error")]
@@ -266,7 +267,7 @@ pub(crate) enum CommandError {
 
 /// What is wrong with a word. The text quotes the word in place of the zero byte.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum WrongWord {
+pub enum WrongWord {
     #[error("ERR Unsupported option \0")]
     ExpiryOption,
     #[error("ERR member \0 does not exist")]
@@ -309,7 +310,7 @@ pub(crate) enum WrongWord {
 
 /// Why a change of the whole cluster was not requested from a leader.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum NotAsked {
+pub enum NotAsked {
     #[error("too many clients request it")]
     TooManyClients,
     #[error("a later change of the same setting replaced it")]
@@ -324,7 +325,7 @@ pub(crate) enum NotAsked {
 
 /// Why a value of a setting is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum SettingError {
+pub enum SettingError {
     #[error("argument couldn't be parsed into an integer")]
     NotAnInteger,
     #[error("argument must be between {least} and {greatest} inclusive")]
@@ -370,7 +371,7 @@ fn quoting(wrong: &WrongWord, said: &[u8]) -> Vec<u8> {
 
 /// Why a command about all keys of a cluster ended early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum ScanEnd {
+pub enum ScanEnd {
     #[error("it was cancelled, because its client has closed the connection")]
     GivenUp,
     #[error("too few owners of some keys can be reached")]
@@ -393,17 +394,17 @@ const fn code_of(failure: Failure) -> &'static str {
 }
 
 /// The word in upper case, truncated to the length that is compared.
-pub(crate) fn capitals(word: &[u8]) -> Vec<u8> {
+pub fn capitals(word: &[u8]) -> Vec<u8> {
     word[..word.len().min(WORD_BYTES_MAX)].to_ascii_uppercase()
 }
 
 /// The word in lower case, truncated to the length that is compared.
-pub(crate) fn small_letters(word: &[u8]) -> String {
+pub fn small_letters(word: &[u8]) -> String {
     String::from_utf8_lossy(&word[..word.len().min(WORD_BYTES_MAX)]).to_lowercase()
 }
 
 /// Compiles a lower-case pattern for names of at most `longest` bytes.
-pub(crate) fn name_pattern(pattern: &[u8], longest: usize) -> Result<Pattern, CommandError> {
+pub fn name_pattern(pattern: &[u8], longest: usize) -> Result<Pattern, CommandError> {
     if pattern.len() > NAME_PATTERN_BYTES_MAX {
         return Err(CommandError::PatternTooLong(NAME_PATTERN_BYTES_MAX));
     }
@@ -411,7 +412,7 @@ pub(crate) fn name_pattern(pattern: &[u8], longest: usize) -> Result<Pattern, Co
 }
 
 /// Refuses more names, patterns or numbers than a command about the node allows.
-pub(crate) fn check_names(given: usize) -> Result<(), CommandError> {
+pub fn check_names(given: usize) -> Result<(), CommandError> {
     if given > NAMES_MAX { Err(CommandError::TooManyNames(NAMES_MAX)) } else { Ok(()) }
 }
 
@@ -432,7 +433,7 @@ impl From<Rejection> for CommandError {
 }
 
 impl CommandError {
-    pub(crate) const fn kind(&self) -> ErrorKind {
+    pub const fn kind(&self) -> ErrorKind {
         match self {
             Self::NotAnInteger
             | Self::NotAFloat
@@ -464,7 +465,7 @@ impl CommandError {
     }
 
     /// How a refusal by the users begins, for the statistics of errors; empty for other errors.
-    pub(crate) const fn code_of_refusal(&self) -> &'static [u8] {
+    pub const fn code_of_refusal(&self) -> &'static [u8] {
         match self {
             Self::NotAuthenticated => b"-NOAUTH",
             Self::WrongPassword => b"-WRONGPASS",
@@ -475,7 +476,7 @@ impl CommandError {
     }
 
     /// The reason in the native protocol.
-    pub(crate) const fn refusal(&self) -> Refusal {
+    pub const fn refusal(&self) -> Refusal {
         match self {
             Self::ConditionFailed { current } => Refusal::ConditionFailed { current: *current },
             Self::NotAnInteger | Self::NotAFloat | Self::NotFinite => Refusal::NotAnInteger,
@@ -498,7 +499,7 @@ impl CommandError {
     }
 
     /// The message in the native protocol, if it differs from Redis's text.
-    pub(super) const fn native_text(&self) -> Option<&'static str> {
+    pub(crate) const fn native_text(&self) -> Option<&'static str> {
         Some(match self {
             Self::NotAnInteger | Self::NotAFloat | Self::NotFinite => {
                 "the value is not a 64-bit signed decimal number"
@@ -517,7 +518,7 @@ impl CommandError {
     }
 
     /// The text for RESP clients; `name` is the name of the command.
-    pub(crate) fn text(&self, name: &str) -> Vec<u8> {
+    pub fn text(&self, name: &str) -> Vec<u8> {
         match self {
             Self::Arity => format!("ERR wrong number of arguments for '{name}' command").into(),
             Self::ExpireTime => format!("ERR invalid expire time in '{name}' command").into(),
@@ -530,12 +531,18 @@ impl CommandError {
     }
 
     /// Returns an error about a word, which is quoted up to the limit for options.
-    pub(crate) fn word(wrong: WrongWord, said: &[u8]) -> Self {
+    pub fn word(wrong: WrongWord, said: &[u8]) -> Self {
         Self::Word { wrong, said: quoted(said, QUOTED_OPTION_BYTES_MAX).into() }
     }
 
     /// Returns an error about a name, which is quoted up to a lower limit.
-    pub(crate) fn name(wrong: WrongWord, said: &[u8]) -> Self {
+    pub fn name(wrong: WrongWord, said: &[u8]) -> Self {
         Self::Word { wrong, said: quoted(said, QUOTED_BYTES_MAX).into() }
+    }
+}
+
+impl From<OutOfMemory> for CommandError {
+    fn from(full: OutOfMemory) -> Self {
+        if full == OutOfMemory::Disk { Self::DiskFull } else { Self::OutOfMemory }
     }
 }

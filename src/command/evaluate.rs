@@ -5,19 +5,19 @@
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
-use crate::command::cells::Cells;
-use crate::command::multi_key::{put_if_none, relocate, same_name_in, transfer};
-use crate::command::mutation::Rejection;
-use crate::command::parse::Bounds;
-use crate::command::program_error::ProgramError;
-use crate::command::string::error::StringError;
-use crate::command::string::{bitop, fields, subsequence, versions};
-use crate::command::{Command, CommandError, Computed, MultiKey, PerKey, Reply, Update};
+use crate::cells::Cells;
+use crate::multi_key::{put_if_none, relocate, same_name_in, transfer};
+use crate::parse::Bounds;
+use crate::program_error::ProgramError;
+use crate::string::error::StringError;
+use crate::string::{bitop, fields, subsequence, versions};
+use crate::{Command, CommandError, Computed, MultiKey, PerKey, Reply, Update};
+use annulus_value::mutation::Rejection;
 
 impl Update<'_> {
     /// Applies it to the cell of `key`. `keep` gets the reply before that, because the reply may borrow the old value.
     #[inline]
-    pub(crate) fn apply<R>(
+    pub fn apply<R>(
         &self,
         key: &[u8],
         cells: &mut impl Cells,
@@ -43,11 +43,7 @@ impl Update<'_> {
 impl Command<'_> {
     /// Applies it to `cells`, and returns its reply. A scan names no keys, and is refused; so is a command that
     /// tells a version, because the cells may not have their final versions yet.
-    pub(crate) fn evaluate(
-        &self,
-        cells: &mut impl Cells,
-        bounds: &Bounds,
-    ) -> Result<Reply<'static>, CommandError> {
+    pub fn evaluate(&self, cells: &mut impl Cells, bounds: &Bounds) -> Result<Reply<'static>, CommandError> {
         let own = |reply: Reply<'_>| reply.detached().unwrap_or_else(Reply::text);
         match *self {
             _ if self.tells_version() => Err(StringError::VersionInProgram.into()),

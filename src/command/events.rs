@@ -6,7 +6,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use crate::message::notification::{EventClasses, KeyEvent};
+use annulus_core::message::notification::{EventClasses, KeyEvent};
 
 /// Whether a key existed before its first change that has no events yet, and whether it exists after the last one.
 #[derive(Clone, Copy)]
@@ -17,7 +17,7 @@ struct Change {
 
 /// The events of the running command, each with its stored key.
 #[derive(Default)]
-pub(crate) struct Events {
+pub struct Events {
     classes: EventClasses,
     change: Cell<Option<Change>>,
     list: RefCell<Vec<(Vec<u8>, KeyEvent)>>,
@@ -28,17 +28,17 @@ pub(crate) struct Events {
 impl Events {
     /// Begins a program, for which events of these classes are kept.
     #[inline]
-    pub(crate) const fn begin(&mut self, classes: EventClasses) {
+    pub const fn begin(&mut self, classes: EventClasses) {
         self.classes = classes;
     }
 
     #[inline]
-    pub(crate) const fn are_on(&self) -> bool {
+    pub const fn are_on(&self) -> bool {
         !self.classes.is_empty()
     }
 
     #[inline]
-    pub(crate) const fn include(&self, event: KeyEvent) -> bool {
+    pub const fn include(&self, event: KeyEvent) -> bool {
         self.classes.include(event)
     }
 
@@ -48,13 +48,13 @@ impl Events {
 
     /// Ends a program, and returns how many expired fields it has removed.
     #[inline]
-    pub(crate) fn take_expired(&self) -> usize {
+    pub fn take_expired(&self) -> usize {
         self.expired.take()
     }
 
     /// Records a change of a key.
     #[inline]
-    pub(crate) fn note_change(&self, existed: bool, exists: bool) {
+    pub fn note_change(&self, existed: bool, exists: bool) {
         if self.are_on() {
             let existed = self.change.get().map_or(existed, |earlier| earlier.existed);
             self.change.set(Some(Change { existed, exists }));
@@ -63,7 +63,7 @@ impl Events {
 
     /// Adds an event, whatever has changed.
     #[inline]
-    pub(crate) fn add(&self, key: &[u8], event: KeyEvent) {
+    pub fn add(&self, key: &[u8], event: KeyEvent) {
         if self.include(event) {
             self.push(key, event);
         }
@@ -104,12 +104,12 @@ impl Events {
     }
 
     /// Begins a command. Earlier changes that have got no event are forgotten.
-    pub(crate) fn begin_command(&self) {
+    pub fn begin_command(&self) {
         self.change.set(None);
     }
 
     /// Ends a command, and passes its events to `take`.
-    pub(crate) fn end_command(&self, mut take: impl FnMut(Vec<u8>, KeyEvent)) {
+    pub fn end_command(&self, mut take: impl FnMut(Vec<u8>, KeyEvent)) {
         self.list.borrow_mut().drain(..).for_each(|(key, event)| take(key, event));
     }
 }

@@ -3,8 +3,8 @@
 //! Invariant: the flags are those of Valkey 9, or of Redis 8 for commands that only it has. They describe, and decide
 //! nothing: the rules of users follow [`KeyAccess`].
 
-use crate::command::spec::{KeyAccess, Spec, Subject};
-use crate::protocol::resp::request::Arguments;
+use crate::spec::{KeyAccess, Spec, Subject};
+use annulus_core::protocol::resp::request::Arguments;
 
 /// Commands of collections that only add to the key that they write.
 const INSERTING: &str = "\
@@ -33,7 +33,7 @@ fn of_changed_collection(name: &str, subcommand: &[u8], access: KeyAccess) -> &'
 }
 
 /// The keys among the `arguments` of a command, each with its flags.
-pub(crate) fn flagged_keys<'a>(
+pub fn flagged_keys<'a>(
     spec: &Spec,
     arguments: &Arguments<'a>,
 ) -> impl Iterator<Item = (&'a [u8], &'static [&'static str])> + use<'a> {

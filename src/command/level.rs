@@ -1,19 +1,19 @@
 //! AT level \[DURABLE\] command \[argument …\]: runs a command at a consistency level.
 
-use crate::command::error::{CommandError, WrongWord};
-use crate::command::spec::{CommandId, Spec, Subject, entry, find};
-use crate::protocol::resp::request::Arguments;
-use crate::types::Level;
+use crate::error::{CommandError, WrongWord};
+use crate::spec::{CommandId, Spec, Subject, entry, find};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::Level;
 
 /// The command after AT.
-pub(crate) struct Leveled<'a> {
-    pub(crate) level: Level,
+pub struct Leveled<'a> {
+    pub level: Level,
     /// Whether the reply waits until a loss of power cannot undo the command.
-    pub(crate) durable: bool,
-    pub(crate) id: CommandId,
-    pub(crate) spec: &'static Spec,
+    pub durable: bool,
+    pub id: CommandId,
+    pub spec: &'static Spec,
     /// Its arguments, beginning with its name.
-    pub(crate) arguments: Arguments<'a>,
+    pub arguments: Arguments<'a>,
 }
 
 impl<'a> Leveled<'a> {
@@ -21,7 +21,7 @@ impl<'a> Leveled<'a> {
     ///
     /// # Errors
     /// The level or the command is unknown.
-    pub(crate) fn of(arguments: &Arguments<'a>) -> Result<Self, CommandError> {
+    pub fn of(arguments: &Arguments<'a>) -> Result<Self, CommandError> {
         let level = level_named(&arguments[1])?;
         let durable = arguments.len() > 3 && arguments[2].eq_ignore_ascii_case(b"durable");
         let first = 2 + usize::from(durable);
@@ -35,7 +35,7 @@ impl<'a> Leveled<'a> {
     }
 
     /// The first key, if there is one.
-    pub(crate) fn key(&self) -> Option<&'a [u8]> {
+    pub fn key(&self) -> Option<&'a [u8]> {
         self.spec.keys.first.and_then(|first| self.arguments.get(first.get()))
     }
 }
@@ -44,6 +44,6 @@ impl<'a> Leveled<'a> {
 ///
 /// # Errors
 /// The level is unknown.
-pub(crate) fn level_named(name: &[u8]) -> Result<Level, CommandError> {
+pub fn level_named(name: &[u8]) -> Result<Level, CommandError> {
     Level::named(name).ok_or_else(|| CommandError::name(WrongWord::Level, name))
 }

@@ -6,31 +6,31 @@
 use std::borrow::Cow;
 use std::io::Write;
 
-use crate::command::spec::{CommandId, Flags, Subject, entry};
-use crate::command::string::versions;
-use crate::command::users::actions::Action;
-use crate::command::users::categories::{Categories, has_subcommands};
-use crate::config::monitor::{ARGUMENT_BYTES_MAX, LINE_BYTES_MAX};
-use crate::message::address::Address;
-use crate::message::{Condition, ExpiryChange, Request};
-use crate::protocol::resp::request::Arguments;
-use crate::space::Space;
+use crate::spec::{CommandId, Flags, Subject, entry};
+use crate::string::versions;
+use crate::users::actions::Action;
+use crate::users::categories::{Categories, has_subcommands};
+use annulus_core::config::monitor::{ARGUMENT_BYTES_MAX, LINE_BYTES_MAX};
+use annulus_core::message::address::Address;
+use annulus_core::message::{Condition, ExpiryChange, Request};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
 
 const REDACTED: &[u8] = b"(redacted)";
 
 /// What a line says before the command.
 #[derive(Clone, Copy)]
-pub(crate) struct Origin {
+pub struct Origin {
     /// Microseconds since 1970.
-    pub(crate) at_us: u64,
-    pub(crate) database: Space,
+    pub at_us: u64,
+    pub database: Space,
     /// `None` for a script.
-    pub(crate) client: Option<Address>,
+    pub client: Option<Address>,
 }
 
 /// Whether a command has a line. As in Valkey, malformed commands have none, and neither have those of operators,
 /// among which are all that set passwords.
-pub(crate) fn is_shown(id: CommandId, arguments: &Arguments<'_>) -> bool {
+pub fn is_shown(id: CommandId, arguments: &Arguments<'_>) -> bool {
     let spec = entry(id);
     let is_for_operators = |categories: Categories| categories.overlaps(Categories::ADMIN);
     match (spec.subject, arguments.get(1)) {
@@ -43,7 +43,7 @@ pub(crate) fn is_shown(id: CommandId, arguments: &Arguments<'_>) -> bool {
 }
 
 /// Whether a monitor must not send this command, because it reads or writes keys or messages.
-pub(crate) fn is_refused_of_monitor(id: CommandId, arguments: &Arguments<'_>) -> bool {
+pub fn is_refused_of_monitor(id: CommandId, arguments: &Arguments<'_>) -> bool {
     let spec = entry(id);
     let uses_data = spec.flags.has(Flags::READONLY) || spec.writes() || spec.publishes();
     spec.fits(arguments.len()) && (uses_data || spec.runs_script())
@@ -51,7 +51,7 @@ pub(crate) fn is_refused_of_monitor(id: CommandId, arguments: &Arguments<'_>) ->
 
 /// Appends the line of a RESP request whose command `id` stands at the index `name_at`, behind AT and its level.
 /// Without an origin, the line lacks its head.
-pub(crate) fn write_command(
+pub fn write_command(
     out: &mut Vec<u8>,
     origin: Option<Origin>,
     id: CommandId,
@@ -88,7 +88,7 @@ fn is_public_in_hello(arguments: &Arguments<'_>, index: usize) -> bool {
 }
 
 /// Appends the line of the words that [`words_of`] has returned.
-pub(crate) fn write_words(out: &mut Vec<u8>, origin: Origin, words: &[Word<'_>]) {
+pub fn write_words(out: &mut Vec<u8>, origin: Origin, words: &[Word<'_>]) {
     write_line(out, origin, words.len(), words.iter().map(AsRef::as_ref));
 }
 
@@ -99,7 +99,7 @@ fn word<'a>(text: impl std::fmt::Display) -> Word<'a> {
 }
 
 /// The RESP command with the effect of a native request, if that has a line.
-pub(crate) fn words_of<'a>(request: &Request<'a>) -> Option<Vec<Word<'a>>> {
+pub fn words_of<'a>(request: &Request<'a>) -> Option<Vec<Word<'a>>> {
     Some(match *request {
         Request::Ping => vec![word("PING")],
         Request::Authenticate { .. } => vec![word("AUTH"), REDACTED.into(), REDACTED.into()],
@@ -144,7 +144,7 @@ pub(crate) fn words_of<'a>(request: &Request<'a>) -> Option<Vec<Word<'a>>> {
 }
 
 /// Appends the line that stands in the place of dropped ones. No client's MONITOR is shown, so none can forge it.
-pub(crate) fn write_gap(out: &mut Vec<u8>, origin: Origin, dropped: u64) {
+pub fn write_gap(out: &mut Vec<u8>, origin: Origin, dropped: u64) {
     write_line(out, origin, 3, [&b"MONITOR"[..], b"DROPPED", dropped.to_string().as_bytes()].into_iter());
 }
 
@@ -155,7 +155,7 @@ fn write_line<'w>(out: &mut Vec<u8>, origin: Origin, count: usize, words: impl I
 }
 
 /// Appends the beginning of a line.
-pub(crate) fn write_head(out: &mut Vec<u8>, Origin { at_us, database, client }: Origin) {
+pub fn write_head(out: &mut Vec<u8>, Origin { at_us, database, client }: Origin) {
     // Writing to a vector cannot fail.
     let _ = write!(out, "+{}.{:06} [{} ", at_us / 1_000_000, at_us % 1_000_000, database.number());
     let _ = match client {
@@ -165,7 +165,7 @@ pub(crate) fn write_head(out: &mut Vec<u8>, Origin { at_us, database, client }: 
 }
 
 /// Appends the rest of the line that begins at `start`: so many words, and the line break.
-pub(crate) fn write_arguments<'w>(
+pub fn write_arguments<'w>(
     out: &mut Vec<u8>,
     start: usize,
     count: usize,

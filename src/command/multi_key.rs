@@ -4,23 +4,23 @@
 //! Invariant: each runs as a program, so no other command sees a part of its effect.
 //! BITFIELD, BITOP and LCS have their own files in `string`.
 
-use crate::command::cells::Cells;
-use crate::command::error::CommandError;
-use crate::command::keyspace::{self, store_unless_expired};
-use crate::command::mutation::{Mutation, NewValue};
-use crate::command::reply::Reply;
-use crate::command::string::bits::Operator;
-use crate::command::string::subsequence::Subsequence;
-use crate::config::work::BYTES_PER_STEP;
-use crate::message::notification::KeyEvent;
-use crate::message::{Condition, ExpiryChange};
-use crate::protocol::resp::request::Arguments;
-use crate::space::Space;
-use crate::types::WallTime;
+use crate::cells::Cells;
+use crate::error::CommandError;
+use crate::keyspace::{self, store_unless_expired};
+use crate::reply::Reply;
+use crate::string::bits::Operator;
+use crate::string::subsequence::Subsequence;
+use annulus_core::config::work::BYTES_PER_STEP;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
+use annulus_value::mutation::{Mutation, NewValue};
 
 /// The commands that are atomic across keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum MultiKey {
+pub enum MultiKey {
     /// BITOP: stores the bitwise combination of the other keys' values at the first key.
     Combine(Operator),
     /// COPY: stores the value of the first key at the second name in the database `into`, unless that key exists and
@@ -47,7 +47,7 @@ pub(crate) const KEY_OF_PARTS: usize = 3;
 
 /// The commands that copy values of any type as bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Dump {
+pub enum Dump {
     /// DUMP.
     Whole,
     /// DUMPBLOCKS.
@@ -60,7 +60,7 @@ pub(crate) enum Dump {
 
 impl Dump {
     /// The keys among its arguments.
-    pub(crate) fn keys<'a>(self, arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub fn keys<'a>(self, arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let (first, count) = if self == Self::RestoreParts { (KEY_OF_PARTS, usize::MAX) } else { (1, 1) };
         arguments.iter_from(first, 1).take(count)
     }
@@ -137,10 +137,10 @@ pub(crate) fn put_if_none(
 
 /// MSETEX: stores `count` values if the condition holds for each of their keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct PutAll {
-    pub(crate) count: usize,
-    pub(crate) condition: Condition,
-    pub(crate) expiry: ExpiryChange,
+pub struct PutAll {
+    pub count: usize,
+    pub condition: Condition,
+    pub expiry: ExpiryChange,
 }
 
 impl PutAll {
@@ -156,7 +156,7 @@ impl PutAll {
     ///
     /// # Errors
     /// The program has exceeded a limit.
-    pub(crate) fn store<'a, P: Iterator<Item = (&'a [u8], &'a [u8])>>(
+    pub fn store<'a, P: Iterator<Item = (&'a [u8], &'a [u8])>>(
         &self,
         pairs: impl Fn() -> P,
         cells: &mut impl Cells,

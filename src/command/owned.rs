@@ -6,13 +6,13 @@
 
 use bytes::Bytes;
 
-use crate::command::CommandError;
-use crate::command::parse::{Bounds, Parsed, parse};
-use crate::command::spec::{Subject, entry, find};
-use crate::protocol::resp::request::{self, Argument, Arguments};
+use crate::CommandError;
+use crate::parse::{Bounds, Parsed, parse};
+use crate::spec::{Subject, entry, find};
+use annulus_core::protocol::resp::request::{self, Argument, Arguments};
 
 /// A command with its arguments.
-pub(crate) struct OwnedCommand {
+pub struct OwnedCommand {
     input: Bytes,
     scratch: Box<[u8]>,
     list: Box<[Argument]>,
@@ -20,13 +20,13 @@ pub(crate) struct OwnedCommand {
 
 impl OwnedCommand {
     /// Keeps the words of a request; `share` returns the bytes in which they arrived, or a copy.
-    pub(crate) fn of(arguments: &Arguments<'_>, share: impl FnOnce(&[u8]) -> Bytes) -> Self {
+    pub fn of(arguments: &Arguments<'_>, share: impl FnOnce(&[u8]) -> Bytes) -> Self {
         let (input, scratch, list) = arguments.parts();
         Self { input: share(input), scratch: scratch.into(), list: list.into() }
     }
 
     /// Copies the command in `request`; `None` unless these bytes are exactly one RESP request.
-    pub(crate) fn decode(request: &[u8]) -> Option<Self> {
+    pub fn decode(request: &[u8]) -> Option<Self> {
         let (mut list, mut scratch) = (Vec::new(), Vec::new());
         let parsed = request::parse(request, request.len(), &mut list, &mut scratch);
         let is_one =
@@ -35,12 +35,12 @@ impl OwnedCommand {
     }
 
     #[inline]
-    pub(crate) fn arguments(&self) -> Arguments<'_> {
+    pub fn arguments(&self) -> Arguments<'_> {
         Arguments::new(&self.input, &self.scratch, &self.list)
     }
 
     /// Parses it at the time and within the limits of `bounds`; `None` if it is no command about keys.
-    pub(crate) fn parse(&self, bounds: &Bounds) -> Option<Parsed<'_>> {
+    pub fn parse(&self, bounds: &Bounds) -> Option<Parsed<'_>> {
         let arguments = self.arguments();
         let spec = entry(find(arguments.get(0)?)?);
         let Subject::Keys(parser) = spec.subject else { return None };
@@ -52,7 +52,7 @@ impl OwnedCommand {
     }
 
     /// Bytes of memory that it holds.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         self.input.len() + self.scratch.len() + size_of_val(&*self.list)
     }
 }

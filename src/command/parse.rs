@@ -3,16 +3,17 @@
 //! Invariant: all arguments are checked before any key is accessed. The arity was checked before, so the arguments that
 //! it guarantees can be indexed. Relative expiry times are converted into absolute ones here, once.
 
-use crate::command::error::CommandError;
-use crate::command::string;
-use crate::command::{Command, MultiKey, PerKey, Read, Update};
-use crate::config::work::KEYS_LOCKED_MAX;
-use crate::protocol::resp::request::Arguments;
-use crate::space::Space;
-use crate::types::WallTime;
+use crate::error::CommandError;
+use crate::string;
+use crate::{Command, MultiKey, PerKey, Read, Update};
+use annulus_core::config::work::KEYS_LOCKED_MAX;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
 
-pub(crate) use crate::command::argument::{integer, word};
-pub(crate) use crate::command::bounds::Bounds;
+pub use crate::argument::integer;
+pub(crate) use crate::argument::word;
+pub use crate::bounds::Bounds;
 
 /// The result of parsing.
 pub(crate) type Parsed<'a> = Result<Command<'a>, CommandError>;
@@ -22,7 +23,7 @@ pub(crate) type Parser = for<'a> fn(&Arguments<'a>, &Bounds) -> Parsed<'a>;
 
 /// Parses a command with its `parser`, and checks its sizes.
 #[inline(always)]
-pub(crate) fn parse<'a>(parser: Parser, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+pub fn parse<'a>(parser: Parser, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let command = parser(arguments, bounds)?;
     check_sizes(&command, bounds).map(|()| command)
 }
@@ -53,20 +54,20 @@ pub(crate) fn bit_offset(argument: &[u8], value_bytes_max: usize) -> Result<u64,
 }
 
 /// Parses the number of a database.
-pub(crate) fn database(argument: &[u8]) -> Result<Space, CommandError> {
+pub fn database(argument: &[u8]) -> Result<Space, CommandError> {
     let number = i32::try_from(integer(argument)?).map_err(|_| CommandError::DatabaseNumber)?;
     Space::database(number.into()).ok_or(CommandError::NoSuchDatabase)
 }
 
 /// A read of the key in the first argument.
 #[inline(always)]
-pub(super) fn read<'a>(arguments: &Arguments<'a>, read: Read) -> Parsed<'a> {
+pub(crate) fn read<'a>(arguments: &Arguments<'a>, read: Read) -> Parsed<'a> {
     Ok(Command::Read { key: word(arguments, 1), read })
 }
 
 /// An update of the key in the first argument.
 #[inline(always)]
-pub(super) fn update<'a>(arguments: &Arguments<'a>, update: Update<'a>) -> Parsed<'a> {
+pub fn update<'a>(arguments: &Arguments<'a>, update: Update<'a>) -> Parsed<'a> {
     Ok(Command::Update { key: word(arguments, 1), update })
 }
 
@@ -74,7 +75,7 @@ pub(super) fn update<'a>(arguments: &Arguments<'a>, update: Update<'a>) -> Parse
 ///
 /// # Errors
 /// A key has no value, or a key or value is too long.
-pub(super) fn each<'a>(each: PerKey, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+pub(crate) fn each<'a>(each: PerKey, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let (step, value_bytes_max) = (each.step(), bounds.value_bytes_max);
     if !(arguments.len() - 1).is_multiple_of(step) {
         return Err(CommandError::Arity);
@@ -91,7 +92,7 @@ pub(super) fn each<'a>(each: PerKey, arguments: &Arguments<'a>, bounds: &Bounds)
 ///
 /// # Errors
 /// A key is too long, or there are too many.
-pub(super) fn multi_key<'a>(
+pub(crate) fn multi_key<'a>(
     multi_key: MultiKey,
     keys: impl Iterator<Item = &'a [u8]>,
     arguments: &Arguments<'a>,
@@ -107,7 +108,7 @@ pub(super) fn multi_key<'a>(
 }
 
 /// Returns `base` plus `amount` units; `None` before 1970 or beyond 63 bits.
-pub(super) fn moment(base: WallTime, amount: i64, unit_ms: i64) -> Option<WallTime> {
+pub(crate) fn moment(base: WallTime, amount: i64, unit_ms: i64) -> Option<WallTime> {
     let at_ms = amount.checked_mul(unit_ms)?.checked_add(i64::try_from(base.0).ok()?)?;
     u64::try_from(at_ms).ok().map(WallTime)
 }

@@ -4,12 +4,12 @@
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
-use crate::command::{Command, Read, Update};
-use crate::types::Level;
+use crate::{Command, Read, Update};
+use annulus_core::types::Level;
 
 /// The operation on each key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum PerKey {
+pub enum PerKey {
     /// Reads the value; the reply is an array.
     Get,
     /// Checks whether the key exists; the reply is the number of existing keys.
@@ -23,7 +23,7 @@ pub(crate) enum PerKey {
 impl PerKey {
     /// Number of arguments per key.
     #[inline]
-    pub(crate) const fn step(self) -> usize {
+    pub const fn step(self) -> usize {
         match self {
             Self::Put => 2,
             Self::Get | Self::Count | Self::Remove => 1,
@@ -31,7 +31,7 @@ impl PerKey {
     }
 
     /// The command for one `key`; `value` returns the argument after it.
-    pub(crate) fn of_key<'a>(self, key: &'a [u8], value: impl FnOnce() -> &'a [u8]) -> Command<'a> {
+    pub fn of_key<'a>(self, key: &'a [u8], value: impl FnOnce() -> &'a [u8]) -> Command<'a> {
         match self {
             Self::Get => Command::Read { key, read: Read::ValueOrNil },
             Self::Count => Command::Read { key, read: Read::Exists },
@@ -41,7 +41,7 @@ impl PerKey {
     }
 
     /// Whether it changes keys.
-    pub(crate) const fn changes(self) -> bool {
+    pub const fn changes(self) -> bool {
         match self {
             Self::Remove | Self::Put => true,
             Self::Get | Self::Count => false,
@@ -50,13 +50,13 @@ impl PerKey {
 
     /// The level for its keys; `explicit` if the client has set `level` for this command. Otherwise removals take
     /// consensus, so that their number is exact.
-    pub(crate) fn level(self, level: Level, explicit: bool) -> Level {
+    pub fn level(self, level: Level, explicit: bool) -> Level {
         if self == Self::Remove && !explicit { Level::Linearizable } else { level }
     }
 
     /// Index of the argument with this key.
     #[inline]
-    pub(crate) const fn place(self, number: usize) -> usize {
+    pub const fn place(self, number: usize) -> usize {
         1 + number * self.step()
     }
 }

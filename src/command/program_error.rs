@@ -1,12 +1,12 @@
 //! Errors of transactions and scripts.
 
-use crate::command::error::DAMAGED;
-use crate::config::program::{LOADED_SCRIPTS_MAX, PASSES_MAX, TIME_MAX_IN_CLUSTER};
-use crate::metrics::ErrorKind;
+use crate::error::DAMAGED;
+use annulus_core::config::program::{LOADED_SCRIPTS_MAX, PASSES_MAX, TIME_MAX_IN_CLUSTER};
+use annulus_core::metrics::ErrorKind;
 
 /// Why a program, or a command in it, failed. The texts that Valkey has too are the same as there.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum ProgramError {
+pub enum ProgramError {
     #[error("ERR {0} without MULTI")]
     NoTransaction(&'static str),
     #[error("ERR Command '{0}' not allowed inside a transaction")]
@@ -111,7 +111,7 @@ pub(crate) enum ProgramError {
 }
 
 impl ProgramError {
-    pub(crate) const fn kind(&self) -> ErrorKind {
+    pub const fn kind(&self) -> ErrorKind {
         match self {
             Self::TooLong(..)
             | Self::TooManyWatched(..)

@@ -5,21 +5,21 @@
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
-use crate::cell_size::{SLOT_BYTES, cell_bytes};
-use crate::command::encoding::of_collection;
-use crate::command::error::{DAMAGED, WRONG_TYPE};
-use crate::command::mutation::Current;
-use crate::command::reply::Reply;
-use crate::command::string::bits::{self, Unit};
-use crate::command::string::{self, comparison, versions};
-use crate::types::WallTime;
+use crate::encoding::of_collection;
+use crate::error::{DAMAGED, WRONG_TYPE};
+use crate::reply::Reply;
+use crate::string::bits::{self, Unit};
+use crate::string::{self, comparison, versions};
+use annulus_core::cell_size::{SLOT_BYTES, cell_bytes};
+use annulus_core::types::WallTime;
+use annulus_value::mutation::Current;
 
 /// Values up to this length are reported as `embstr`, longer ones as `raw`.
 const EMBEDDED_BYTES_MAX: usize = 44;
 
 /// What to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Read {
+pub enum Read {
     /// The value.
     Value,
     /// The same, but nil for a collection.
@@ -59,7 +59,7 @@ pub(crate) enum Read {
 impl Read {
     /// Whether it may read every byte of the value.
     #[inline(always)]
-    pub(crate) const fn looks_at_all(self) -> bool {
+    pub const fn looks_at_all(self) -> bool {
         match self {
             Self::BitCount { .. } | Self::BitPosition { .. } | Self::Digest => true,
             Self::Value | Self::Range { .. } | Self::Length | Self::Bit { .. } | Self::Encoding => false,
@@ -69,7 +69,7 @@ impl Read {
     }
 
     /// Whether it needs the bytes of a collection, and not only its type, version and expiry time.
-    pub(crate) const fn looks_into_collections(self) -> bool {
+    pub const fn looks_into_collections(self) -> bool {
         matches!(self, Self::Encoding | Self::MemoryUsage { .. })
     }
 
@@ -85,7 +85,7 @@ impl Read {
 
     /// Returns the reply at the time `now`; `current` is the cell of the key.
     #[inline(always)]
-    pub(crate) fn evaluate<'c>(self, current: Option<Current<'c>>, now: WallTime) -> Reply<'c> {
+    pub fn evaluate<'c>(self, current: Option<Current<'c>>, now: WallTime) -> Reply<'c> {
         match (self, current) {
             (Self::Value | Self::ValueOrNil, Some(current)) if !current.value_type.is_collection() => {
                 Reply::Value(current.value)
@@ -174,7 +174,7 @@ fn encoding(value: &[u8]) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Stamp, Version};
+    use annulus_core::types::{Stamp, Version};
 
     const NOW: WallTime = WallTime(10_400);
 

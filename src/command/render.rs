@@ -5,20 +5,20 @@
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
-use crate::command::error::CommandError;
-use crate::command::mutation::Current;
-use crate::command::reply::Reply;
-use crate::message::{self, Outcome, Refusal, RequestId};
-use crate::metrics::ErrorKind;
-use crate::protocol::client::{
+use crate::error::CommandError;
+use crate::reply::Reply;
+use annulus_core::message::{self, Outcome, Refusal, RequestId};
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::client::{
     encode_absent, encode_refused, encode_response, encode_value, encode_value_head, encode_written,
 };
-use crate::protocol::resp::{RespVersion, reply};
-use crate::types::{Version, WallTime};
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::types::{Version, WallTime};
+use annulus_value::mutation::Current;
 
 /// The protocol of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Dialect {
+pub enum Dialect {
     Resp(RespVersion),
     /// The native protocol; the response has this id.
     Native(RequestId),
@@ -40,7 +40,7 @@ impl From<RequestId> for Dialect {
 
 /// Writes a reply, with the new `version` of the key for the native protocol. Values are copied.
 #[inline(always)]
-pub(crate) fn write(dialect: Dialect, said: &Reply<'_>, version: Version, out: &mut Vec<u8>) {
+pub fn write(dialect: Dialect, said: &Reply<'_>, version: Version, out: &mut Vec<u8>) {
     match dialect {
         Dialect::Resp(version) => write_resp(said, version, out),
         Dialect::Native(id) => write_native(said, id, version, out),
@@ -49,7 +49,7 @@ pub(crate) fn write(dialect: Dialect, said: &Reply<'_>, version: Version, out: &
 
 /// Writes a part of a key's value.
 #[inline(always)]
-pub(crate) fn write_value(dialect: Dialect, held: &Current<'_>, part: &[u8], out: &mut Vec<u8>) {
+pub fn write_value(dialect: Dialect, held: &Current<'_>, part: &[u8], out: &mut Vec<u8>) {
     match dialect {
         Dialect::Resp(_) => reply::bulk(out, part),
         Dialect::Native(id) => {
@@ -60,7 +60,7 @@ pub(crate) fn write_value(dialect: Dialect, held: &Current<'_>, part: &[u8], out
 
 /// Writes the bytes before such a part, which has this length.
 #[inline]
-pub(crate) fn begin_value(dialect: Dialect, held: &Current<'_>, bytes: usize, out: &mut Vec<u8>) {
+pub fn begin_value(dialect: Dialect, held: &Current<'_>, bytes: usize, out: &mut Vec<u8>) {
     match dialect {
         Dialect::Resp(_) => reply::bulk_head(out, bytes),
         Dialect::Native(id) => {
@@ -71,7 +71,7 @@ pub(crate) fn begin_value(dialect: Dialect, held: &Current<'_>, bytes: usize, ou
 
 /// Writes the bytes after a value.
 #[inline]
-pub(crate) fn end_value(dialect: Dialect, out: &mut Vec<u8>) {
+pub fn end_value(dialect: Dialect, out: &mut Vec<u8>) {
     if let Dialect::Resp(_) = dialect {
         out.extend_from_slice(reply::END);
     }
@@ -79,7 +79,7 @@ pub(crate) fn end_value(dialect: Dialect, out: &mut Vec<u8>) {
 
 /// Writes an error of the command with this name.
 #[cold]
-pub(crate) fn refuse(dialect: Dialect, name: &str, error: &CommandError, out: &mut Vec<u8>) {
+pub fn refuse(dialect: Dialect, name: &str, error: &CommandError, out: &mut Vec<u8>) {
     let text = error.text(name);
     match dialect {
         Dialect::Resp(_) => reply::error(out, text),
@@ -98,7 +98,7 @@ pub(crate) fn refuse(dialect: Dialect, name: &str, error: &CommandError, out: &m
 
 /// Writes a reply in RESP.
 #[inline]
-pub(crate) fn write_resp(said: &Reply<'_>, version: RespVersion, out: &mut Vec<u8>) {
+pub fn write_resp(said: &Reply<'_>, version: RespVersion, out: &mut Vec<u8>) {
     match *said {
         Reply::Value(value) => reply::bulk(out, value),
         Reply::Nil | Reply::NotMet { .. } => reply::null(out, version),

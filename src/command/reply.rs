@@ -4,12 +4,12 @@ use std::mem::{self, ManuallyDrop};
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::codec::whole;
-use crate::types::Version;
+use crate::codec::whole;
+use annulus_core::types::Version;
 
 /// A reply. Replies to changes may come from another node, so those up to `Length` can be serialized.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Reply<'a> {
+pub enum Reply<'a> {
     /// A string that is borrowed, mostly the value of the key or a part of it.
     Value(#[serde(serialize_with = "whole")] &'a [u8]),
     /// The key is absent.
@@ -50,7 +50,7 @@ pub(crate) enum Reply<'a> {
 
 /// A slice that a reply owns. It is freed out of line, so that dropping any other reply costs one comparison at most.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Boxed<T>(pub(super) ManuallyDrop<Box<[T]>>);
+pub struct Boxed<T>(pub ManuallyDrop<Box<[T]>>);
 
 impl<T> FromIterator<T> for Boxed<T> {
     fn from_iter<I: IntoIterator<Item = T>>(elements: I) -> Self {
@@ -68,16 +68,16 @@ impl<T> Drop for Boxed<T> {
 
 impl Reply<'static> {
     /// A copy of a string.
-    pub(crate) fn text(text: impl AsRef<[u8]>) -> Self {
+    pub fn text(text: impl AsRef<[u8]>) -> Self {
         Self::Text(text.as_ref().iter().copied().collect())
     }
 
-    pub(crate) fn array(elements: impl IntoIterator<Item = Self>) -> Self {
+    pub fn array(elements: impl IntoIterator<Item = Self>) -> Self {
         Self::Array(elements.into_iter().collect())
     }
 
     /// A map whose keys are names.
-    pub(crate) fn fields(fields: impl IntoIterator<Item = (&'static str, Self)>) -> Self {
+    pub fn fields(fields: impl IntoIterator<Item = (&'static str, Self)>) -> Self {
         Self::Map(fields.into_iter().map(|(name, value)| (Self::Value(name.as_bytes()), value)).collect())
     }
 }
@@ -88,7 +88,7 @@ impl<'a> Reply<'a> {
     /// # Errors
     /// The string that it borrows.
     #[inline(always)]
-    pub(crate) fn detached(self) -> Result<Reply<'static>, &'a [u8]> {
+    pub fn detached(self) -> Result<Reply<'static>, &'a [u8]> {
         Ok(match self {
             Self::Value(value) => return Err(value),
             Self::Nil => Reply::Nil,
@@ -110,7 +110,7 @@ impl<'a> Reply<'a> {
     }
 
     /// What it contributes to the sum in the reply to a command about several keys.
-    pub(crate) const fn number(&self) -> i64 {
+    pub const fn number(&self) -> i64 {
         match *self {
             Self::Integer(number) => number,
             Self::Removed(true) => 1,

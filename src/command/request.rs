@@ -1,17 +1,17 @@
 //! Converts requests of the native protocol into commands.
 
-use crate::command::keyspace::scan::KeyFilter;
-use crate::command::update::{ExpiryRule, SetReply};
-use crate::command::{Command, Read, Scan, Update};
-use crate::config::turn;
-use crate::message::{ExpiryChange, Request};
-use crate::space::Space;
-use crate::types::WallTime;
+use crate::keyspace::scan::KeyFilter;
+use crate::update::{ExpiryRule, SetReply};
+use crate::{Command, Read, Scan, Update};
+use annulus_core::config::turn;
+use annulus_core::message::{ExpiryChange, Request};
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
 
 impl<'a> Command<'a> {
     /// The command of a request at the time `now`; `None` if the request concerns no key, or is a batch.
     #[inline(always)]
-    pub(crate) fn of(request: &Request<'a>, now: WallTime) -> Option<Self> {
+    pub fn of(request: &Request<'a>, now: WallTime) -> Option<Self> {
         let absolute = |expiry| match expiry {
             ExpiryChange::AfterMs(ms) => ExpiryChange::until(WallTime(now.0.saturating_add(ms)), now),
             ExpiryChange::At(at) => ExpiryChange::until(at, now),

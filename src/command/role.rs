@@ -1,16 +1,16 @@
 //! What sets a command apart from others with the same subject. It is a part of the command's row in the
 //! [table](super::spec), so that no code has to recognize a command by its name.
 
-use crate::command::CommandError;
-use crate::message::peer::Subscription;
-use crate::protocol::resp::request::Arguments;
+use crate::CommandError;
+use annulus_core::message::peer::Subscription;
+use annulus_core::protocol::resp::request::Arguments;
 
 /// A property of a command's arguments, whose number was checked.
 type Test = fn(&Arguments<'_>) -> bool;
 
 /// The special behaviour of a command. No command has more than one.
 #[derive(Clone, Copy)]
-pub(crate) enum Role {
+pub enum Role {
     Ordinary,
     /// It does the same with each of its keys, and in a cluster is atomic only if AT asks for that.
     KeyByKey,
@@ -32,7 +32,7 @@ pub(crate) enum Role {
 
 /// What a blocking command waits for, and how its arguments are ordered.
 #[derive(Clone, Copy)]
-pub(crate) enum Blocking {
+pub enum Blocking {
     ListPop,
     SortedSetPop,
     CountedListPop,
@@ -43,7 +43,7 @@ pub(crate) enum Blocking {
 
 /// What a command does with channels.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ChannelUse {
+pub enum ChannelUse {
     Subscribe(Subscription),
     Unsubscribe(Subscription),
     Publish { sharded: bool },
@@ -51,7 +51,7 @@ pub(crate) enum ChannelUse {
 
 /// The databases that a command uses beside the selected one.
 #[derive(Clone, Copy)]
-pub(crate) enum OtherDatabases {
+pub enum OtherDatabases {
     All,
     /// The one whose number is the argument with this index.
     At(usize),

@@ -1,12 +1,12 @@
 //! Why SAVE, WAITAOF, CAPTURE, SYNC, SHUTDOWN, SWAPDB or their kin fail.
 
-use crate::command::CommandError;
-use crate::command::collections::refusal;
-use crate::config::capture::CAPTURES_MAX;
+use crate::CommandError;
+use crate::collections::refusal;
+use annulus_core::config::capture::CAPTURES_MAX;
 
 /// The texts that Valkey has too are the same as there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum SavingError {
+pub enum SavingError {
     #[error("ERR this node saves nothing: start it with --durability, or use `annulus backup`")]
     NoDurability,
     #[error("ERR the snapshot was not completed: see the log of this node")]

@@ -5,29 +5,29 @@
 
 use std::num::{NonZeroU8, NonZeroUsize};
 
-use crate::command::collections::Run;
-use crate::command::demand::Purpose;
-use crate::command::dump;
-use crate::command::keyspace::{parse as keyspace, scan};
-use crate::command::parse::Parser;
-use crate::command::program_error::ProgramError;
-use crate::command::role::{Blocking, ChannelUse, OtherDatabases, Role};
-use crate::command::sorted_set::geo;
-use crate::command::string::{fields, parse as string, parse_integer};
-use crate::command::users::categories::Categories;
-use crate::command::{hash, hyperloglog, list, set, sort, sorted_set, stream};
-use crate::config::work;
-use crate::message::peer::Subscription;
-use crate::message::topology::ProtocolVersions;
-use crate::protocol::resp::request::Arguments;
+use crate::collections::Run;
+use crate::dump;
+use crate::keyspace::{parse as keyspace, scan};
+use crate::parse::Parser;
+use crate::program_error::ProgramError;
+use crate::role::{Blocking, ChannelUse, OtherDatabases, Role};
+use crate::sorted_set::geo;
+use crate::string::{fields, parse as string, parse_integer};
+use crate::users::categories::Categories;
+use crate::{hash, hyperloglog, list, set, sort, sorted_set, stream};
+use annulus_core::config::work;
+use annulus_core::message::peer::Subscription;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::demand::Purpose;
 
 /// The index of a command in the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct CommandId(pub(crate) u16);
+pub struct CommandId(pub u16);
 
 /// What a command concerns.
 #[derive(Clone, Copy)]
-pub(crate) enum Subject {
+pub enum Subject {
     /// The connection, the node or the cluster.
     Node(NodeCommand),
     /// Keys; this function parses its arguments.
@@ -42,7 +42,7 @@ pub(crate) enum Subject {
 
 /// Commands about transactions and scripts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ProgramCommand {
+pub enum ProgramCommand {
     Discard,
     Eval { code: Code, read_only: bool },
     Exec,
@@ -56,7 +56,7 @@ pub(crate) enum ProgramCommand {
 
 /// How a command names the code that it runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Code {
+pub enum Code {
     Source,
     Sha,
     Function,
@@ -76,7 +76,7 @@ const fn program(command: ProgramCommand) -> Subject {
 
 /// Commands about the connection, the node or the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NodeCommand {
+pub enum NodeCommand {
     Acl,
     Auth,
     BgRewrite,
@@ -115,11 +115,11 @@ pub(crate) enum NodeCommand {
 
 /// The positions of keys among the arguments.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Keys {
-    pub(crate) first: Option<NonZeroUsize>,
+pub struct Keys {
+    pub first: Option<NonZeroUsize>,
     /// If negative, counted from the end.
-    pub(crate) last: i8,
-    pub(crate) step: u8,
+    pub last: i8,
+    pub step: u8,
     /// The index of an argument that says how many keys follow it. A `first` key stands before these.
     pub(crate) count_at: Option<NonZeroU8>,
     /// The words that say where they are, if any do.
@@ -149,7 +149,7 @@ impl Keys {
     }
 
     /// Whether the arguments must say where at least one of them is.
-    pub(crate) const fn are_movable(self) -> bool {
+    pub const fn are_movable(self) -> bool {
         self.count_at.is_some() || matches!(self.marked, Some(Marked::Streams))
     }
 
@@ -208,7 +208,7 @@ fn streams_at(arguments: &Arguments<'_>) -> Option<usize> {
 
 /// The indexes of a command's keys, in ascending order.
 #[derive(Clone)]
-pub(crate) struct KeyPlaces {
+pub struct KeyPlaces {
     before: Option<usize>,
     next: usize,
     end: usize,
@@ -261,17 +261,17 @@ const SUBCOMMAND_KEY: Keys = Keys::fixed(2, 2, 1);
 
 /// What a command does with the value of a key, or what a rule for users allows it to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct KeyAccess(u8);
+pub struct KeyAccess(u8);
 
 impl KeyAccess {
     /// The command only needs to know of the key.
     pub(crate) const NONE: Self = Self(0);
-    pub(crate) const READ: Self = Self(1);
-    pub(crate) const WRITE: Self = Self(2);
+    pub const READ: Self = Self(1);
+    pub const WRITE: Self = Self(2);
     pub(crate) const BOTH: Self = Self(3);
 
     /// Reads `R`, `W` or both, in upper or lower case.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         match text.to_ascii_uppercase().as_str() {
             "R" => Some(Self::READ),
             "W" => Some(Self::WRITE),
@@ -289,12 +289,12 @@ impl KeyAccess {
         }
     }
 
-    pub(crate) const fn and(self, other: Self) -> Self {
+    pub const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
     /// Whether it includes everything that is `needed`.
-    pub(crate) const fn has(self, needed: Self) -> bool {
+    pub const fn has(self, needed: Self) -> bool {
         self.0 & needed.0 == needed.0
     }
 }
@@ -340,19 +340,19 @@ const RESTORES: Categories = KEYSPACE.and(DANGEROUS);
 const SCANS: Categories = KEYSPACE.and(DANGEROUS);
 
 /// The row of a command.
-pub(crate) struct Spec {
-    pub(crate) name: &'static str,
+pub struct Spec {
+    pub name: &'static str,
     /// Number of arguments including the name; if negative, the minimum.
-    pub(crate) arity: i8,
+    pub arity: i8,
     /// Number of further arguments that are allowed.
     further: usize,
-    pub(crate) flags: Flags,
+    pub flags: Flags,
     /// The categories that do not follow from its flags.
-    pub(crate) group: Categories,
-    pub(crate) keys: Keys,
+    pub group: Categories,
+    pub keys: Keys,
     accesses: Accesses,
-    pub(crate) subject: Subject,
-    pub(crate) role: Role,
+    pub subject: Subject,
+    pub role: Role,
     /// The version of the protocol between nodes from which all of them have it, or 0 if all that can meet have.
     needs_protocol: u8,
 }
@@ -403,26 +403,26 @@ impl Spec {
 
     /// Refuses it in a cluster that speaks this version of the protocol, if some nodes may lack it.
     #[inline]
-    pub(crate) const fn check_protocol(&self, spoken: u8) -> Result<(), ProgramError> {
+    pub const fn check_protocol(&self, spoken: u8) -> Result<(), ProgramError> {
         if spoken < self.needs_protocol { Err(ProgramError::NotUpgraded(self.name)) } else { Ok(()) }
     }
 
     /// Whether it accepts `given` arguments, including the name.
     #[inline(always)]
-    pub(crate) const fn fits(&self, given: usize) -> bool {
+    pub const fn fits(&self, given: usize) -> bool {
         // With too few arguments, the difference wraps around and exceeds `further`.
         given.wrapping_sub(self.arity.unsigned_abs() as usize) <= self.further
     }
 
     /// Whether it may take long, because it concerns many keys.
     #[inline(always)]
-    pub(crate) const fn may_take_long(&self) -> bool {
+    pub const fn may_take_long(&self) -> bool {
         self.keys.last < 0 || self.keys.first.is_none() && self.is_about_keys() || self.runs_program()
     }
 
     /// Whether its first argument is its only key.
     #[inline]
-    pub(crate) const fn names_one_key(&self) -> bool {
+    pub const fn names_one_key(&self) -> bool {
         matches!(
             self.keys,
             Keys { first: Some(NonZeroUsize::MIN), last: 1, count_at: None, marked: None, .. }
@@ -431,7 +431,7 @@ impl Spec {
 
     /// Whether it changes the collection of that key or reads little of it, and never blocks.
     #[inline]
-    pub(crate) const fn may_join_series(&self) -> bool {
+    pub const fn may_join_series(&self) -> bool {
         self.names_one_key()
             && (self.writes() || self.flags.has(Flags::FAST))
             && matches!(self.subject, Subject::Collection(_))
@@ -446,18 +446,18 @@ impl Spec {
     }
 
     /// Whether it handles several keys one by one, unless AT asks for it to be linearizable.
-    pub(crate) fn is_atomic_if_linearizable(&self, arguments: &Arguments<'_>) -> bool {
+    pub fn is_atomic_if_linearizable(&self, arguments: &Arguments<'_>) -> bool {
         matches!(self.role, Role::KeyByKey) && self.key_places(arguments).len() > 1
     }
 
     /// Whether it may change keys.
-    pub(crate) const fn writes(&self) -> bool {
+    pub const fn writes(&self) -> bool {
         self.flags.has(Flags::WRITE)
     }
 
     /// What it is for, if it writes.
     #[inline]
-    pub(crate) fn purpose(&self, arguments: &Arguments<'_>) -> Purpose {
+    pub fn purpose(&self, arguments: &Arguments<'_>) -> Purpose {
         let adds_data =
             || matches!(self.role, Role::KeyedSubcommands { adds_data, .. } if adds_data(arguments));
         match self.subject {
@@ -470,45 +470,45 @@ impl Spec {
     }
 
     /// What it does with the channels that it names; `None` for other commands, and for PUBSUB.
-    pub(crate) const fn channel_use(&self) -> Option<ChannelUse> {
+    pub const fn channel_use(&self) -> Option<ChannelUse> {
         if let Role::Channels(channel_use) = self.role { Some(channel_use) } else { None }
     }
 
-    pub(crate) const fn publishes(&self) -> bool {
+    pub const fn publishes(&self) -> bool {
         matches!(self.role, Role::Channels(ChannelUse::Publish { .. }))
     }
 
-    pub(crate) const fn runs_script(&self) -> bool {
+    pub const fn runs_script(&self) -> bool {
         matches!(self.subject, Subject::Program(ProgramCommand::Eval { .. }))
     }
 
-    pub(crate) const fn calls_function(&self) -> bool {
+    pub const fn calls_function(&self) -> bool {
         matches!(self.subject, Subject::Program(ProgramCommand::Eval { code: Code::Function, .. }))
     }
 
     /// Whether the rules of its user must be at hand where it is evaluated, and not only on the node of its client.
-    pub(crate) const fn needs_rules(&self) -> bool {
+    pub const fn needs_rules(&self) -> bool {
         matches!(self.subject, Subject::Program(_)) || matches!(self.role, Role::ReadsPatterns(_))
     }
 
     /// Whether it concerns keys.
-    pub(crate) const fn is_about_keys(&self) -> bool {
+    pub const fn is_about_keys(&self) -> bool {
         matches!(self.subject, Subject::Keys(_) | Subject::Collection(_))
     }
 
     /// The indexes of its keys among `arguments`, in ascending order.
-    pub(crate) fn key_places(&self, arguments: &Arguments<'_>) -> KeyPlaces {
+    pub fn key_places(&self, arguments: &Arguments<'_>) -> KeyPlaces {
         self.keys.places(arguments)
     }
 
     /// The names of its flags in Redis.
-    pub(crate) fn flag_names(&self) -> impl Iterator<Item = &'static str> {
+    pub fn flag_names(&self) -> impl Iterator<Item = &'static str> {
         let are_movable = self.keys.count_at.is_some() || self.keys.marked.is_some();
         self.flags.names().chain(are_movable.then_some("movablekeys"))
     }
 
     /// Its keys among `arguments`, each with what is done with its value.
-    pub(crate) fn accessed_keys<'a>(
+    pub fn accessed_keys<'a>(
         &self,
         arguments: &Arguments<'a>,
     ) -> impl Iterator<Item = (KeyAccess, &'a [u8])> + Clone + use<'a> {
@@ -523,7 +523,7 @@ impl Spec {
     }
 
     /// Whether an unauthenticated client may send it.
-    pub(crate) const fn is_allowed_unauthenticated(&self) -> bool {
+    pub const fn is_allowed_unauthenticated(&self) -> bool {
         self.flags.has(Flags::NO_AUTH)
     }
 }
@@ -543,11 +543,11 @@ fn creates(xgroup: &Arguments<'_>) -> bool {
 
 /// Properties of a command that do not depend on its arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Flags(u16);
+pub struct Flags(u16);
 
 impl Flags {
-    pub(crate) const READONLY: Self = Self(1);
-    pub(crate) const WRITE: Self = Self(1 << 1);
+    pub const READONLY: Self = Self(1);
+    pub const WRITE: Self = Self(1 << 1);
     const DENYOOM: Self = Self(1 << 2);
     pub(crate) const FAST: Self = Self(1 << 3);
     const NOSCRIPT: Self = Self(1 << 4);
@@ -568,12 +568,12 @@ impl Flags {
     }
 
     /// Whether `flag` is set.
-    pub(crate) const fn has(self, flag: Self) -> bool {
+    pub const fn has(self, flag: Self) -> bool {
         self.0 & flag.0 != 0
     }
 
     /// The names of the flags that are set.
-    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::NAMES
             .into_iter()
             .enumerate()
@@ -611,7 +611,7 @@ const V24: u8 = ProtocolVersions::V24;
 
 /// All commands, sorted by name.
 #[rustfmt::skip]
-pub(crate) static COMMANDS: &[Spec] = &[
+pub static COMMANDS: &[Spec] = &[
     command("acl",         -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Acl)),
     command("append",      3,  WRITE,      STRING,    ONE_KEY,         WRITES, Subject::Keys(string::append)),
     command("at",          -3, CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::AtLevel),
@@ -991,7 +991,7 @@ const SMALL: u64 = 0x2020_2020_2020_2020;
 
 /// Finds a command by its name, in upper or lower case.
 #[inline]
-pub(crate) fn find(name: &[u8]) -> Option<CommandId> {
+pub fn find(name: &[u8]) -> Option<CommandId> {
     let Some(packed) = pack(name) else { return find_long(name) };
     // The index has only letters, and only an upper-case letter becomes a lower-case one when this bit is set.
     let packed = packed | (SMALL >> (8 * (PACKED_BYTES_MAX - name.len())));
@@ -1060,12 +1060,12 @@ fn find_long(name: &[u8]) -> Option<CommandId> {
 }
 
 /// The most frequent commands, as constants.
-pub(crate) const GET: CommandId = named("get");
+pub const GET: CommandId = named("get");
 /// See [`GET`].
-pub(crate) const SET: CommandId = named("set");
+pub const SET: CommandId = named("set");
 
 /// Finds a command by name at compile time; the name must exist.
-pub(crate) const fn named(name: &str) -> CommandId {
+pub const fn named(name: &str) -> CommandId {
     let mut number = 0;
     loop {
         let (found, wanted) = (COMMANDS[number].name.as_bytes(), name.as_bytes());
@@ -1082,7 +1082,7 @@ pub(crate) const fn named(name: &str) -> CommandId {
 
 /// The row of a command.
 #[inline]
-pub(crate) fn entry(id: CommandId) -> &'static Spec {
+pub fn entry(id: CommandId) -> &'static Spec {
     &COMMANDS[usize::from(id.0)]
 }
 
@@ -1122,7 +1122,7 @@ mod tests {
             (COUNTED_PAIRS, "MSETEX 2 a 1", &[]),
             (COUNTED_PAIRS, "MSETEX x a 1", &[]),
         ] {
-            let mut words = crate::command::words::Words::default();
+            let mut words = crate::words::Words::default();
             line.split(' ').for_each(|word| words.push(word.as_bytes()));
             assert_eq!(keys.places(&words.arguments()).collect::<Vec<_>>(), expected, "{line}");
         }

@@ -5,12 +5,12 @@
 
 use std::ops::RangeInclusive;
 
-use crate::command::error::{CommandError, WrongWord, small_letters};
-use crate::command::users::categories::has_categories;
-use crate::protocol::resp::request::Arguments;
+use crate::error::{CommandError, WrongWord, small_letters};
+use crate::users::categories::has_categories;
+use annulus_core::protocol::resp::request::Arguments;
 
 /// The subcommands of a command.
-pub(crate) struct Subcommands<T: 'static> {
+pub struct Subcommands<T: 'static> {
     of: &'static str,
     rows: &'static [Row<T>],
 }
@@ -19,11 +19,11 @@ pub(crate) struct Subcommands<T: 'static> {
 pub(crate) type Row<T> = (&'static str, RangeInclusive<usize>, T);
 
 /// For subcommands with any number of arguments, or that check it themselves.
-pub(crate) const ANY: RangeInclusive<usize> = 2..=usize::MAX;
+pub const ANY: RangeInclusive<usize> = 2..=usize::MAX;
 
 impl<T: Copy> Subcommands<T> {
     /// The table of the command `of`; for constants.
-    pub(crate) const fn new(of: &'static str, rows: &'static [Row<T>]) -> Self {
+    pub const fn new(of: &'static str, rows: &'static [Row<T>]) -> Self {
         let mut unchecked = rows;
         while let [(name, ..), others @ ..] = unchecked {
             assert!(has_categories(of, name), "add the subcommand to command/users/categories.rs");
@@ -33,7 +33,7 @@ impl<T: Copy> Subcommands<T> {
     }
 
     /// The subcommand that the first argument names.
-    pub(crate) fn choose(&self, arguments: &Arguments<'_>) -> Result<T, CommandError> {
+    pub fn choose(&self, arguments: &Arguments<'_>) -> Result<T, CommandError> {
         let given = &arguments[1];
         match self.rows.iter().find(|(name, ..)| given.eq_ignore_ascii_case(name.as_bytes())) {
             None => Err(CommandError::name(WrongWord::Subcommand(self.of), given)),
@@ -51,7 +51,7 @@ impl<T: Copy> Subcommands<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::resp::request;
+    use annulus_core::protocol::resp::request;
 
     #[test]
     fn a_subcommand_is_found_in_every_case_and_takes_what_its_row_says() {

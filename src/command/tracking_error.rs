@@ -1,10 +1,10 @@
 //! Why a command about client-side caching can fail, in the words that its client reads.
 
-use crate::config::tracking::{CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX, WORKER_PREFIXES_MAX};
+use annulus_core::config::tracking::{CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX, WORKER_PREFIXES_MAX};
 
 /// Why CLIENT TRACKING or CLIENT CACHING failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum TrackingError {
+pub enum TrackingError {
     #[error(
         "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled"
     )]

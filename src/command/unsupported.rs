@@ -25,7 +25,7 @@ pub(crate) fn reason(name: &[u8]) -> Option<&'static str> {
 }
 
 /// The same for a command of Redis 7.0 or Valkey 9.
-pub(crate) fn reason_in_any_release(name: &[u8]) -> Option<&'static str> {
+pub fn reason_in_any_release(name: &[u8]) -> Option<&'static str> {
     reason(name).or_else(|| reason_among(LATER_FAMILIES, name))
 }
 
@@ -37,7 +37,7 @@ fn reason_among(families: Families, name: &[u8]) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::spec::find;
+    use crate::spec::find;
 
     #[test]
     fn what_is_absent_is_not_offered() {

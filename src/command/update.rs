@@ -8,18 +8,18 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::command::codec::{whole, whole_or_none};
-use crate::command::keyspace;
-use crate::command::mutation::{Current, Mutation, Rejection};
-use crate::command::reply::Reply;
-use crate::command::string::comparison::Comparison;
-use crate::command::string::{self, bits};
-use crate::message::{Condition, ExpiryChange};
-use crate::types::WallTime;
+use crate::codec::{whole, whole_or_none};
+use crate::keyspace;
+use crate::reply::Reply;
+use crate::string::comparison::Comparison;
+use crate::string::{self, bits};
+use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::types::WallTime;
+use annulus_value::mutation::{Current, Mutation, Rejection};
 
 /// A change of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Update<'a> {
+pub enum Update<'a> {
     /// Stores a value.
     Set {
         #[serde(serialize_with = "whole")]
@@ -82,7 +82,7 @@ pub(crate) enum Update<'a> {
 
 /// The reply to SET and similar commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum SetReply {
+pub enum SetReply {
     /// `OK`, or nil if the condition does not hold.
     Status,
     /// 1 or 0.
@@ -109,7 +109,7 @@ impl SetReply {
 
 /// When EXPIRE may replace the expiry time. A key without one counts as expiring at the end of time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ExpiryRule {
+pub struct ExpiryRule {
     pub(crate) only_first: bool,
     pub(crate) only_again: bool,
     pub(crate) only_later: bool,
@@ -117,7 +117,7 @@ pub(crate) struct ExpiryRule {
 }
 
 impl ExpiryRule {
-    pub(crate) fn allows(self, before: Option<WallTime>, change: ExpiryChange) -> bool {
+    pub fn allows(self, before: Option<WallTime>, change: ExpiryChange) -> bool {
         let after = if let ExpiryChange::At(at) = change { at } else { WallTime(u64::MAX) };
         // A held time counts as just after the one that it stands for.
         let rank = |at: WallTime| (at.unheld(), at);
@@ -129,20 +129,20 @@ impl ExpiryRule {
 }
 
 /// The properties of an update that do not depend on the key.
-pub(crate) struct Profile {
+pub struct Profile {
     /// The length that it adds to a value, if it may create the key.
     pub(crate) added_bytes: Option<usize>,
     /// Bytes of the values in the command.
     pub(crate) carried_bytes: usize,
     /// Whether the reply contains the previous value.
-    pub(crate) reads: bool,
+    pub reads: bool,
     /// Whether the cost of the evaluation and the length of the reply are independent of the present value's length.
-    pub(crate) is_short: bool,
+    pub is_short: bool,
 }
 
 /// Buffers for new values that are computed; the effect borrows them.
 #[derive(Default)]
-pub(crate) struct Computed {
+pub struct Computed {
     bytes: Bytes,
     byte: [u8; 1],
     text: String,
@@ -151,27 +151,27 @@ pub(crate) struct Computed {
 impl<'a> Update<'a> {
     /// Stores `value` unconditionally.
     #[inline(always)]
-    pub(crate) const fn set(value: &'a [u8]) -> Self {
+    pub const fn set(value: &'a [u8]) -> Self {
         let (condition, expiry) = (Condition::Always, ExpiryChange::Clear);
         Self::Set { value, condition, equal_to: None, expiry, reply: SetReply::Status }
     }
 
     /// The update that [`as_blind_write`](Self::as_blind_write) turns into this value and expiry time.
-    pub(crate) fn blind_write(value: &'a [u8], expires_at: Option<WallTime>) -> Self {
+    pub fn blind_write(value: &'a [u8], expires_at: Option<WallTime>) -> Self {
         let (condition, expiry) =
             (Condition::Always, expires_at.map_or(ExpiryChange::Clear, ExpiryChange::At));
         Self::Set { value, condition, equal_to: None, expiry, reply: SetReply::Status }
     }
 
     /// Removes the key unconditionally.
-    pub(crate) const REMOVE: Self = Self::Remove { condition: Condition::Always };
+    pub const REMOVE: Self = Self::Remove { condition: Condition::Always };
 
     /// Returns the effect on a key with the cell `current` at the time `now`, and the reply.
     ///
     /// # Errors
     /// [`Rejection`]; the key is not changed.
     #[inline(always)]
-    pub(crate) fn evaluate<'c, 'v>(
+    pub fn evaluate<'c, 'v>(
         &self,
         current: Option<Current<'c>>,
         now: WallTime,
@@ -254,7 +254,7 @@ impl<'a> Update<'a> {
 
     /// What its callers must know of it. Inlined, so that each computes only the field that it uses.
     #[inline(always)]
-    pub(crate) fn profile(&self) -> Profile {
+    pub fn profile(&self) -> Profile {
         let (added_bytes, carried_bytes, reads, compares) = match *self {
             Self::Set { value, equal_to, reply, .. } => {
                 let carried_bytes = value.len() + equal_to.map_or(0, <[u8]>::len);
@@ -280,12 +280,12 @@ impl<'a> Update<'a> {
     }
 
     /// Whether it may read every byte of the present value, however short the command is.
-    pub(crate) const fn looks_at_all(&self) -> bool {
+    pub const fn looks_at_all(&self) -> bool {
         matches!(self, Self::SetIf { .. } | Self::RemoveIf { .. })
     }
 
     /// Whether it gives the key an expiry time.
-    pub(crate) const fn sets_expiry(&self) -> bool {
+    pub const fn sets_expiry(&self) -> bool {
         matches!(
             self,
             Self::Set { expiry: ExpiryChange::At(_), .. }
@@ -296,12 +296,12 @@ impl<'a> Update<'a> {
     }
 
     /// Whether its reply in RESP is the new version.
-    pub(crate) const fn tells_version(&self) -> bool {
+    pub const fn tells_version(&self) -> bool {
         matches!(self, Self::Set { reply: SetReply::Version, .. })
     }
 
     /// The form in which a proposer gets it.
-    pub(crate) const fn for_proposer(mut self) -> Self {
+    pub const fn for_proposer(mut self) -> Self {
         if let Self::Set { reply: reply @ SetReply::Version, .. } = &mut self {
             *reply = SetReply::Status;
         }
@@ -309,7 +309,7 @@ impl<'a> Update<'a> {
     }
 
     /// The value and expiry time, if neither they nor the reply depend on the present value.
-    pub(crate) const fn as_blind_write(&self) -> Option<(&'a [u8], Option<WallTime>)> {
+    pub const fn as_blind_write(&self) -> Option<(&'a [u8], Option<WallTime>)> {
         let Self::Set { value, condition: Condition::Always, equal_to: None, expiry, reply } = *self else {
             return None;
         };

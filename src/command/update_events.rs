@@ -5,12 +5,12 @@
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
-use crate::command::mutation::{Current, Mutation};
-use crate::command::string::bits;
-use crate::command::update::Update;
-use crate::message::ExpiryChange;
-use crate::message::notification::KeyEvent;
-use crate::patch::View;
+use crate::string::bits;
+use crate::update::Update;
+use annulus_core::message::ExpiryChange;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::patch::View;
+use annulus_value::mutation::{Current, Mutation};
 
 /// The events of one update, in their order.
 pub(crate) type UpdateEvents = [Option<KeyEvent>; 4];
@@ -18,11 +18,7 @@ pub(crate) type UpdateEvents = [Option<KeyEvent>; 4];
 impl Update<'_> {
     /// Its events, if it makes `mutation` of a key that had this cell and this value `before`.
     #[cold]
-    pub(crate) fn events(
-        &self,
-        before: Option<(Current<'_>, View<'_>)>,
-        mutation: &Mutation<'_>,
-    ) -> UpdateEvents {
+    pub fn events(&self, before: Option<(Current<'_>, View<'_>)>, mutation: &Mutation<'_>) -> UpdateEvents {
         let (stores, removes) =
             (matches!(mutation, Mutation::Store { .. }), matches!(mutation, Mutation::Remove));
         let (exists, expires_at) = (before.is_some(), before.and_then(|(cell, _)| cell.expires_at));

@@ -2,26 +2,26 @@
 //!
 //! Invariant: the words are copied, so they outlive their source. The buffers can be reused.
 
-use crate::command::spec::Spec;
-use crate::config::program::KEPT_BYTES_MAX;
-use crate::protocol::resp::request::{Argument, Arguments};
-use crate::space::Space;
+use crate::spec::Spec;
+use annulus_core::config::program::KEPT_BYTES_MAX;
+use annulus_core::protocol::resp::request::{Argument, Arguments};
+use annulus_core::space::Space;
 
 /// The arguments of a request, beginning with the name of its command.
 #[derive(Default, Debug)]
-pub(crate) struct Words {
+pub struct Words {
     bytes: Vec<u8>,
     list: Vec<Argument>,
 }
 
 impl Words {
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.bytes.clear();
         self.list.clear();
     }
 
     #[inline(always)]
-    pub(crate) fn push(&mut self, word: &[u8]) {
+    pub fn push(&mut self, word: &[u8]) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(word);
         self.list.push(Argument::of_input(start..start + word.len()));
@@ -35,18 +35,13 @@ impl Words {
         self.list.push(Argument::of_input(start..self.bytes.len()));
     }
 
-    pub(crate) fn arguments(&self) -> Arguments<'_> {
+    pub fn arguments(&self) -> Arguments<'_> {
         Arguments::new(&self.bytes, &[], &self.list)
     }
 
     /// Returns the `arguments` of a command with the stored keys of `space` in the places of its names.
     #[inline]
-    pub(crate) fn in_space<'a>(
-        &'a mut self,
-        space: Space,
-        spec: &Spec,
-        arguments: &Arguments<'a>,
-    ) -> Arguments<'a> {
+    pub fn in_space<'a>(&'a mut self, space: Space, spec: &Spec, arguments: &Arguments<'a>) -> Arguments<'a> {
         if space == Space::DEFAULT {
             return *arguments;
         }
@@ -61,7 +56,7 @@ impl Words {
 
 /// A sequence of commands.
 #[derive(Default, Debug)]
-pub(crate) struct Commands {
+pub struct Commands {
     words: Words,
     /// For each command, the number of words up to its end.
     ends: Vec<usize>,
@@ -69,7 +64,7 @@ pub(crate) struct Commands {
 
 impl Commands {
     /// One command, in buffers of its size.
-    pub(crate) fn of(arguments: &Arguments<'_>) -> Self {
+    pub fn of(arguments: &Arguments<'_>) -> Self {
         let bytes = Vec::with_capacity(arguments.iter_from(0, 1).map(<[u8]>::len).sum());
         let mut commands =
             Self { words: Words { bytes, list: Vec::with_capacity(arguments.len()) }, ends: Vec::new() };
@@ -77,25 +72,25 @@ impl Commands {
         commands
     }
 
-    pub(crate) const fn len(&self) -> usize {
+    pub const fn len(&self) -> usize {
         self.ends.len()
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
     /// Bytes of memory that the commands take.
-    pub(crate) const fn bytes(&self) -> usize {
+    pub const fn bytes(&self) -> usize {
         self.words.bytes.len() + self.words.list.len() * size_of::<Argument>()
     }
 
     /// Bytes of memory that a command with these words would take.
-    pub(crate) fn bytes_of<'w>(words: impl Iterator<Item = &'w [u8]>) -> usize {
+    pub fn bytes_of<'w>(words: impl Iterator<Item = &'w [u8]>) -> usize {
         words.map(|word| word.len() + size_of::<Argument>()).sum()
     }
 
-    pub(crate) fn push<'w>(&mut self, words: impl IntoIterator<Item = &'w [u8]>) {
+    pub fn push<'w>(&mut self, words: impl IntoIterator<Item = &'w [u8]>) {
         for word in words {
             self.words.push(word);
         }
@@ -104,7 +99,7 @@ impl Commands {
 
     /// Adds a request. The input of a short one is copied at once, with what stands between its words.
     #[inline]
-    pub(crate) fn push_request(&mut self, arguments: &Arguments<'_>) {
+    pub fn push_request(&mut self, arguments: &Arguments<'_>) {
         let (input, _, list) = arguments.parts();
         if input.is_empty() || input.len() > KEPT_BYTES_MAX / 2 {
             return self.push(arguments.iter_from(0, 1));
@@ -115,17 +110,17 @@ impl Commands {
         self.ends.push(self.words.list.len());
     }
 
-    pub(crate) fn get(&self, index: usize) -> Option<Arguments<'_>> {
+    pub fn get(&self, index: usize) -> Option<Arguments<'_>> {
         let start = index.checked_sub(1).map_or(Some(&0), |before| self.ends.get(before))?;
         Some(Arguments::new(&self.words.bytes, &[], &self.words.list[*start..*self.ends.get(index)?]))
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Arguments<'_>> {
+    pub fn iter(&self) -> impl Iterator<Item = Arguments<'_>> {
         (0..self.len()).filter_map(|index| self.get(index))
     }
 
     /// Removes all commands, and frees large buffers.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         if self.bytes() + self.len() > KEPT_BYTES_MAX {
             *self = Self::default();
         }

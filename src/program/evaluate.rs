@@ -6,69 +6,69 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::collection::{Compaction, Meter};
-use crate::command::cells::Cells;
-use crate::command::channels::check_name;
-use crate::command::collections::{self, Blocked, Call, Keys, Replies};
-use crate::command::demand::Purpose;
-use crate::command::elements::check_elements;
-use crate::command::events::Events;
-use crate::command::functions::concerns_libraries;
-use crate::command::keyspace::held::begins_import;
-use crate::command::keyspace::parse::is_memory_task;
-use crate::command::level::Leveled;
-use crate::command::parse::{Bounds, database, parse};
-use crate::command::program_error::ProgramError;
-use crate::command::role::{ChannelUse, Role};
-use crate::command::spec::{
+use crate::calls::Calls;
+use crate::estimates::Estimates;
+use crate::listings::Walk;
+use crate::overlay::{Overlay, WriteLimit, Writes};
+use crate::rights::{Caller, Origin, Refused, add_refusal};
+use crate::script::{Interpreter, Script, Sha};
+use crate::source::Source;
+use crate::{Effect, Outcome, Program, Setting};
+use annulus_command::cells::Cells;
+use annulus_command::channels::check_name;
+use annulus_command::collections::{self, Blocked, Call, Keys, Replies};
+use annulus_command::elements::check_elements;
+use annulus_command::events::Events;
+use annulus_command::functions::concerns_libraries;
+use annulus_command::keyspace::held::begins_import;
+use annulus_command::keyspace::parse::is_memory_task;
+use annulus_command::level::Leveled;
+use annulus_command::parse::{Bounds, database, parse};
+use annulus_command::program_error::ProgramError;
+use annulus_command::role::{ChannelUse, Role};
+use annulus_command::spec::{
     Code, CommandId, Flags, KeyAccess, NodeCommand, ProgramCommand, Spec, Subject, entry, find,
 };
-use crate::command::users::error::{Forbidden, UserError};
-use crate::command::words::Words;
-use crate::command::{Command, CommandError, Scan, write_resp};
-use crate::config::program::SERIES_TIME_MAX;
-use crate::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
-use crate::message::notification::{EventClasses, KeyEvent};
-use crate::message::peer::Subscription;
-use crate::program::calls::Calls;
-use crate::program::estimates::Estimates;
-use crate::program::listings::Walk;
-use crate::program::overlay::{Overlay, WriteLimit, Writes};
-use crate::program::rights::{Caller, Origin, Refused, add_refusal};
-use crate::program::source::Source;
-use crate::program::{Effect, Outcome, Program, Setting};
-use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::{RespVersion, reply};
-use crate::script::{Interpreter, Script, Sha};
-use crate::seeded_bug::seeded_bug;
-use crate::space::Space;
-use crate::types::{Level, WallTime};
+use annulus_command::users::error::{Forbidden, UserError};
+use annulus_command::words::Words;
+use annulus_command::{Command, CommandError, Scan, write_resp};
+use annulus_core::config::program::SERIES_TIME_MAX;
+use annulus_core::config::work::{STEPS_PER_ANSWER, STEPS_PER_KEY, STEPS_PER_WORD};
+use annulus_core::message::notification::{EventClasses, KeyEvent};
+use annulus_core::message::peer::Subscription;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::{Level, WallTime};
+use annulus_value::collection::{Compaction, Meter};
+use annulus_value::demand::Purpose;
 
 /// The end of a program whose scripts take too long for a series or a shared attempt. No client gets it.
-pub(crate) const SLOW_GROUP: ProgramError = ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64);
+pub const SLOW_GROUP: ProgramError = ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64);
 
 /// The limits of a program.
 #[derive(Clone, Copy)]
-pub(crate) struct ProgramLimits {
-    pub(crate) key_bytes_max: usize,
-    pub(crate) value_bytes_max: usize,
-    pub(crate) collection_bytes_max: usize,
-    pub(crate) writes: WriteLimit,
+pub struct ProgramLimits {
+    pub key_bytes_max: usize,
+    pub value_bytes_max: usize,
+    pub collection_bytes_max: usize,
+    pub writes: WriteLimit,
     /// Maximum memory of a script, and of a list of keys.
-    pub(crate) memory_bytes_max: usize,
-    pub(crate) reply_bytes_max: usize,
-    pub(crate) hash_seed: u64,
-    pub(crate) compaction: Compaction,
+    pub memory_bytes_max: usize,
+    pub reply_bytes_max: usize,
+    pub hash_seed: u64,
+    pub compaction: Compaction,
     /// The work after which the evaluation is abandoned, if any.
-    pub(crate) steps_max: Option<u32>,
+    pub steps_max: Option<u32>,
     /// The version of the protocol that all nodes of the cluster speak.
-    pub(crate) protocol: u8,
+    pub protocol: u8,
     /// The keyspace notifications that are published.
-    pub(crate) announced: EventClasses,
+    pub announced: EventClasses,
 }
 
 /// What an evaluation needs from its node.
-pub(crate) trait Environment {
+pub trait Environment {
     /// Begins the evaluation of a program with so many commands, and returns its limits.
     fn begin(&mut self, commands: usize) -> ProgramLimits;
 
@@ -129,25 +129,25 @@ pub(crate) trait Environment {
 
 /// A command about the node that a script calls.
 #[derive(Clone, Copy)]
-pub(crate) struct Question<'a> {
-    pub(crate) command: NodeCommand,
-    pub(crate) arguments: Arguments<'a>,
-    pub(crate) resp: RespVersion,
-    pub(crate) reply_bytes_max: usize,
+pub struct Question<'a> {
+    pub command: NodeCommand,
+    pub arguments: Arguments<'a>,
+    pub resp: RespVersion,
+    pub reply_bytes_max: usize,
 }
 
 /// A command whose permission is checked.
 #[derive(Clone, Copy)]
-pub(crate) struct Asked<'a> {
-    pub(crate) id: CommandId,
-    pub(crate) arguments: Arguments<'a>,
-    pub(crate) level: Level,
-    pub(crate) space: Space,
+pub struct Asked<'a> {
+    pub id: CommandId,
+    pub arguments: Arguments<'a>,
+    pub level: Level,
+    pub space: Space,
 }
 
 /// Why an evaluation has no result. Its writes must be dropped.
 #[derive(Debug)]
-pub(crate) enum Unfinished {
+pub enum Unfinished {
     /// The program needs the reply to this scan, in RESP2, among its listings under this name.
     Listing(Vec<u8>, Box<Scan>),
     /// The program has exceeded a limit.
@@ -158,10 +158,10 @@ pub(crate) enum Unfinished {
 
 /// The interpreter and the buffers of one worker.
 #[derive(Default)]
-pub(crate) struct Evaluator {
-    pub(crate) interpreter: Interpreter,
+pub struct Evaluator {
+    pub interpreter: Interpreter,
     /// What the last program has written.
-    pub(crate) writes: Writes,
+    pub writes: Writes,
     words: Words,
     estimates: Estimates,
     events: Events,
@@ -172,7 +172,7 @@ impl Evaluator {
     ///
     /// # Errors
     /// [`Unfinished`]; `outcome` is then incomplete.
-    pub(crate) fn evaluate(
+    pub fn evaluate(
         &mut self,
         program: &Program,
         source: &mut dyn Source,
@@ -241,7 +241,7 @@ impl Evaluator {
 }
 
 /// Whether a command is evaluated as a part of its program. The connection runs the others after the commit.
-pub(crate) fn is_evaluated(spec: &Spec, arguments: &Arguments<'_>) -> bool {
+pub fn is_evaluated(spec: &Spec, arguments: &Arguments<'_>) -> bool {
     match spec.subject {
         Subject::Keys(_) => !is_memory_task(spec.name, arguments),
         Subject::Collection(_) | Subject::Node(NodeCommand::Select) => true,
@@ -253,14 +253,14 @@ pub(crate) fn is_evaluated(spec: &Spec, arguments: &Arguments<'_>) -> bool {
 }
 
 /// One evaluation of a program.
-pub(super) struct Run<'a> {
-    pub(super) program: &'a Program,
-    pub(super) cells: Overlay<'a>,
-    pub(super) environment: &'a mut dyn Environment,
-    pub(super) limits: ProgramLimits,
+pub struct Run<'a> {
+    pub program: &'a Program,
+    pub cells: Overlay<'a>,
+    pub environment: &'a mut dyn Environment,
+    pub limits: ProgramLimits,
     words: &'a mut Words,
     /// The selected database.
-    pub(super) space: Space,
+    pub space: Space,
     effects: &'a mut Vec<(usize, Effect)>,
     refusals: &'a mut Vec<Refused>,
     /// Where the present command stands.
@@ -269,18 +269,18 @@ pub(super) struct Run<'a> {
     /// The offset of the present command's reply.
     at: usize,
     /// Number of scripts that have begun.
-    pub(super) scripts: u64,
-    pub(super) unfinished: Option<Unfinished>,
-    pub(super) random: fastrand::Rng,
+    pub scripts: u64,
+    pub unfinished: Option<Unfinished>,
+    pub(crate) random: fastrand::Rng,
     /// How the last command would go on, if it is a blocking one that has found nothing.
     blocked: Option<Blocked>,
-    pub(super) walk: Option<Box<Walk>>,
+    pub(crate) walk: Option<Box<Walk>>,
     /// What the source has said of the time, once it was asked.
     time: Option<(WallTime, u16)>,
 }
 
 impl Run<'_> {
-    pub(super) const fn has_ended(&self) -> bool {
+    pub const fn has_ended(&self) -> bool {
         self.unfinished.is_some() || self.cells.exceeded.is_some() || self.cells.meter.is_spent()
     }
 
@@ -299,14 +299,14 @@ impl Run<'_> {
     }
 
     /// Ends the program, unless it has ended for another reason.
-    pub(super) fn end(&mut self, error: ProgramError) {
+    pub fn end(&mut self, error: ProgramError) {
         if !self.has_ended() {
             self.unfinished = Some(Unfinished::Failed(error));
         }
     }
 
     /// Ends the program if it has exceeded its time or its memory. One that is too slow for a worker is large.
-    pub(super) fn check_limits(&mut self) {
+    pub(crate) fn check_limits(&mut self) {
         self.cells.check_limit(self.cells.source.held_bytes());
         match self.environment.exceeded_ms().filter(|_| !self.has_ended()) {
             Some(_) if self.limits.steps_max.is_some() => self.unfinished = Some(Unfinished::Large),
@@ -323,12 +323,12 @@ impl Run<'_> {
     }
 
     /// Whether a running script is in a group with other requests: in a series, or in an attempt of several programs.
-    pub(super) fn is_in_group(&self) -> bool {
+    pub(crate) fn is_in_group(&self) -> bool {
         self.program.is_series() || self.cells.source.is_shared()
     }
 
     /// Ends a program in a group if it has used up its time. The group is then divided.
-    pub(super) fn leave_group_if_slow(&mut self) {
+    pub(crate) fn leave_group_if_slow(&mut self) {
         let is_slow = self.environment.elapsed() > SERIES_TIME_MAX;
         seeded_bug!(SeriesTimedAsOneScript => let is_slow = self.environment.is_slow());
         if is_slow {
@@ -336,13 +336,13 @@ impl Run<'_> {
         }
     }
 
-    pub(super) const fn bounds(&self, space: Space) -> Bounds {
+    pub const fn bounds(&self, space: Space) -> Bounds {
         let ProgramLimits { key_bytes_max, value_bytes_max, .. } = self.limits;
         Bounds { now: self.program.setting.now, key_bytes_max, value_bytes_max, space }
     }
 
     /// What the user may not do of a command. If the command `was_sent`, and not only asked about, that is logged.
-    pub(super) fn forbidden(
+    pub fn forbidden(
         &mut self,
         id: CommandId,
         arguments: &Arguments<'_>,
@@ -475,7 +475,7 @@ impl Run<'_> {
     }
 
     /// Evaluates a command that a script calls.
-    pub(super) fn command_of_script(
+    pub(crate) fn command_of_script(
         &mut self,
         arguments: &Arguments<'_>,
         resp: RespVersion,

@@ -4,31 +4,31 @@
 //! with any other write, and needs no invalidation. The cell names the source by its SHA-1, so the source itself is
 //! read only by a thread that has not compiled it.
 
-use crate::command::CommandError;
-use crate::command::cells::Cells;
-use crate::command::functions::{
+use crate::evaluate::{Run, Unfinished};
+use crate::script::{Compiled, Host, HostStop, Libraries, Sha};
+use crate::scripts::{ScriptHost, key_count};
+use annulus_command::CommandError;
+use annulus_command::cells::Cells;
+use annulus_command::functions::{
     FunctionError, FunctionFlags, LibraryHeader, function_key, quote, source_key,
 };
-use crate::command::program_error::ProgramError;
-use crate::command::string::parse_integer;
-use crate::program::evaluate::{Run, Unfinished};
-use crate::program::scripts::{ScriptHost, key_count};
-use crate::protocol::resp::RespVersion;
-use crate::protocol::resp::request::Arguments;
-use crate::script::{Compiled, Host, HostStop, Libraries, Sha};
+use annulus_command::program_error::ProgramError;
+use annulus_command::string::parse_integer;
+use annulus_core::protocol::resp::RespVersion;
+use annulus_core::protocol::resp::request::Arguments;
 
 /// The value of a function's cell.
 #[derive(Clone, Copy)]
-pub(super) struct FunctionCell<'a> {
-    pub(super) sha: Sha,
-    pub(super) flags: FunctionFlags,
+pub(crate) struct FunctionCell<'a> {
+    pub(crate) sha: Sha,
+    pub(crate) flags: FunctionFlags,
     /// The number of functions that its library registers before it.
-    pub(super) index: u16,
-    pub(super) library: &'a [u8],
+    pub(crate) index: u16,
+    pub(crate) library: &'a [u8],
 }
 
 impl<'a> FunctionCell<'a> {
-    pub(super) fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         [&self.sha.bytes()[..], &[self.flags.0], &self.index.to_le_bytes(), self.library].concat()
     }
 
@@ -40,14 +40,14 @@ impl<'a> FunctionCell<'a> {
 }
 
 /// Whether the value of a function's cell has the flag `no-writes`.
-pub(crate) fn function_only_reads(value: &[u8]) -> Option<bool> {
+pub fn function_only_reads(value: &[u8]) -> Option<bool> {
     Some(FunctionCell::decode(value)?.flags.only_reads())
 }
 
 impl Run<'_> {
     /// FCALL and FCALL_RO.
     #[inline(never)]
-    pub(super) fn fcall(
+    pub(crate) fn fcall(
         &mut self,
         libraries: &mut Libraries,
         arguments: &Arguments<'_>,

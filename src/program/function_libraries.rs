@@ -6,22 +6,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::command::CommandError;
-use crate::command::cells::Cells;
-use crate::command::demand::Purpose;
-use crate::command::error::{capitals, name_pattern};
-use crate::command::functions::{
+use crate::evaluate::Run;
+use crate::function_calls::FunctionCell;
+use crate::script::{Host, HostStop, Libraries, Sha, Stopped};
+use annulus_command::CommandError;
+use annulus_command::cells::Cells;
+use annulus_command::error::{capitals, name_pattern};
+use annulus_command::functions::{
     Catalog, FUNCTION, FunctionCommand, FunctionError, Library, LibraryHeader, catalog_key, function_key,
     open_libraries, quote, seal_libraries, source_key,
 };
-use crate::command::mutation::{Mutation, NewValue};
-use crate::config::script::{FUNCTION_NAME_BYTES_MAX, LOADING_TIME_MAX};
-use crate::config::work::{STEPS_PER_COMPILED_BYTE, STEPS_PER_KEY, STEPS_PER_LOOK, STEPS_PER_PAYLOAD_BYTE};
-use crate::program::evaluate::Run;
-use crate::program::function_calls::FunctionCell;
-use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::{RespVersion, reply};
-use crate::script::{Host, HostStop, Libraries, Sha, Stopped};
+use annulus_core::config::script::{FUNCTION_NAME_BYTES_MAX, LOADING_TIME_MAX};
+use annulus_core::config::work::{
+    STEPS_PER_COMPILED_BYTE, STEPS_PER_KEY, STEPS_PER_LOOK, STEPS_PER_PAYLOAD_BYTE,
+};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_value::demand::Purpose;
+use annulus_value::mutation::{Mutation, NewValue};
 
 /// The only engine, as replies name it.
 const ENGINE: &[u8] = b"LUA";
@@ -60,7 +62,7 @@ fn last_option(arguments: &Arguments<'_>, index: usize) -> Result<Option<Vec<u8>
 impl Run<'_> {
     /// The subcommands that read or write libraries.
     #[inline(never)]
-    pub(super) fn function(
+    pub(crate) fn function(
         &mut self,
         libraries: &mut Libraries,
         arguments: &Arguments<'_>,

@@ -1,16 +1,16 @@
 //! The scripts that a node has at hand.
 //!
-//! Invariant: this is a bounded cache. A loaded script is also a cell in [`Space::SCRIPTS`](crate::space::Space), from
+//! Invariant: this is a bounded cache. A loaded script is also a cell in [`Space::SCRIPTS`](annulus_core::space::Space), from
 //! which it is read again if it is missing here. The cache is emptied when that space is flushed.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use crate::config::program::{CACHED_SCRIPT_BYTES_MAX, CACHED_SCRIPTS_MAX};
 use crate::script::{Script, Sha};
+use annulus_core::config::program::{CACHED_SCRIPT_BYTES_MAX, CACHED_SCRIPTS_MAX};
 
 #[derive(Default)]
-pub(crate) struct Library(RwLock<Cached>);
+pub struct Library(RwLock<Cached>);
 
 #[derive(Default)]
 struct Cached {
@@ -24,13 +24,13 @@ struct Cached {
 
 impl Library {
     /// The script with this SHA-1, unless it was added before the last of so many `flushes`.
-    pub(crate) fn get(&self, sha: Sha, flushes: u64) -> Option<Arc<Script>> {
+    pub fn get(&self, sha: Sha, flushes: u64) -> Option<Arc<Script>> {
         let cached = self.0.read().unwrap_or_else(PoisonError::into_inner);
         cached.scripts.get(&sha).filter(|_| cached.flushes == flushes).cloned()
     }
 
     /// Adds a script, and drops the oldest ones beyond the bounds.
-    pub(crate) fn add(&self, script: &Arc<Script>, flushes: u64) {
+    pub fn add(&self, script: &Arc<Script>, flushes: u64) {
         let cached = &mut *self.0.write().unwrap_or_else(PoisonError::into_inner);
         if cached.flushes != flushes {
             *cached = Cached { flushes, ..Cached::default() };
@@ -47,7 +47,7 @@ impl Library {
     }
 
     /// Number and bytes of the scripts.
-    pub(crate) fn size(&self, flushes: u64) -> (usize, usize) {
+    pub fn size(&self, flushes: u64) -> (usize, usize) {
         let cached = self.0.read().unwrap_or_else(PoisonError::into_inner);
         if cached.flushes == flushes { (cached.order.len(), cached.bytes) } else { (0, 0) }
     }

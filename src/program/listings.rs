@@ -5,37 +5,37 @@
 //! program commits, and may miss a key that another client creates meanwhile. Each such *listing* costs a pass, so a
 //! loop over SCAN is served from pages that grow.
 
-use crate::command::budget::Budget;
-use crate::command::cells::Cells;
-use crate::command::glob::Pattern;
-use crate::command::keyspace::scan::{KeyFilter, Listing, Needs};
-use crate::command::mutation::Mutation;
-use crate::command::parse::integer;
-use crate::command::{CommandError, Dialect, Scan};
-use crate::config::program::PAGE_GROWTH;
-use crate::config::work::{self, DRAWN_FROM};
-use crate::config::{KEY_BYTES_MAX, turn};
-use crate::program::evaluate::{Run, Unfinished};
-use crate::protocol::resp::{RespVersion, reply};
-use crate::seeded_bug::seeded_bug;
-use crate::space::{Space, Spaces};
-use crate::types::{CURSOR_SHIFT, KeyHash};
+use crate::evaluate::{Run, Unfinished};
+use annulus_command::cells::Cells;
+use annulus_command::keyspace::scan::{KeyFilter, Listing, Needs};
+use annulus_command::parse::integer;
+use annulus_command::{CommandError, Dialect, Scan};
+use annulus_core::config::program::PAGE_GROWTH;
+use annulus_core::config::work::{self, DRAWN_FROM};
+use annulus_core::config::{KEY_BYTES_MAX, turn};
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{CURSOR_SHIFT, KeyHash};
+use annulus_value::budget::Budget;
+use annulus_value::glob::Pattern;
+use annulus_value::mutation::Mutation;
 
 /// The replies to the scans that a program has asked for in a cluster, in RESP2.
 #[derive(Default, Debug)]
-pub(crate) struct Listings(Vec<(Vec<u8>, Vec<u8>)>);
+pub struct Listings(Vec<(Vec<u8>, Vec<u8>)>);
 
 impl Listings {
     /// Adds the reply to the scan that [`Unfinished::Listing`] has named.
-    pub(crate) fn add(&mut self, name: Vec<u8>, reply: Vec<u8>) {
+    pub fn add(&mut self, name: Vec<u8>, reply: Vec<u8>) {
         self.0.push((name, reply));
     }
 
-    pub(crate) const fn len(&self) -> usize {
+    pub const fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.0.iter().map(|(name, reply)| name.len() + reply.len()).sum()
     }
 }
@@ -79,7 +79,7 @@ struct Page {
 }
 
 /// The loop over SCAN that a program is in.
-pub(super) struct Walk {
+pub(crate) struct Walk {
     space: Space,
     filter: KeyFilter,
     /// The COUNT for which the page was listed.
@@ -92,12 +92,7 @@ pub(super) struct Walk {
 
 impl Run<'_> {
     /// Evaluates a command about all keys.
-    pub(super) fn scan(
-        &mut self,
-        scan: Scan,
-        resp: RespVersion,
-        out: &mut Vec<u8>,
-    ) -> Result<(), CommandError> {
+    pub fn scan(&mut self, scan: Scan, resp: RespVersion, out: &mut Vec<u8>) -> Result<(), CommandError> {
         let result = match scan {
             Scan::Page { space, filter, count, cursor } => self.next_page(space, filter, cursor, count, out),
             Scan::Keys(space, filter) => {
@@ -285,7 +280,7 @@ impl Run<'_> {
     }
 
     /// The stored keys of a database on a standalone node; none if the program has ended.
-    pub(super) fn all_keys(&mut self, space: Space) -> Result<Vec<Vec<u8>>, CommandError> {
+    pub(crate) fn all_keys(&mut self, space: Space) -> Result<Vec<Vec<u8>>, CommandError> {
         match self.list(space, &KeyFilter::default(), None) {
             Ok(page) => Ok(page.keys.into_iter().map(|(_, key)| key).collect()),
             Err(Unlisted::Ended | Unlisted::Refused(_)) => Ok(Vec::new()),

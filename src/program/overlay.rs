@@ -7,20 +7,22 @@ use std::borrow::Cow;
 
 use hashbrown::HashTable;
 
-use crate::collection::{Compaction, Meter};
-use crate::command::CommandError;
-use crate::command::cells::Cells;
-use crate::command::collections::{Change, CollectionCells, Derive};
-use crate::command::demand::{Demand, Portion, Purpose};
-use crate::command::events::Events;
-use crate::command::mutation::{Current, Edited, Mutation};
-use crate::command::program_error::ProgramError;
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::program::{ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, WRITTEN_BYTES_BOUND};
-use crate::patch::{Draft, View};
-use crate::program::estimates::Estimates;
-use crate::program::source::{Found, Source};
-use crate::types::{KeyHash, ValueType, Version, WallTime};
+use crate::estimates::Estimates;
+use crate::source::{Found, Source};
+use annulus_command::CommandError;
+use annulus_command::cells::Cells;
+use annulus_command::collections::{Change, CollectionCells, Derive};
+use annulus_command::events::Events;
+use annulus_command::program_error::ProgramError;
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::program::{
+    ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, WRITTEN_BYTES_BOUND,
+};
+use annulus_core::patch::{Draft, View};
+use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
+use annulus_value::collection::{Compaction, Meter};
+use annulus_value::demand::{Demand, Portion, Purpose};
+use annulus_value::mutation::{Current, Edited, Mutation};
 
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;
@@ -30,23 +32,23 @@ const FIRST_KEPT_BYTES_MAX: usize = 32 * KEPT_BYTES_MAX;
 
 /// A key that a program has written.
 #[derive(Default)]
-pub(crate) struct Written {
+pub struct Written {
     hash: u64,
-    pub(crate) key: Vec<u8>,
+    pub key: Vec<u8>,
     /// Its edits have the base that the source has for the key, unless they have their own.
     new: Edited,
     exists: bool,
     /// Whether the key existed before the program.
-    pub(crate) existed: bool,
+    pub existed: bool,
 }
 
 impl Written {
-    pub(crate) const fn hash(&self) -> KeyHash {
+    pub const fn hash(&self) -> KeyHash {
         KeyHash(self.hash)
     }
 
     /// The new value; `None` if the key is removed.
-    pub(crate) fn new_value(&self) -> Option<&Edited> {
+    pub fn new_value(&self) -> Option<&Edited> {
         self.exists.then_some(&self.new)
     }
 
@@ -60,7 +62,7 @@ impl Written {
 
 /// The keys that a program has written.
 #[derive(Default)]
-pub(crate) struct Writes {
+pub struct Writes {
     /// The first `count` of them are in use.
     entries: Vec<Written>,
     count: usize,
@@ -71,25 +73,25 @@ pub(crate) struct Writes {
 
 impl Writes {
     /// Their share of the reserve of a full node.
-    pub(crate) const fn share(&self) -> Portion {
+    pub const fn share(&self) -> Portion {
         self.demand.share()
     }
 
     /// Notes that the next writes belong to another request of a series.
-    pub(super) fn end_request(&mut self) {
+    pub(crate) fn end_request(&mut self) {
         self.demand.end_request();
     }
 
-    pub(crate) fn as_slice(&self) -> &[Written] {
+    pub fn as_slice(&self) -> &[Written] {
         &self.entries[..self.count]
     }
 
-    pub(crate) const fn bytes(&self) -> usize {
+    pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Makes the whole new value of each key that has many edits its base, so that storing it copies nothing.
-    pub(crate) fn assemble(&mut self, source: &dyn Source) {
+    pub fn assemble(&mut self, source: &dyn Source) {
         for written in self.entries[..self.count].iter_mut().filter(|written| written.exists) {
             let (below, new) = (written.below(source), &mut written.new);
             let (bytes, edited_bytes) = (new.edits.value_bytes(), new.edits.held_bytes());
@@ -106,7 +108,7 @@ impl Writes {
 
     /// Forgets all writes, and frees large buffers.
     #[inline]
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         if self.count > KEPT_KEYS_MAX || self.bytes > FIRST_KEPT_BYTES_MAX {
             *self = Self::default();
         } else if self.count > 0 {
@@ -144,7 +146,7 @@ impl Writes {
 
 /// What limits the writes and messages of a program.
 #[derive(Clone, Copy)]
-pub(crate) enum WriteLimit {
+pub enum WriteLimit {
     /// On a standalone node: the bytes of memory that they take.
     Memory(usize),
     /// In a cluster: what the record of a transaction can hold.
@@ -169,46 +171,46 @@ impl WriteLimit {
 }
 
 /// The cells of a running program.
-pub(crate) struct Overlay<'a> {
-    pub(super) source: &'a mut dyn Source,
-    pub(super) writes: &'a mut Writes,
-    pub(super) estimates: &'a mut Estimates,
-    pub(super) hash_seed: u64,
-    pub(super) now: WallTime,
-    pub(super) limit: WriteLimit,
-    pub(super) collection_bytes_max: usize,
-    pub(super) protocol: u8,
-    pub(super) meter: &'a Meter,
-    pub(super) events: &'a Events,
-    pub(super) compaction: Compaction,
+pub struct Overlay<'a> {
+    pub source: &'a mut dyn Source,
+    pub writes: &'a mut Writes,
+    pub(crate) estimates: &'a mut Estimates,
+    pub hash_seed: u64,
+    pub now: WallTime,
+    pub limit: WriteLimit,
+    pub collection_bytes_max: usize,
+    pub protocol: u8,
+    pub(crate) meter: &'a Meter,
+    pub events: &'a Events,
+    pub compaction: Compaction,
     /// What the present command is for.
-    pub(super) purpose: Purpose,
+    pub purpose: Purpose,
     /// The limit that was exceeded, which ends the program.
-    pub(super) exceeded: Option<ProgramError>,
+    pub(crate) exceeded: Option<ProgramError>,
 }
 
 impl Overlay<'_> {
     /// Counts bytes that the program holds beside its writes.
-    pub(super) fn charge(&mut self, bytes: usize) {
+    pub fn charge(&mut self, bytes: usize) {
         self.writes.bytes += bytes;
         self.check_limit(0);
     }
 
     /// Ends the program if its writes exceed their limit, together with so many bytes that its source holds.
     #[inline]
-    pub(super) fn check_limit(&mut self, held_bytes: usize) {
+    pub(crate) fn check_limit(&mut self, held_bytes: usize) {
         if let Some(error) = self.limit.exceeded_by(self.writes.bytes + held_bytes, self.writes.count) {
             self.exceeded = Some(error);
         }
     }
 
     /// Lets the program take a part of the reserve of a full node, although it consumes nothing.
-    pub(super) fn allow_when_full(&mut self) {
+    pub(crate) fn allow_when_full(&mut self) {
         self.writes.demand.note(Purpose::Consumes);
     }
 
     /// What the program has written to this key, if anything.
-    pub(super) fn written(&self, key: &[u8]) -> Option<&Written> {
+    pub fn written(&self, key: &[u8]) -> Option<&Written> {
         self.writes.place(KeyHash::of(key, self.hash_seed), key).map(|place| &self.writes.entries[place])
     }
 

@@ -5,25 +5,25 @@
 
 use std::sync::Arc;
 
-use crate::command::CommandError;
-use crate::command::cells::Cells;
-use crate::command::demand::Purpose;
-use crate::command::mutation::{Mutation, NewValue};
-use crate::command::parse::integer;
-use crate::command::program_error::ProgramError;
-use crate::command::spec::{entry, find};
-use crate::command::subcommand::{ANY, Subcommands};
-use crate::config::program::LOADED_SCRIPTS_MAX;
-use crate::config::work::{STEPS_PER_CALL, STEPS_PER_LOOK};
-use crate::program::evaluate::Run;
-use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::{RespVersion, reply};
+use crate::evaluate::Run;
 use crate::script::{Call, Host, HostStop, Interpreter, Script, Sha, Stopped};
-use crate::space::Space;
+use annulus_command::CommandError;
+use annulus_command::cells::Cells;
+use annulus_command::parse::integer;
+use annulus_command::program_error::ProgramError;
+use annulus_command::spec::{entry, find};
+use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_core::config::program::LOADED_SCRIPTS_MAX;
+use annulus_core::config::work::{STEPS_PER_CALL, STEPS_PER_LOOK};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::space::Space;
+use annulus_value::demand::Purpose;
+use annulus_value::mutation::{Mutation, NewValue};
 
 /// The subcommands of SCRIPT.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ScriptCommand {
+pub enum ScriptCommand {
     Debug,
     Exists,
     Flush,
@@ -33,7 +33,7 @@ pub(crate) enum ScriptCommand {
     Show,
 }
 
-pub(crate) const SCRIPT: Subcommands<ScriptCommand> = Subcommands::new(
+pub const SCRIPT: Subcommands<ScriptCommand> = Subcommands::new(
     "script",
     &[
         ("debug", 3..=4, ScriptCommand::Debug),
@@ -47,12 +47,12 @@ pub(crate) const SCRIPT: Subcommands<ScriptCommand> = Subcommands::new(
 );
 
 /// Whether this SCRIPT command reads or writes the cells of scripts, and so is a program.
-pub(crate) fn concerns_cells(arguments: &Arguments<'_>) -> bool {
+pub fn concerns_cells(arguments: &Arguments<'_>) -> bool {
     matches!(SCRIPT.choose(arguments), Ok(ScriptCommand::Exists | ScriptCommand::Load | ScriptCommand::Show))
 }
 
 /// The key of a script's cell.
-pub(crate) fn key_of(sha: Sha) -> Vec<u8> {
+pub fn key_of(sha: Sha) -> Vec<u8> {
     Space::SCRIPTS.key(sha.bytes())
 }
 
@@ -60,14 +60,14 @@ pub(crate) fn key_of(sha: Sha) -> Vec<u8> {
 ///
 /// # Errors
 /// The text of the error reply.
-pub(crate) fn compile(interpreter: &mut Interpreter, source: &[u8]) -> Result<Arc<Script>, Vec<u8>> {
+pub fn compile(interpreter: &mut Interpreter, source: &[u8]) -> Result<Arc<Script>, Vec<u8>> {
     let script = Script::new(source)?;
     interpreter.compile(&script).map(|()| Arc::new(script))
 }
 
 /// Checks the number of keys that a command has `given` to its script or function.
 #[inline(always)]
-pub(super) fn key_count(given: i64, arguments: &Arguments<'_>) -> Result<usize, ProgramError> {
+pub(crate) fn key_count(given: i64, arguments: &Arguments<'_>) -> Result<usize, ProgramError> {
     match usize::try_from(given) {
         Ok(count) if count <= arguments.len() - 3 => Ok(count),
         Ok(_) => Err(ProgramError::KeyCount),
@@ -86,7 +86,7 @@ impl Run<'_> {
     }
 
     /// EVAL, EVALSHA and their read-only forms.
-    pub(super) fn eval(
+    pub(crate) fn eval(
         &mut self,
         interpreter: &mut Interpreter,
         arguments: &Arguments<'_>,
@@ -120,7 +120,7 @@ impl Run<'_> {
 
     /// The inputs of the script or function that a command runs.
     #[inline(always)]
-    pub(super) fn begin_script<'w>(&mut self, arguments: &Arguments<'w>, key_count: usize) -> Call<'w> {
+    pub fn begin_script<'w>(&mut self, arguments: &Arguments<'w>, key_count: usize) -> Call<'w> {
         // Each script of a transaction gets other random numbers.
         let seed = self.program.setting.seed.wrapping_add(self.scripts);
         self.scripts += 1;
@@ -136,7 +136,7 @@ impl Run<'_> {
 
     /// Ends the program if its script was stopped, and returns to the database in which that has begun.
     #[inline(always)]
-    pub(super) fn end_script(&mut self, result: Result<(), Stopped>, space: Space) {
+    pub(crate) fn end_script(&mut self, result: Result<(), Stopped>, space: Space) {
         match result {
             Ok(()) | Err(Stopped::Host) => {}
             Err(Stopped::Memory { bytes_max }) => self.end(ProgramError::TooMuchMemory(bytes_max)),
@@ -160,7 +160,7 @@ impl Run<'_> {
     }
 
     /// SCRIPT LOAD, EXISTS and SHOW.
-    pub(super) fn script(
+    pub fn script(
         &mut self,
         interpreter: &mut Interpreter,
         arguments: &Arguments<'_>,
@@ -201,9 +201,9 @@ impl Run<'_> {
 }
 
 /// What a running script can reach.
-pub(super) struct ScriptHost<'r, 'a> {
-    pub(super) run: &'r mut Run<'a>,
-    pub(super) read_only: bool,
+pub(crate) struct ScriptHost<'r, 'a> {
+    pub(crate) run: &'r mut Run<'a>,
+    pub(crate) read_only: bool,
 }
 
 impl Host for ScriptHost<'_, '_> {

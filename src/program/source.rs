@@ -2,29 +2,29 @@
 
 use bytes::Bytes;
 
-use crate::command::mutation::{Current, Edited};
-use crate::patch::{Edits, View};
-use crate::space::Space;
-use crate::types::{KeyHash, Stamp, ValueType, Version, WallTime};
+use annulus_core::patch::{Edits, View};
+use annulus_core::space::Space;
+use annulus_core::types::{KeyHash, Stamp, ValueType, Version, WallTime};
+use annulus_value::mutation::{Current, Edited};
 
 /// A live key.
 #[derive(Clone, Copy)]
-pub(crate) struct Found<'a> {
+pub struct Found<'a> {
     /// Its cell. If there are `edits`, the value in it is only their base.
-    pub(crate) cell: Current<'a>,
-    pub(crate) edits: Option<&'a Edits>,
+    pub cell: Current<'a>,
+    pub edits: Option<&'a Edits>,
 }
 
 impl<'a> Found<'a> {
     /// A key that was written at the time `now`, with edits of `base`.
-    pub(crate) fn written(new: &'a Edited, base: &'a [u8], now: WallTime) -> Self {
+    pub fn written(new: &'a Edited, base: &'a [u8], now: WallTime) -> Self {
         // No client can know this version: no writer has its number.
         let (version, &Edited { ref edits, expires_at, value_type, .. }) =
             (Version::last_of(Stamp::at(now)), new);
         Self { cell: Current { version, expires_at, value: base, value_type }, edits: Some(edits) }
     }
 
-    pub(super) const fn view(self) -> View<'a> {
+    pub const fn view(self) -> View<'a> {
         View::new(self.cell.value, self.edits)
     }
 }
@@ -36,7 +36,7 @@ impl<'a> From<Current<'a>> for Found<'a> {
 }
 
 /// The cells under an overlay.
-pub(crate) trait Source {
+pub trait Source {
     /// A key, if it is live. If it is not at hand, the source notes that and may answer anything: its owner then drops
     /// the result of the evaluation, fetches the key, and evaluates again.
     fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
@@ -84,7 +84,7 @@ pub(crate) trait Source {
 }
 
 /// All keys of a standalone node, at the moment of a program.
-pub(crate) trait Keyspace {
+pub trait Keyspace {
     /// The number of keys in a space. As in Redis, it includes those that have expired and were not removed yet.
     fn count(&mut self, space: Space) -> usize;
 
@@ -101,10 +101,10 @@ pub(crate) trait Keyspace {
 }
 
 /// The result of [`Keyspace::scan`].
-pub(crate) struct Visited {
+pub struct Visited {
     /// The next cursor; 0 at the end.
-    pub(crate) next: u64,
-    pub(crate) keys: usize,
+    pub next: u64,
+    pub keys: usize,
     /// Number of cells and shards that were skipped.
-    pub(crate) passed_over: usize,
+    pub passed_over: usize,
 }

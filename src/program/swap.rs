@@ -5,21 +5,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::CommandError;
-use crate::command::cells::Cells;
-use crate::command::mutation::{Mutation, NewValue};
-use crate::command::saving_error::SavingError;
-use crate::command::string::parse_integer;
-use crate::config::work::{KEYS_PER_STEP, STEPS_PER_KEY};
-use crate::program::evaluate::Run;
-use crate::program::overlay::WriteLimit;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::space::Space;
+use crate::evaluate::Run;
+use crate::overlay::WriteLimit;
+use annulus_command::CommandError;
+use annulus_command::cells::Cells;
+use annulus_command::saving_error::SavingError;
+use annulus_command::string::parse_integer;
+use annulus_core::config::work::{KEYS_PER_STEP, STEPS_PER_KEY};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_value::mutation::{Mutation, NewValue};
 
 impl Run<'_> {
     #[inline(never)]
-    pub(super) fn swap_databases(
+    pub(crate) fn swap_databases(
         &mut self,
         arguments: &Arguments<'_>,
         out: &mut Vec<u8>,

@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::DRIFT_MAX_DEFAULT;
-use crate::program::Program;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, WallTime};
+use crate::Program;
+use annulus_core::config::DRIFT_MAX_DEFAULT;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, WallTime};
 
 const PLACES: usize = 1024;
 
 /// Microseconds of wall time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct ProgramTime(u64);
+pub struct ProgramTime(u64);
 
 impl From<WallTime> for ProgramTime {
     fn from(wall: WallTime) -> Self {
@@ -26,7 +26,7 @@ impl From<WallTime> for ProgramTime {
 
 impl Program {
     /// Gives it a time after `earlier`, unless it has one. Returns the time of its last script.
-    pub(crate) fn follow(&mut self, ProgramTime(earlier): ProgramTime) -> ProgramTime {
+    pub fn follow(&mut self, ProgramTime(earlier): ProgramTime) -> ProgramTime {
         seeded_bug!(TimeGoesBack => let earlier = 0);
         let setting = &mut self.setting;
         let own = ProgramTime::from(setting.now).0.saturating_add(setting.micros.into());
@@ -38,7 +38,7 @@ impl Program {
 }
 
 /// The time of the last program that has changed each key for which a node proposes.
-pub(crate) struct ChangeTimes(Box<[AtomicU64]>);
+pub struct ChangeTimes(Box<[AtomicU64]>);
 
 impl Default for ChangeTimes {
     fn default() -> Self {
@@ -47,12 +47,12 @@ impl Default for ChangeTimes {
 }
 
 impl ChangeTimes {
-    pub(crate) fn of(&self, hash: KeyHash) -> ProgramTime {
+    pub fn of(&self, hash: KeyHash) -> ProgramTime {
         ProgramTime(self.0[hash.0 as usize % PLACES].load(Ordering::Relaxed))
     }
 
     /// Records a change at the local time `wall`. A clock that is far ahead must not carry other programs with it.
-    pub(crate) fn note(&self, hash: KeyHash, time: ProgramTime, wall: WallTime) {
+    pub fn note(&self, hash: KeyHash, time: ProgramTime, wall: WallTime) {
         let time = time.min(wall.after(DRIFT_MAX_DEFAULT).into());
         self.0[hash.0 as usize % PLACES].fetch_max(time.0, Ordering::Relaxed);
     }

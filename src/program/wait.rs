@@ -6,39 +6,41 @@
 
 use std::time::Duration;
 
-use crate::command::CommandError;
-use crate::command::blocking::{Form, Lane, Shape};
-use crate::command::collections::{Blocked, refusal};
-use crate::command::program_error::ProgramError;
-use crate::command::spec::CommandId;
-use crate::command::words::Commands;
-use crate::config::blocking::{LOOKS_MAX, LOOKS_MIN, REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES};
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::Refusal;
-use crate::message::failure::Failure;
-use crate::program::waiter::{Try, Waiter};
-use crate::program::{Outcome, Program};
-use crate::protocol::resp::request::Arguments;
-use crate::seeded_bug::seeded_bug;
-use crate::space::Space;
-use crate::types::{KeyHash, Level, Timestamp, Version};
+use crate::waiter::{Try, Waiter};
+use crate::{Outcome, Program};
+use annulus_command::CommandError;
+use annulus_command::blocking::{Form, Lane, Shape};
+use annulus_command::collections::{Blocked, refusal};
+use annulus_command::program_error::ProgramError;
+use annulus_command::spec::CommandId;
+use annulus_command::words::Commands;
+use annulus_core::config::blocking::{
+    LOOKS_MAX, LOOKS_MIN, REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES,
+};
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::Refusal;
+use annulus_core::message::failure::Failure;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::{KeyHash, Level, Timestamp, Version};
 
 /// A longer timeout is cut to this, so that its end can be computed.
 const TIMEOUT_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// A key that a command waits for.
 #[derive(Debug)]
-pub(crate) struct WaitedKey {
+pub struct WaitedKey {
     /// The stored key.
-    pub(crate) key: Box<[u8]>,
-    pub(crate) hash: KeyHash,
+    pub key: Box<[u8]>,
+    pub hash: KeyHash,
     /// The highest version that a wake-up has told of. A try follows each wake-up, so this version needs no other.
-    pub(crate) seen: Version,
+    pub seen: Version,
     is_woken: bool,
 }
 
 impl WaitedKey {
-    pub(crate) fn new(key: &[u8], hash: KeyHash) -> Self {
+    pub fn new(key: &[u8], hash: KeyHash) -> Self {
         Self { key: key.into(), hash, seen: Version::default(), is_woken: false }
     }
 }
@@ -56,13 +58,13 @@ enum Scope {
 
 /// How CLIENT UNBLOCK ends a wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unblocking {
+pub enum Unblocking {
     Timeout,
     Error,
 }
 
 /// What the owner of a wait does next.
-pub(crate) enum Next {
+pub enum Next {
     /// It carries out [`Wait::begin_try`].
     Try,
     /// It asks again after an event, and at this time.
@@ -75,12 +77,12 @@ pub(crate) enum Next {
 
 /// A blocking command.
 #[derive(Debug)]
-pub(crate) struct Wait {
-    pub(crate) id: CommandId,
-    pub(crate) waiter: Waiter,
+pub struct Wait {
+    pub id: CommandId,
+    pub waiter: Waiter,
     /// What AT has asked for.
-    pub(crate) level: Option<Level>,
-    pub(crate) durable: bool,
+    pub level: Option<Level>,
+    pub durable: bool,
     command: Commands,
     shape: Shape,
     keys: Vec<WaitedKey>,
@@ -104,7 +106,7 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
-    pub(crate) fn new(
+    pub fn new(
         id: CommandId,
         arguments: &Arguments<'_>,
         shape: Shape,
@@ -141,36 +143,36 @@ impl Wait {
     }
 
     /// The words of the command.
-    pub(crate) fn arguments(&self) -> Arguments<'_> {
+    pub fn arguments(&self) -> Arguments<'_> {
         self.command.get(0).expect("it has one command")
     }
 
-    pub(crate) const fn key_count(&self) -> usize {
+    pub const fn key_count(&self) -> usize {
         self.keys.len()
     }
 
     /// The memory that it is charged for.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         size_of::<Self>() + 3 * self.command.bytes() + self.keys.len() * WAITED_KEY_BYTES
     }
 
     /// Whether it has found nothing at any key, or waits for the cluster. Until then it cannot time out.
-    pub(crate) fn is_blocked(&self) -> bool {
+    pub fn is_blocked(&self) -> bool {
         self.found_empty == self.keys.len() || self.refused.is_some()
     }
 
     /// Whether it would make a try if it were woken now.
-    pub(crate) const fn can_try(&self) -> bool {
+    pub const fn can_try(&self) -> bool {
         self.refused.is_none()
     }
 
     /// The keys at which the waiter is registered.
-    pub(crate) fn registered(&self) -> &[WaitedKey] {
+    pub fn registered(&self) -> &[WaitedKey] {
         &self.keys[..self.registered]
     }
 
     /// Has a key tried again, which had something at `version`.
-    pub(crate) fn wake(&mut self, key: &[u8], version: Version) {
+    pub fn wake(&mut self, key: &[u8], version: Version) {
         let needs_whole = self.is_local || self.shape.form == Form::Move;
         for waited in self.keys.iter_mut().filter(|waited| *waited.key == *key) {
             (waited.seen, waited.is_woken) = (waited.seen.max(version), !needs_whole);
@@ -179,12 +181,12 @@ impl Wait {
     }
 
     /// Ends it as soon as no try is under way.
-    pub(crate) fn unblock(&mut self, unblocking: Unblocking) {
+    pub fn unblock(&mut self, unblocking: Unblocking) {
         self.unblocking.get_or_insert(unblocking);
     }
 
     /// Decides how it goes on. If its client `has_left`, it makes no further try.
-    pub(crate) fn next(&mut self, now: Timestamp, has_left: bool) -> Next {
+    pub fn next(&mut self, now: Timestamp, has_left: bool) -> Next {
         assert_invariants(self.first_violation());
         let deadline = self.deadline.filter(|_| self.is_blocked());
         let is_over = self.unblocking.is_some() || deadline.is_some_and(|deadline| now >= deadline);
@@ -252,12 +254,12 @@ impl Wait {
     }
 
     /// The number of the key that the last try has looked at, if it is one of several looks.
-    pub(crate) const fn looked_at(&self) -> usize {
+    pub const fn looked_at(&self) -> usize {
         if let Some(Scope::Looks { sent, .. }) = self.under_way { sent - 1 } else { 0 }
     }
 
     /// Returns the program of the try that is due, without the circumstances of its client.
-    pub(crate) fn begin_try(&mut self) -> Program {
+    pub fn begin_try(&mut self) -> Program {
         let looks = self.under_way.take_if(|scope| matches!(scope, Scope::Looks { .. }));
         assert_invariants(first_violation!([(self.under_way.is_none(), "one try is under way at a time")]));
         let (mut scope, arguments, mut program) =
@@ -281,7 +283,7 @@ impl Wait {
     }
 
     /// Makes the try that is under way due again. It must have had no effect.
-    pub(crate) fn take_back_try(&mut self) {
+    pub fn take_back_try(&mut self) {
         self.under_way.take().into_iter().for_each(|scope| self.set_due(scope, true));
     }
 
@@ -298,7 +300,7 @@ impl Wait {
     }
 
     /// Handles the result of the try that is under way, or of the look at the key with the number `looked_at`.
-    pub(crate) fn note(&mut self, looked_at: usize, result: Result<Outcome, CommandError>, now: Timestamp) {
+    pub fn note(&mut self, looked_at: usize, result: Result<Outcome, CommandError>, now: Timestamp) {
         let Some(scope) = self.under_way.take() else { return };
         if let Scope::Looks { sent, end, missing } = scope {
             // If the look has failed, the try of its key will tell why.

@@ -4,26 +4,26 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::blocking::Lane;
-use crate::types::NodeNumber;
+use annulus_command::blocking::Lane;
+use annulus_core::types::NodeNumber;
 
 /// One blocking command of a client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub(crate) struct Waiter {
-    pub(crate) lane: Lane,
+pub struct Waiter {
+    pub lane: Lane,
     /// When the command arrived, in microseconds of wall time. No other command of its node has this number.
-    pub(crate) since: u64,
-    pub(crate) node: NodeNumber,
-    pub(crate) worker: u16,
-    pub(crate) session: u64,
+    pub since: u64,
+    pub node: NodeNumber,
+    pub worker: u16,
+    pub session: u64,
 }
 
 /// Marks a program as a try of a blocking command.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Try {
-    pub(crate) waiter: Waiter,
+pub struct Try {
+    pub waiter: Waiter,
     /// Whether an earlier try has used the same keys. If this one finds nothing, it then writes nothing either.
     pub(crate) is_repeated: bool,
     /// Whether it only looks at the key, so that its waiter stays whatever it finds.
-    pub(crate) only_looks: bool,
+    pub only_looks: bool,
 }

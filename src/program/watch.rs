@@ -6,19 +6,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, Stamp, Version};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, Stamp, Version};
 
 /// What a proposer has found of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Seen {
+pub struct Seen {
     /// The version of its cell, also of a dead one. Without a cell, the highest version that a tombstone of the key may
     /// have had before the proposer's replica dropped it.
-    pub(crate) version: Version,
+    pub version: Version,
     pub(crate) is_live: bool,
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// The stamp of the read's ballot: no later write has a lower one.
-    pub(crate) at: Stamp,
+    pub at: Stamp,
 }
 
 impl Seen {
@@ -35,10 +35,10 @@ impl Seen {
 
 /// A watched key.
 #[derive(Debug)]
-pub(crate) struct Watch {
-    pub(crate) key: Box<[u8]>,
+pub struct Watch {
+    pub key: Box<[u8]>,
     /// `None` until it has been read.
-    pub(crate) seen: Option<Seen>,
+    pub seen: Option<Seen>,
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use super::{RunningNode, StartError};
-use crate::config::{Config, StoreConfig};
+use annulus_core::config::{Config, StoreConfig};
 
 /// A standalone node in this process, for tests and for programs with a built-in store.
 ///

@@ -10,11 +10,11 @@ use super::net::unix::UnixListener;
 use super::sentinel::SentinelPort;
 use super::start_error::StartError;
 use super::worker::Listener;
-use crate::config::{ClientTls, Config, UnixConfig};
-use crate::server::machine::sockets::TcpListener;
+use crate::machine::sockets::TcpListener;
+use annulus_core::config::{ClientTls, Config, UnixConfig};
 
 /// Opens `count` listeners on the address of an option; returns them with their actual address.
-pub(super) fn listen(
+pub(crate) fn listen(
     option: &'static str,
     address: SocketAddr,
     count: usize,
@@ -30,7 +30,7 @@ fn listen_on_unix(unix: UnixConfig) -> Result<UnixListener, StartError> {
 }
 
 /// The listeners for clients, one for each port and worker, with the addresses of the ports without and with TLS.
-pub(super) fn listen_for_clients(
+pub(crate) fn listen_for_clients(
     config: &Config,
 ) -> Result<(ClientPorts, SocketAddr, Option<SocketAddr>), StartError> {
     let (plain, address) = listen("--listen", config.listen, config.workers.get())?;
@@ -46,7 +46,7 @@ pub(super) fn listen_for_clients(
 }
 
 /// The listeners of each worker. The first one accepts all clients of the Unix socket, and passes them on.
-pub(super) fn among_workers(mut ports: ClientPorts) -> impl Iterator<Item = Vec<Listener>> {
+pub(crate) fn among_workers(mut ports: ClientPorts) -> impl Iterator<Item = Vec<Listener>> {
     ports.plain.into_iter().map(move |plain| {
         let others = [ports.tls.pop().map(Listener::Tls), ports.unix.take().map(Listener::Unix)];
         [Listener::Plain(plain)].into_iter().chain(others.into_iter().flatten()).collect()
@@ -54,7 +54,7 @@ pub(super) fn among_workers(mut ports: ClientPorts) -> impl Iterator<Item = Vec<
 }
 
 /// Opens the HTTP endpoint, if there is one.
-pub(super) fn listen_for_http(
+pub(crate) fn listen_for_http(
     config: &Config,
     clients: &ClientPorts,
 ) -> Result<Option<HttpPort>, StartError> {
@@ -65,7 +65,7 @@ pub(super) fn listen_for_http(
 }
 
 /// Opens the port for clients of Sentinel, if there is one. The addresses are those of the node's ports for clients.
-pub(super) fn listen_for_sentinel(
+pub(crate) fn listen_for_sentinel(
     config: &Config,
     plain: SocketAddr,
     tls: Option<SocketAddr>,

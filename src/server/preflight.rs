@@ -5,22 +5,22 @@
 use super::control::{self, MetadataFileError, read_metadata};
 use super::user_file::UserFile;
 use super::{BeginError, StartError, ValuesError, data_dir, disk, read_values};
-use crate::config::{Config, Durability};
+use annulus_core::config::{Config, Durability};
 
 /// What the directory of a node that would start has.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub struct Findings {
     /// Whether the node has belonged to a cluster, so that it can find the others without `--join`.
-    pub(crate) has_metadata: bool,
+    pub has_metadata: bool,
     /// Damage that the node would get over, with `--accept-loss` or from other nodes.
-    pub(crate) damage: Option<ValuesError>,
+    pub damage: Option<ValuesError>,
 }
 
 /// Checks the directory. That of a node which `is_running` is locked, and its values are not read.
 ///
 /// # Errors
 /// The error with which the start would fail.
-pub(crate) fn check_directory(config: &Config, is_running: bool) -> Result<Findings, StartError> {
+pub fn check_directory(config: &Config, is_running: bool) -> Result<Findings, StartError> {
     let Some(directory) = data_dir(config) else { return Ok(Findings::default()) };
     let users = UserFile::in_directory(directory);
     let mut found = None;

@@ -7,7 +7,7 @@ use super::control::BeginError;
 use super::disk::ValuesError;
 use super::machine::files;
 use super::user_file::UserFileError;
-use crate::durability::LoadError;
+use annulus_store::durability::LoadError;
 
 /// A hint for the errors of [`StartError`].
 fn in_use(error: &io::Error) -> &'static str {

@@ -9,14 +9,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::cluster::topology::validate::are_few_users;
-use crate::command::users::User;
-use crate::config::ClusterConfig;
-use crate::config::topology::USERS_BYTES_MAX;
-use crate::message::consensus::Metadata;
-use crate::message::topology::{StoredUser, UserRules, UserTable};
-use crate::server::control::{MetadataFileError, read_metadata};
-use crate::server::machine::files::{VALUES, check_format, create_directory};
+use crate::control::{MetadataFileError, read_metadata};
+use crate::machine::files::{VALUES, check_format, create_directory};
+use annulus_command::users::User;
+use annulus_core::config::ClusterConfig;
+use annulus_core::config::topology::USERS_BYTES_MAX;
+use annulus_core::message::consensus::Metadata;
+use annulus_core::message::topology::{StoredUser, UserRules, UserTable};
+use annulus_core::topology::validate::are_few_users;
 
 /// The name of the file.
 const NAME: &str = "users";
@@ -28,7 +28,7 @@ const FORMAT: u32 = 1;
 const FILE_BYTES_MAX: u64 = 8 * USERS_BYTES_MAX as u64;
 
 /// The file of a standalone node with a line for each user, as ACL LIST shows it.
-pub(super) struct UserFile(PathBuf);
+pub(crate) struct UserFile(PathBuf);
 
 /// Why the users of a node cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +76,7 @@ pub enum UserFileError {
 
 impl UserFile {
     /// The file in the directory of a node. It need not exist.
-    pub(super) fn in_directory(directory: &Path) -> Self {
+    pub(crate) fn in_directory(directory: &Path) -> Self {
         Self(directory.join(NAME))
     }
 
@@ -89,7 +89,7 @@ impl UserFile {
     }
 
     /// Creates the directory if needed, and returns the users with which a standalone node starts.
-    pub(super) fn open(&self) -> Result<UserTable, UserFileError> {
+    pub(crate) fn open(&self) -> Result<UserTable, UserFileError> {
         create_directory(self.directory()).map_err(|error| self.failed(error))?;
         let table = self.for_standalone()?;
         if self.metadata_written_at().is_some() && !self.is_newer_than_metadata() {
@@ -100,7 +100,7 @@ impl UserFile {
     }
 
     /// The users with which a standalone node starts. Changes nothing.
-    pub(super) fn for_standalone(&self) -> Result<UserTable, UserFileError> {
+    pub(crate) fn for_standalone(&self) -> Result<UserTable, UserFileError> {
         let own = self.read()?;
         let metadata = if self.is_newer_than_metadata() { None } else { read_metadata(self.directory())? };
         let of_cluster = metadata.map(|metadata| metadata.persistent_state.latest_topology().users);
@@ -108,7 +108,7 @@ impl UserFile {
     }
 
     /// The users that the node gives to a cluster if it creates one; `found` is its metadata. Changes nothing.
-    pub(super) fn for_cluster(
+    pub(crate) fn for_cluster(
         &self,
         config: &ClusterConfig,
         found: Option<&Metadata>,
@@ -139,7 +139,7 @@ impl UserFile {
     }
 
     /// Renames the file of a node that belongs to a cluster with these users, so that its outdated rules never return.
-    pub(super) fn retire(&self, of_cluster: &UserTable) -> Result<(), UserFileError> {
+    pub(crate) fn retire(&self, of_cluster: &UserTable) -> Result<(), UserFileError> {
         let own = self.read().ok().flatten().unwrap_or_default();
         let old = self.0.with_extension("old");
         match fs::rename(&self.0, &old) {
@@ -195,7 +195,7 @@ impl UserFile {
     }
 
     /// Replaces the file, and returns when it is on disk. After an error, the old one is there.
-    pub(super) fn write(&self, table: &UserTable) -> io::Result<()> {
+    pub(crate) fn write(&self, table: &UserTable) -> io::Result<()> {
         let unfinished = self.0.with_extension("new");
         let mut options = OpenOptions::new();
         let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;

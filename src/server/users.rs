@@ -12,21 +12,21 @@ use std::time::Duration;
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::cluster::topology::rules::change_users;
-use crate::cluster::topology::validate::are_few_users;
-use crate::command::CommandError;
-use crate::command::users::error::UserError;
-use crate::command::users::password::{PasswordHash, Salt};
-use crate::command::users::{DEFAULT_USER, User};
-use crate::config::topology::USERS_MAX;
-use crate::config::users::LOGIN_ANSWERS_MAX;
-use crate::message::topology::{TopologyChange, UserChange, UserRules};
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::clock::Clock;
-use crate::server::shared::Shared;
-use crate::server::shared::messages::{Requester, ToControl, ToWorker};
-use crate::server::shared::users::{Actor, Audit, Login, UserCommand, UserTask, Users};
-use crate::server::user_file::UserFile;
+use crate::machine::clock::Clock;
+use crate::shared::Shared;
+use crate::shared::messages::{Requester, ToControl, ToWorker};
+use crate::shared::users::{Actor, Audit, Login, UserCommand, UserTask, Users};
+use crate::user_file::UserFile;
+use annulus_command::CommandError;
+use annulus_command::users::error::UserError;
+use annulus_command::users::password::{PasswordHash, Salt};
+use annulus_command::users::{DEFAULT_USER, User};
+use annulus_core::config::topology::USERS_MAX;
+use annulus_core::config::users::LOGIN_ANSWERS_MAX;
+use annulus_core::message::topology::{TopologyChange, UserChange, UserRules};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::topology::rules::change_users;
+use annulus_core::topology::validate::are_few_users;
 
 /// Interval at which answers are sent again to workers whose mailboxes were full.
 const AGAIN: Duration = Duration::from_millis(5);
@@ -35,7 +35,7 @@ const AGAIN: Duration = Duration::from_millis(5);
 const IDLE: Duration = Duration::from_secs(3600);
 
 /// The state of the thread.
-pub(super) struct UserThread {
+pub(crate) struct UserThread {
     shared: Arc<Shared>,
     clock: Clock,
     /// Where a standalone node stores its users.
@@ -45,7 +45,7 @@ pub(super) struct UserThread {
 }
 
 impl UserThread {
-    pub(super) const fn new(shared: Arc<Shared>, clock: Clock, file: Option<UserFile>) -> Self {
+    pub(crate) const fn new(shared: Arc<Shared>, clock: Clock, file: Option<UserFile>) -> Self {
         Self { shared, clock, file, unsent: VecDeque::new() }
     }
 
@@ -53,7 +53,7 @@ impl UserThread {
     ///
     /// # Errors
     /// None; the other threads of a node can fail.
-    pub(super) fn run(mut self) -> io::Result<()> {
+    pub(crate) fn run(mut self) -> io::Result<()> {
         while !self.shared.stopping.load(Ordering::Relaxed) {
             match self.shared.users.next_task(if self.unsent.is_empty() { IDLE } else { AGAIN }) {
                 Some(UserTask::Login(login, requester)) => self.log_in(login, requester),
@@ -195,13 +195,13 @@ fn salt() -> Salt {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::topology::{Denial, StoredUser, Topology};
-    use crate::server::shared::users::UserRegistry;
-    use crate::types::ClusterId;
+    use crate::shared::users::UserRegistry;
+    use annulus_core::message::topology::{Denial, StoredUser, Topology};
+    use annulus_core::types::ClusterId;
 
     #[test]
     fn two_users_cannot_take_the_last_rights_from_each_other_through_two_nodes() {
-        let mut topology = Topology::new(ClusterId(1), 0, crate::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(1), 0, annulus_core::config::settings(3, None));
         for (name, rules) in [("a", "on nopass +acl"), ("b", "on nopass +acl"), ("default", "off")] {
             let rules = UserRules(rules.into());
             topology.users.users.insert(name.into(), StoredUser { rules, created_at: 0, changed_at: 0 });

@@ -7,18 +7,18 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::metrics::COLLECTION_PAUSE;
-use crate::server::machine::threads;
-use crate::server::shared::Shared;
-use crate::server::shared::census::{Wanted, collect};
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::messages::ToControl;
+use crate::machine::threads;
+use crate::shared::Shared;
+use crate::shared::census::{Wanted, collect};
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::messages::ToControl;
+use annulus_core::config::metrics::COLLECTION_PAUSE;
 
 /// Starts to call `report` at this interval.
 ///
 /// # Errors
 /// The thread cannot be started.
-pub(super) fn begin(
+pub(crate) fn begin(
     shared: Arc<Shared>,
     interval: Duration,
     report: impl Fn() + Send + 'static,

@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dashmap::DashMap;
 
-use crate::types::KeyHash;
+use annulus_core::types::KeyHash;
 
 /// The absent keys that are watched.
 #[derive(Default)]
-pub(super) struct Absences {
+pub struct Absences {
     watchers: AtomicUsize,
     by_hash: DashMap<KeyHash, Watched>,
 }
@@ -26,7 +26,7 @@ struct Watched {
 
 impl Absences {
     /// Begins to watch the absence of a key, whose shard is locked.
-    pub(super) fn watch(self: &Arc<Self>, hash: KeyHash) -> Absence {
+    pub fn watch(self: &Arc<Self>, hash: KeyHash) -> Absence {
         self.watchers.fetch_add(1, Ordering::Relaxed);
         let mut watched = self.by_hash.entry(hash).or_default();
         watched.watchers += 1;
@@ -35,7 +35,7 @@ impl Absences {
 
     /// Counts the creation of a key.
     #[inline]
-    pub(super) fn note_created(&self, hash: KeyHash) {
+    pub(crate) fn note_created(&self, hash: KeyHash) {
         if self.watchers.load(Ordering::Relaxed) > 0 {
             self.count(hash);
         }

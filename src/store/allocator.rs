@@ -10,8 +10,8 @@ use std::ptr::NonNull;
 
 use mimalloc::MiMalloc;
 
-use crate::cell_size::{SLAB_BLOCK_BYTES_MAX, size_class_bytes};
-use crate::store::slabs;
+use crate::slabs;
+use annulus_core::cell_size::{SLAB_BLOCK_BYTES_MAX, size_class_bytes};
 
 /// The global allocator of a node's process.
 pub struct Allocator;

@@ -6,11 +6,11 @@
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::message::notification::{EventClasses, EventList, KeyEvent};
+use annulus_core::message::notification::{EventClasses, EventList, KeyEvent};
 
 /// The setting of keyspace notifications, and the events that wait.
 #[derive(Default)]
-pub(crate) struct Announcements {
+pub struct Announcements {
     setting: AtomicU16,
     in_effect: AtomicU16,
     /// In a box, so that the threads which add events do not write the cache line of the setting.
@@ -24,24 +24,24 @@ struct Waiting {
 }
 
 impl Announcements {
-    pub(crate) fn set(&self, classes: EventClasses) {
+    pub fn set(&self, classes: EventClasses) {
         self.setting.store(classes.bits(), Ordering::Relaxed);
         self.in_effect.store(classes.in_effect().bits(), Ordering::Relaxed);
     }
 
     /// The setting as it was given.
-    pub(crate) fn setting(&self) -> EventClasses {
+    pub fn setting(&self) -> EventClasses {
         EventClasses::of_bits(self.setting.load(Ordering::Relaxed))
     }
 
     /// What is published; empty while notifications are off.
     #[inline]
-    pub(crate) fn classes(&self) -> EventClasses {
+    pub fn classes(&self) -> EventClasses {
         EventClasses::of_bits(self.in_effect.load(Ordering::Relaxed))
     }
 
     #[inline]
-    pub(crate) fn are_on(&self) -> bool {
+    pub fn are_on(&self) -> bool {
         !self.classes().is_empty()
     }
 
@@ -51,7 +51,7 @@ impl Announcements {
 
     /// Adds an event of a stored key, if its class is published.
     #[inline]
-    pub(crate) fn add(&self, key: &[u8], event: KeyEvent) {
+    pub fn add(&self, key: &[u8], event: KeyEvent) {
         if self.classes().include(event) {
             self.push(key, event);
         }
@@ -66,12 +66,12 @@ impl Announcements {
 
     /// Whether events wait.
     #[inline]
-    pub(crate) fn are_waiting(&self) -> bool {
+    pub fn are_waiting(&self) -> bool {
         self.waiting.is_filled.load(Ordering::Acquire)
     }
 
     /// Exchanges the events that wait for an `empty` list.
-    pub(crate) fn take(&self, empty: &mut EventList) {
+    pub fn take(&self, empty: &mut EventList) {
         let mut events = self.events();
         std::mem::swap(&mut *events, empty);
         self.waiting.is_filled.store(false, Ordering::Release);

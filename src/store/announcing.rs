@@ -2,23 +2,23 @@
 //!
 //! Invariant: an expired cell is announced by whoever removes it, which is the sweep or the next write of its key.
 
-use crate::command::mutation::Mutation;
-use crate::hybrid_clock::HybridClock;
-use crate::message::notification::KeyEvent;
-use crate::store::announcements::Announcements;
-use crate::store::table::Locked;
-use crate::store::{LiveCell, LockedShards, OutOfMemory, Store, Updated, is_live};
-use crate::types::{KeyHash, WallTime};
+use crate::announcements::Announcements;
+use crate::table::Locked;
+use crate::{LiveCell, LockedShards, OutOfMemory, Store, Updated, is_live};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_value::mutation::Mutation;
 
 impl Store {
     #[inline]
-    pub(crate) fn announcements(&self) -> &Announcements {
+    pub fn announcements(&self) -> &Announcements {
         &self.table.announcements
     }
 
     /// Does what [`update`](Self::update) does. If it `ANNOUNCES`, it then adds the `events` that `decide` has found.
     #[inline(always)]
-    pub(crate) fn update_with_events<'v, const ANNOUNCES: bool, R, const N: usize>(
+    pub fn update_with_events<'v, const ANNOUNCES: bool, R, const N: usize>(
         &self,
         (hash, key): (KeyHash, &[u8]),
         clock: &mut HybridClock,
@@ -48,11 +48,7 @@ impl Store {
 impl LockedShards<'_> {
     /// Removes and announces those of these keys that have expired, before any write under these locks.
     #[cold]
-    pub(crate) fn remove_expired<'k>(
-        &mut self,
-        keys: impl Iterator<Item = (KeyHash, &'k [u8])>,
-        now: WallTime,
-    ) {
+    pub fn remove_expired<'k>(&mut self, keys: impl Iterator<Item = (KeyHash, &'k [u8])>, now: WallTime) {
         // The journal must have each removal before its event is added.
         self.store.journal().end_together();
         keys.for_each(|(hash, key)| self.store.remove_expired(&mut self.locked, hash, key, now));

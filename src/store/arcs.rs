@@ -4,7 +4,7 @@
 //! A table doubles when it is full, so equal shards would all double at the same number of keys, and be half empty
 //! together. With these lengths, tables of every fullness exist at any number of keys.
 
-use crate::types::{TAG_BITS, Token};
+use annulus_core::types::{TAG_BITS, Token};
 
 /// A *position* is the top bits of a token.
 const POSITION_BITS: u32 = 24;
@@ -19,7 +19,7 @@ const SQUARE: u64 = 5;
 const SHARE_BITS: u32 = 2 * POSITION_BITS + 4;
 
 /// The arcs of a table.
-pub(super) struct Arcs {
+pub(crate) struct Arcs {
     /// The bits of a position that count.
     mask: u64,
     shift: u32,
@@ -29,7 +29,7 @@ pub(super) struct Arcs {
 
 impl Arcs {
     /// So many arcs, a power of two up to 65,536.
-    pub(super) fn new(shards: usize) -> Self {
+    pub(crate) fn new(shards: usize) -> Self {
         let (step, shift) = (1 << (POSITION_BITS - shards.ilog2() - STEP_BITS), SHARE_BITS - shards.ilog2());
         let mut arcs = Self { mask: (1 << POSITION_BITS) - step, shift, firsts: Box::default() };
         let mut firsts = Vec::with_capacity(shards);
@@ -45,7 +45,7 @@ impl Arcs {
 
     /// The shard of a token, which is below the number of arcs.
     #[inline]
-    pub(super) const fn shard_of(&self, token: Token) -> usize {
+    pub(crate) const fn shard_of(&self, token: Token) -> usize {
         // Requests have the hash, and the mask removes its tag. Nothing wraps.
         let position = token.hash().0 >> (u64::BITS - POSITION_BITS - TAG_BITS) & self.mask;
         position.wrapping_mul(SQUARE.wrapping_mul(position).wrapping_add(LINEAR)).wrapping_shr(self.shift)
@@ -53,12 +53,12 @@ impl Arcs {
     }
 
     /// The first token of a shard's arc.
-    pub(super) fn first_token(&self, shard: usize) -> Token {
+    pub(crate) fn first_token(&self, shard: usize) -> Token {
         token_at(self.firsts[shard])
     }
 
     /// The last token of a shard's arc.
-    pub(super) fn last_token(&self, shard: usize) -> Token {
+    pub(crate) fn last_token(&self, shard: usize) -> Token {
         Token(self.firsts.get(shard + 1).map_or(u64::MAX, |next| token_at(*next).0 - 1))
     }
 }

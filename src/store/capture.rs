@@ -10,13 +10,13 @@ use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-use crate::config::capture::NAME_BYTES;
-use crate::protocol::record::Record;
-use crate::space::{Space, Spaces};
-use crate::store::cell::Cell;
-use crate::store::journal::Records;
-use crate::store::peer_cell::describe;
-use crate::types::Stamp;
+use crate::cell::Cell;
+use crate::journal::Records;
+use crate::peer_cell::describe;
+use annulus_core::config::capture::NAME_BYTES;
+use annulus_core::protocol::record::Record;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::Stamp;
 
 /// What a capture gives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,10 +33,10 @@ pub enum CaptureKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Overrun;
 
-pub(super) type Names = HashSet<Box<[u8]>>;
+pub(crate) type Names = HashSet<Box<[u8]>>;
 
 /// The keys of a shard that the present pass has not given yet.
-pub(super) enum Owed {
+pub(crate) enum Owed {
     AllBut(Names),
     Only(Names),
 }
@@ -48,35 +48,35 @@ impl Default for Owed {
 }
 
 #[derive(Default)]
-pub(super) struct ShardState {
-    pub(super) owed: Owed,
-    pub(super) changed: Names,
+pub struct ShardState {
+    pub(crate) owed: Owed,
+    pub changed: Names,
 }
 
 /// A capture. It ends soon after its reader has dropped it.
 pub struct Capture {
-    pub(super) kind: CaptureKind,
-    pub(super) shards: Box<[Mutex<ShardState>]>,
+    pub kind: CaptureKind,
+    pub shards: Box<[Mutex<ShardState>]>,
     /// The first shard that the pass has not read.
-    pub(super) next_shard: AtomicUsize,
+    pub next_shard: AtomicUsize,
     /// The bits of the databases that were flushed since the pass began. It owes none of their keys any more.
-    pub(super) flushed: AtomicU32,
+    pub flushed: AtomicU32,
     /// What writers have saved for the pass.
-    pub(super) saved: Mutex<Records>,
+    pub saved: Mutex<Records>,
     /// The memory of names and of saved records, without long values, which are shared.
-    pub(super) held_bytes: AtomicUsize,
-    pub(super) held_bytes_max: usize,
-    pub(super) is_overrun: AtomicBool,
+    pub held_bytes: AtomicUsize,
+    pub(crate) held_bytes_max: usize,
+    pub(crate) is_overrun: AtomicBool,
 }
 
 /// The captures of a store.
-pub(super) type Captures = RwLock<Vec<Arc<Capture>>>;
+pub(crate) type Captures = RwLock<Vec<Arc<Capture>>>;
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(super) fn put(records: &mut Records, key: &[u8], cell: Option<&Cell>) {
+pub(crate) fn put(records: &mut Records, key: &[u8], cell: Option<&Cell>) {
     match cell {
         Some(cell) => records.push_shared(&Record::Stored { key, cell: describe(cell) }, cell.shareable()),
         None => records.push(&Record::Dropped { key, until: Stamp(0), number: 0 }),
@@ -96,13 +96,13 @@ impl Capture {
         self.kind
     }
 
-    pub(super) fn charge(&self, bytes: usize) {
+    pub fn charge(&self, bytes: usize) {
         if self.held_bytes.fetch_add(bytes, Ordering::Relaxed) > self.held_bytes_max {
             self.is_overrun.store(true, Ordering::SeqCst);
         }
     }
 
-    pub(super) fn release(&self, bytes: usize) {
+    pub fn release(&self, bytes: usize) {
         self.held_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
@@ -115,7 +115,7 @@ impl Capture {
         is_new
     }
 
-    pub(super) fn save(&self, key: &[u8], cell: Option<&Cell>) {
+    pub fn save(&self, key: &[u8], cell: Option<&Cell>) {
         let mut saved = lock(&self.saved);
         let before = saved.copied_bytes();
         put(&mut saved, key, cell);
@@ -123,12 +123,12 @@ impl Capture {
     }
 
     /// The databases of which the pass may still owe keys.
-    pub(super) fn unflushed(&self) -> Spaces {
+    pub(crate) fn unflushed(&self) -> Spaces {
         Spaces::from_bits(Spaces::DATABASES.bits() & !self.flushed.load(Ordering::Relaxed))
     }
 
     /// Saves the cell of a key that is about to change, if the pass owes it.
-    pub(super) fn keep(&self, shard: usize, key: &[u8], cell: Option<&Cell>) {
+    pub fn keep(&self, shard: usize, key: &[u8], cell: Option<&Cell>) {
         if self.kind == CaptureKind::Names || !self.unflushed().contains(Space::of(key).0) {
             return;
         }
@@ -141,7 +141,7 @@ impl Capture {
         }
     }
 
-    pub(super) fn note_changed(&self, shard: usize, key: &[u8]) {
+    pub(crate) fn note_changed(&self, shard: usize, key: &[u8]) {
         if self.kind != CaptureKind::Once && Space::of(key).0.is_database() {
             self.add(&mut lock(&self.shards[shard]).changed, key);
         }

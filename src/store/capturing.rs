@@ -6,15 +6,15 @@ use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST, HELD_SHARE, NAME_BYTES};
-use crate::protocol::record::Record;
-use crate::space::{Space, Spaces};
-use crate::store::capture::{Capture, CaptureKind, Names, Overrun, Owed, ShardState, lock, put};
-use crate::store::cell::Cell;
-use crate::store::claims::{read, write};
-use crate::store::table::{Shard, Table, cells_of};
-use crate::store::{Records, Store};
-use crate::types::{KeyHash, Stamp};
+use crate::capture::{Capture, CaptureKind, Names, Overrun, Owed, ShardState, lock, put};
+use crate::cell::Cell;
+use crate::claims::{read, write};
+use crate::table::{Shard, Table, cells_of};
+use crate::{Records, Store};
+use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST, HELD_SHARE, NAME_BYTES};
+use annulus_core::protocol::record::Record;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{KeyHash, Stamp};
 
 impl Owed {
     /// Passes the owed keys of these spaces to `give`, with their cells in a locked shard.
@@ -44,20 +44,20 @@ impl Table {
 
     /// Tells the captures that a key may change, while its shard is locked exclusively.
     #[cold]
-    pub(super) fn keep_for_captures(&self, index: usize, key: &[u8], cell: Option<&Cell>) {
+    pub(crate) fn keep_for_captures(&self, index: usize, key: &[u8], cell: Option<&Cell>) {
         self.each_capture(|capture| capture.keep(index, key, cell));
     }
 
     /// Tells them that it has changed, under the same lock.
     #[cold]
-    pub(super) fn tell_captures_of_change(&self, key: &[u8]) {
+    pub(crate) fn tell_captures_of_change(&self, key: &[u8]) {
         let index = self.shard_of(KeyHash::of(key, self.seed).token());
         self.each_capture(|capture| capture.note_changed(index, key));
     }
 
     /// Both for a cell that has expired or is evicted. In a ring that is no change of its key.
     #[cold]
-    pub(super) fn tell_captures_of_loss(&self, cell: &Cell) {
+    pub(crate) fn tell_captures_of_loss(&self, cell: &Cell) {
         let index = self.shard_of(KeyHash::of(cell.key(), self.seed).token());
         self.each_capture(|capture| {
             if capture.kind != CaptureKind::Names {
@@ -68,7 +68,7 @@ impl Table {
     }
 
     /// Tells them that these spaces are about to be emptied, while all shards are locked.
-    pub(super) fn keep_flushed<'s>(
+    pub(crate) fn keep_flushed<'s>(
         &self,
         shards: &(impl Iterator<Item = &'s Shard> + Clone),
         spaces: Spaces,

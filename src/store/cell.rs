@@ -23,14 +23,14 @@ use std::sync::atomic::{AtomicU32, Ordering, fence};
 
 use bytes::Bytes;
 
-use crate::cell_size::{
+use crate::sharing::Shareable;
+use crate::slabs;
+use annulus_core::cell_size::{
     EXPIRY_BYTES, HEADER_BYTES, INLINE_VALUE_BYTES_MAX, SLAB_BLOCK_BYTES_MAX, WIDE_BYTES,
 };
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::space::Space;
-use crate::store::sharing::Shareable;
-use crate::store::slabs;
-use crate::types::{Stamp, ValueType, Version, WallTime, WriterId};
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::space::Space;
+use annulus_core::types::{Stamp, ValueType, Version, WallTime, WriterId};
 use shape::Shape;
 
 const ALIGNMENT: usize = 8;
@@ -56,12 +56,12 @@ const _: () = assert!(TAGS < ALIGNMENT);
 
 /// The top bits of the pointer, which no address of a process has, count the uses of the key in cache mode.
 const USES_SHIFT: u32 = 61;
-pub(super) const USES_MAX: u8 = (usize::MAX >> USES_SHIFT) as u8;
+pub(crate) const USES_MAX: u8 = (usize::MAX >> USES_SHIFT) as u8;
 const BELOW_USES: usize = (1 << USES_SHIFT) - 1;
 
 /// Why a cell has no value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum DeadCellKind {
+pub enum DeadCellKind {
     /// The key was removed.
     Tombstone,
     /// Expiry mark: the value of this version has expired.
@@ -131,7 +131,7 @@ fn space_tag(key: &[u8]) -> usize {
 }
 
 /// One entry.
-pub(crate) struct Cell {
+pub struct Cell {
     tagged: NonNull<u8>,
 }
 
@@ -142,7 +142,7 @@ unsafe impl Sync for Cell {}
 
 impl Cell {
     /// Creates a cell whose value is `kept` followed by `added`.
-    pub(super) fn new(
+    pub fn new(
         version: Version,
         expires_at: Option<WallTime>,
         key: &[u8],
@@ -186,7 +186,7 @@ impl Cell {
 
     /// Creates a cell with a shared value.
     #[cold]
-    pub(super) fn holding(version: Version, expires_at: Option<WallTime>, key: &[u8], value: Bytes) -> Self {
+    pub fn holding(version: Version, expires_at: Option<WallTime>, key: &[u8], value: Bytes) -> Self {
         assert!(value.len() > INLINE_VALUE_BYTES_MAX, "only long values are held");
         let shape = Shape { held: true, ..Shape::new(key.len(), value.len(), expires_at.is_some()) };
         let base = allocate(shape.allocated_bytes());
@@ -218,25 +218,25 @@ impl Cell {
 
     /// Gives a cell that was just made another type than string.
     #[inline]
-    pub(super) fn of_type(self, value_type: ValueType) -> Self {
+    pub(crate) fn of_type(self, value_type: ValueType) -> Self {
         // SAFETY: a header begins every cell, and this one is owned and in no table: no other reference exists.
         unsafe { self.base().cast::<Header>().as_mut() }.flags |= (value_type as u8) << TYPE_SHIFT;
         self
     }
 
     #[inline]
-    pub(super) fn value_type(&self) -> ValueType {
+    pub fn value_type(&self) -> ValueType {
         ValueType::of(self.header().flags >> TYPE_SHIFT).unwrap_or(ValueType::Stream)
     }
 
     /// Returns `part` of its value; a large part of a long value is not copied.
-    pub(super) fn share_value(&self, part: &[u8]) -> Bytes {
+    pub fn share_value(&self, part: &[u8]) -> Bytes {
         self.shareable().share(part)
     }
 
     /// The shared bytes of the value, if it is outside the cell.
     #[inline]
-    pub(super) fn shareable(&self) -> Shareable<'_> {
+    pub fn shareable(&self) -> Shareable<'_> {
         let shape = self.shape();
         // SAFETY: the shape says that a handle was written there, and nothing writes it again before the cell is
         // dropped.
@@ -244,7 +244,7 @@ impl Cell {
     }
 
     /// Creates a cell without a value.
-    pub(super) fn dead(version: Version, dead_kind: DeadCellKind, key: &[u8]) -> Self {
+    pub fn dead(version: Version, dead_kind: DeadCellKind, key: &[u8]) -> Self {
         let (flag, expires_at) = match dead_kind {
             DeadCellKind::Tombstone => (REMOVED, None),
             DeadCellKind::Expired => (EXPIRED, None),
@@ -260,7 +260,7 @@ impl Cell {
 
     /// Why the cell has no value; `None` if it has one.
     #[inline]
-    pub(super) fn dead_kind(&self) -> Option<DeadCellKind> {
+    pub(crate) fn dead_kind(&self) -> Option<DeadCellKind> {
         if self.tagged.addr().get() & DEAD_TAG == 0 {
             return None;
         }
@@ -273,37 +273,37 @@ impl Cell {
 
     /// Whether it has no value. Reads only the pointer.
     #[inline]
-    pub(super) fn is_dead(&self) -> bool {
+    pub(crate) fn is_dead(&self) -> bool {
         self.tagged.addr().get() & DEAD_TAG != 0
     }
 
     /// Whether it has a value without an expiry time. Reads only the pointer.
     #[inline]
-    pub(super) fn never_expires(&self) -> bool {
+    pub(crate) fn never_expires(&self) -> bool {
         self.tagged.addr().get() & (EXPIRES_TAG | DEAD_TAG) == 0
     }
 
     /// Whether its key belongs to another space than database 0. Reads only the pointer.
     #[inline]
-    pub(super) fn is_prefixed(&self) -> bool {
+    pub(crate) fn is_prefixed(&self) -> bool {
         self.tagged.addr().get() & PREFIXED_TAG != 0
     }
 
     /// The space of its key. Reads only the pointer if that is database 0.
     #[inline]
-    pub(super) fn space(&self) -> Space {
+    pub fn space(&self) -> Space {
         if self.is_prefixed() { Space::of(self.key()).0 } else { Space::DEFAULT }
     }
 
     /// How often its key was used, up to [`USES_MAX`]. Reads only the pointer.
     #[inline]
-    pub(super) fn uses(&self) -> u8 {
+    pub(crate) fn uses(&self) -> u8 {
         (self.tagged.addr().get() >> USES_SHIFT) as u8
     }
 
     /// Sets that count. Writes only the pointer.
     #[inline]
-    pub(super) fn set_uses(&mut self, uses: u8) {
+    pub(crate) fn set_uses(&mut self, uses: u8) {
         let counted = |address: NonZeroUsize| {
             NonZeroUsize::new(address.get() & BELOW_USES).expect("an allocation is not at 0")
                 | usize::from(uses) << USES_SHIFT
@@ -320,7 +320,7 @@ impl Cell {
 
     /// The address of the cell, to prefetch it.
     #[inline]
-    pub(super) fn address(&self) -> usize {
+    pub fn address(&self) -> usize {
         self.base().addr().get()
     }
 
@@ -361,13 +361,13 @@ impl Cell {
     }
 
     #[inline]
-    pub(super) fn version(&self) -> Version {
+    pub fn version(&self) -> Version {
         let header = self.header();
         Version { stamp: Stamp(header.stamp), writer: WriterId(header.writer) }
     }
 
     #[inline]
-    pub(super) fn key(&self) -> &[u8] {
+    pub fn key(&self) -> &[u8] {
         let shape = self.shape();
         self.bytes(shape.key_offset(), shape.key_bytes)
     }
@@ -375,7 +375,7 @@ impl Cell {
     /// Whether the cell belongs to `key`. Most keys are short, and for them a call of `memcmp` would cost more than
     /// this comparison.
     #[inline]
-    pub(super) fn has_key(&self, key: &[u8]) -> bool {
+    pub(crate) fn has_key(&self, key: &[u8]) -> bool {
         let own = self.key();
         if own.len() != key.len() {
             return false;
@@ -392,7 +392,7 @@ impl Cell {
     }
 
     #[inline(always)]
-    pub(super) fn value(&self) -> &[u8] {
+    pub fn value(&self) -> &[u8] {
         let shape = self.shape();
         if shape.held {
             return self.shareable().0.map_or(&[], |value| value);
@@ -402,12 +402,12 @@ impl Cell {
 
     /// Whether it has a value with an expiry time. Reads only the pointer.
     #[inline]
-    pub(super) fn expires(&self) -> bool {
+    pub(crate) fn expires(&self) -> bool {
         self.tagged.addr().get() & EXPIRES_TAG != 0
     }
 
     #[inline]
-    pub(super) fn expires_at(&self) -> Option<WallTime> {
+    pub fn expires_at(&self) -> Option<WallTime> {
         if !self.expires() {
             return None;
         }
@@ -425,13 +425,13 @@ impl Cell {
 
     /// The bytes charged to the memory limit: as many as if the value were inside the cell.
     #[inline]
-    pub(super) fn charged_bytes(&self) -> usize {
+    pub(crate) fn charged_bytes(&self) -> usize {
         Shape { held: false, ..self.shape() }.allocated_bytes()
     }
 
     /// A handle that keeps a long value alive after the lock is released; `None` if the value should be copied.
     #[inline]
-    pub(super) fn share(&self) -> Option<SharedCell> {
+    pub fn share(&self) -> Option<SharedCell> {
         let shape = self.shape();
         if !shape.wide || shape.value_bytes <= INLINE_VALUE_BYTES_MAX {
             return None;
@@ -515,7 +515,7 @@ impl Eq for Cell {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cell_size::cell_bytes;
+    use annulus_core::cell_size::cell_bytes;
 
     fn version(stamp: u64) -> Version {
         Version { stamp: Stamp(stamp), writer: WriterId(7) }

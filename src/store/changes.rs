@@ -10,11 +10,11 @@ use std::sync::{Mutex, PoisonError};
 
 use crossbeam::utils::CachePadded;
 
-use crate::config::store::DOMAINS;
-use crate::config::tracking::{CHANGES_BYTES_MAX, NAME_BYTES};
-use crate::space::Space;
-use crate::store::memory::own_domain;
-use crate::types::Version;
+use crate::memory::own_domain;
+use annulus_core::config::store::DOMAINS;
+use annulus_core::config::tracking::{CHANGES_BYTES_MAX, NAME_BYTES};
+use annulus_core::space::Space;
+use annulus_core::types::Version;
 
 /// A change of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +84,7 @@ impl Changes {
 
 /// The changes that were not taken yet.
 #[derive(Default)]
-pub(super) struct Feed {
+pub struct Feed {
     domains: [CachePadded<Mutex<Changes>>; DOMAINS],
     /// A bit for each domain that has changes.
     filled: AtomicU32,
@@ -96,14 +96,14 @@ const _: () = assert!(DOMAINS <= u32::BITS as usize);
 
 impl Feed {
     #[inline(never)]
-    pub(super) fn add(&self, key: &[u8], version: Option<Version>, author: Option<u64>) {
+    pub fn add(&self, key: &[u8], version: Option<Version>, author: Option<u64>) {
         let (space, name) = Space::of(key);
         if space.is_database() {
             self.fill(|changes| changes.push(KeyChange { name, version, author }));
         }
     }
 
-    pub(super) fn fill(&self, add: impl FnOnce(&mut Changes)) {
+    pub fn fill(&self, add: impl FnOnce(&mut Changes)) {
         let domain = own_domain();
         let mut changes = self.domains[domain].lock().unwrap_or_else(PoisonError::into_inner);
         if changes.is_empty() {
@@ -113,11 +113,11 @@ impl Feed {
         add(&mut changes);
     }
 
-    pub(super) fn mark(&self) -> u64 {
+    pub fn mark(&self) -> u64 {
         self.fillings.load(Ordering::SeqCst)
     }
 
-    pub(super) fn take(&self, mut take: impl FnMut(&Changes)) {
+    pub fn take(&self, mut take: impl FnMut(&Changes)) {
         let Self { domains, filled, .. } = self;
         let filled = filled.swap(0, Ordering::SeqCst);
         for domain in (0..DOMAINS).filter(|domain| filled >> domain & 1 == 1) {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::seeded_bug::seeded_bug;
-use crate::store::claims::{Claim, ClaimId, read, write};
-use crate::store::table::Table;
-use crate::store::{LiveCell, Store, live};
-use crate::types::{KeyHash, WallTime};
+use crate::claims::{Claim, ClaimId, read, write};
+use crate::table::Table;
+use crate::{LiveCell, Store, live};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, WallTime};
 
 impl Table {
     /// Passes the claims that cover a key to `visit` until that returns `true`: all, or `only_exclusive` ones.
@@ -30,14 +30,14 @@ impl Table {
 
     /// Whether any claim covers a key.
     #[inline]
-    pub(super) fn is_claimed(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_claimed(&self, key: &[u8]) -> bool {
         self.journal.has_claims()
             && self.find_claim((KeyHash::of(key, self.seed), key), false, |_| true).is_some()
     }
 
     /// Tells the claims of a change, under the lock of the key's shard.
     #[inline]
-    pub(super) fn tell_claims_of_change(&self, key: &[u8]) {
+    pub(crate) fn tell_claims_of_change(&self, key: &[u8]) {
         if self.journal.has_claims() {
             self.find_claim((KeyHash::of(key, self.seed), key), false, |claim| {
                 claim.is_changed.store(true, Ordering::SeqCst);
@@ -47,13 +47,13 @@ impl Table {
     }
 
     /// Tells the claims of a flush.
-    pub(super) fn tell_claims_of_flush(&self) {
+    pub(crate) fn tell_claims_of_flush(&self) {
         read(&self.claims.all).iter().for_each(|claim| claim.is_changed.store(true, Ordering::SeqCst));
     }
 
     /// Tells the claims of a read, apart from the reader's `own` one.
     #[inline]
-    pub(super) fn tell_claims_of_read(&self, hash: KeyHash, key: &[u8], own: Option<ClaimId>) {
+    pub(crate) fn tell_claims_of_read(&self, hash: KeyHash, key: &[u8], own: Option<ClaimId>) {
         if self.journal.has_claims() {
             self.find_claim((hash, key), true, |claim| {
                 claim.is_seen.fetch_or(Some(claim.id) != own, Ordering::SeqCst);
@@ -119,7 +119,7 @@ impl Store {
 
     /// Notes that a transaction relies on a watched key of a shard that it holds, apart from its `own` claim.
     #[inline]
-    pub(crate) fn note_watched(&self, key: &[u8], own: Option<&Claim>) {
+    pub fn note_watched(&self, key: &[u8], own: Option<&Claim>) {
         seeded_bug!(CheckOfWatchIsNoRead => return);
         if self.journal().has_claims() {
             self.table.tell_claims_of_read(self.hash(key), key, own.map(|own| own.id));

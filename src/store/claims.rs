@@ -9,16 +9,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 
 use hashbrown::HashTable;
 
-use crate::command::budget::Budget;
-use crate::command::glob::{Pattern, Search};
-use crate::config::KEY_BYTES_MAX;
-use crate::config::program::{CLAIM_PARTS, CLAIMED_PATTERN_STEPS_MAX, CLAIMED_PATTERNS_MAX};
-use crate::space::{Space, Spaces};
-use crate::types::KeyHash;
+use annulus_core::config::KEY_BYTES_MAX;
+use annulus_core::config::program::{CLAIM_PARTS, CLAIMED_PATTERN_STEPS_MAX, CLAIMED_PATTERNS_MAX};
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::KeyHash;
+use annulus_value::budget::Budget;
+use annulus_value::glob::{Pattern, Search};
 
 /// Names a claim, also after it has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ClaimId(pub(super) u64);
+pub struct ClaimId(pub(crate) u64);
 
 /// The keys that scans have asked for.
 #[derive(Default)]
@@ -29,17 +29,17 @@ struct Scanned {
 
 /// The keys on which one program depends.
 pub struct Claim {
-    pub(super) id: ClaimId,
+    pub id: ClaimId,
     /// In parts, so that no writer waits long while one of them grows.
     hashes: [Mutex<HashTable<u64>>; CLAIM_PARTS],
     scanned: RwLock<Scanned>,
-    pub(super) is_exclusive: AtomicBool,
-    pub(super) is_changed: AtomicBool,
-    pub(super) is_seen: AtomicBool,
+    pub(crate) is_exclusive: AtomicBool,
+    pub(crate) is_changed: AtomicBool,
+    pub(crate) is_seen: AtomicBool,
 }
 
 impl Claim {
-    pub(super) fn new(id: ClaimId) -> Self {
+    pub fn new(id: ClaimId) -> Self {
         Self {
             id,
             hashes: std::array::from_fn(|_| Mutex::default()),
@@ -92,7 +92,7 @@ impl Claim {
             || scanned.patterns.iter().any(|(of, _, pattern)| *of == space && matches(pattern) != Some(false))
     }
 
-    pub(super) fn covers(&self, hash: KeyHash, key: &[u8]) -> bool {
+    pub fn covers(&self, hash: KeyHash, key: &[u8]) -> bool {
         let is_added = self.part(hash).find(hash.0, |known| *known == hash.0).is_some();
         is_added || self.has_scanned(key)
     }
@@ -118,16 +118,16 @@ impl Claim {
 
 /// The claims of a store.
 #[derive(Default)]
-pub(super) struct Claims {
-    pub(super) all: RwLock<Vec<Arc<Claim>>>,
-    pub(super) exclusive: AtomicUsize,
-    pub(super) last_id: AtomicU64,
+pub(crate) struct Claims {
+    pub(crate) all: RwLock<Vec<Arc<Claim>>>,
+    pub(crate) exclusive: AtomicUsize,
+    pub(crate) last_id: AtomicU64,
 }
 
-pub(super) fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
+pub(crate) fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
     lock.read().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(super) fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
+pub(crate) fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
     lock.write().unwrap_or_else(PoisonError::into_inner)
 }

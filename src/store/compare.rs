@@ -3,13 +3,13 @@
 //! Invariant: a cell that was dropped here is one that every replica of its key had, dead, below the same floor. Shards
 //! that have nothing above the requested version are not walked.
 
-use crate::cells::ComparedCells;
-use crate::message::peer::{Cell as PeerCell, CollectionFloor, SliceDigest};
-use crate::store::Store;
-use crate::store::cell::{Cell, DeadCellKind};
-use crate::store::peer_cell::{describe, rank};
-use crate::store::sweep::{Step, Sweeper};
-use crate::types::{KeyHash, Stamp, Token, TokenSpan, WriterId};
+use crate::Store;
+use crate::cell::{Cell, DeadCellKind};
+use crate::peer_cell::{describe, rank};
+use crate::sweep::{Step, Sweeper};
+use annulus_core::cells::ComparedCells;
+use annulus_core::message::peer::{Cell as PeerCell, CollectionFloor, SliceDigest};
+use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WriterId};
 
 /// Whether a floor covers a dead cell: every replica may drop it.
 fn is_collected(cell: &Cell, floor: CollectionFloor) -> bool {
@@ -22,7 +22,7 @@ fn is_collected(cell: &Cell, floor: CollectionFloor) -> bool {
 }
 
 /// The contribution of a cell to a digest.
-pub(super) fn hash_of(hash: KeyHash, cell: &Cell) -> u64 {
+pub(crate) fn hash_of(hash: KeyHash, cell: &Cell) -> u64 {
     let rank = rank(cell);
     let WriterId(writer) = rank.version.writer;
     let mut bytes = [0; 21];
@@ -162,8 +162,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::store::tests::store;
-    use crate::types::Version;
+    use crate::tests::store;
+    use annulus_core::types::Version;
 
     #[test]
     fn digests_come_in_short_steps_wherever_the_arcs_of_shards_end() {

@@ -10,17 +10,17 @@ use std::ops::DerefMut;
 use dashmap::{RwLockWriteGuard, SharedValue};
 use hashbrown::raw::Bucket;
 
-use crate::cell_size::SLOT_BYTES;
-use crate::command::hash::times;
-use crate::patch::{Difference, PATCHED_BYTES_ABOVE};
-use crate::protocol::record::Record;
-use crate::store::cell::Cell;
-use crate::store::peer_cell::describe;
-use crate::store::table::{Element, Shard, Table, signed, table_bytes};
-use crate::types::{KeyHash, Stamp, ValueType, Version};
+use crate::cell::Cell;
+use crate::peer_cell::describe;
+use crate::table::{Element, Shard, Table, signed, table_bytes};
+use annulus_core::cell_size::SLOT_BYTES;
+use annulus_core::patch::{Difference, PATCHED_BYTES_ABOVE};
+use annulus_core::protocol::record::Record;
+use annulus_core::types::{KeyHash, Stamp, ValueType, Version};
+use annulus_value::hash::times;
 
 /// The slot of a key in its shard, occupied or not. It holds the shard's lock, or borrows from the holder.
-pub(super) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
+pub struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
     table: &'t Table,
     shard: G,
     index: usize,
@@ -30,7 +30,7 @@ pub(super) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
 
 impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[inline]
-    pub(super) fn find(table: &'t Table, shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
+    pub(crate) fn find(table: &'t Table, shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
         if table.journal.minds_reads() {
             table.note_entry(&shard, hash, key);
         }
@@ -39,13 +39,13 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     }
 
     #[inline]
-    pub(super) fn cell(&self) -> Option<&Cell> {
+    pub(crate) fn cell(&self) -> Option<&Cell> {
         // SAFETY: the bucket was found under the lock still held, and any change consumes the entry.
         self.bucket.as_ref().map(|bucket| unsafe { &bucket.as_ref().0 })
     }
 
     #[inline]
-    pub(super) fn cell_mut(&mut self) -> Option<&mut Cell> {
+    pub(crate) fn cell_mut(&mut self) -> Option<&mut Cell> {
         // SAFETY: as in `cell`; the lock is exclusive and `&mut self` excludes a second borrow.
         self.bucket.as_ref().map(|bucket| unsafe { &mut bucket.as_mut().0 })
     }
@@ -55,7 +55,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     /// hashbrown doubles a table without free slots, unless enough of its slots are only marked as deleted and can be
     /// reclaimed in place. A slot marked as deleted may also be reused as it is.
     #[inline]
-    pub(super) fn growth_bytes(&self) -> i64 {
+    pub(crate) fn growth_bytes(&self) -> i64 {
         if self.bucket.is_some() || self.shard.len() < self.shard.capacity() {
             return 0;
         }
@@ -69,7 +69,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
 
     /// Stores `cell`; returns the cell that it replaces, and the growth of the table in bytes.
     #[inline]
-    pub(super) fn put(self, mut cell: Cell) -> (Option<Cell>, i64) {
+    pub(crate) fn put(self, mut cell: Cell) -> (Option<Cell>, i64) {
         if self.table.journal.has_listeners() {
             cell = self.counted(cell);
             self.announce(&cell);
@@ -80,12 +80,12 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
 
     /// Takes the present cell out of the count of hashes with expiring fields, before it is replaced or patched.
     #[inline]
-    pub(super) fn uncount(&self) {
+    pub(crate) fn uncount(&self) {
         self.cell().into_iter().for_each(|cell| self.table.count_if_timed(cell, -1));
     }
 
     /// Stores a `cell` that `patch` has made of the present one, which has the version `base`, and returns that.
-    pub(super) fn put_patched(self, cell: Cell, base: Version, patch: Difference<'_>) -> Option<Cell> {
+    pub(crate) fn put_patched(self, cell: Cell, base: Version, patch: Difference<'_>) -> Option<Cell> {
         self.note_fields(cell.value_type(), cell.value());
         self.record_patched(&cell, base, patch);
         let cell = self.counted(cell);
@@ -143,7 +143,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     /// Records when the fields of a value expire that the key gets, before that change is recorded. A patch does this
     /// by itself. Other changes leave it to their callers, so that those which store only strings pay nothing.
     #[inline]
-    pub(super) fn note_fields(&self, value_type: ValueType, value: &[u8]) {
+    pub(crate) fn note_fields(&self, value_type: ValueType, value: &[u8]) {
         if times::are_in(value_type, value) {
             self.table.note_fields(self.index, value);
         }
@@ -151,7 +151,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
 
     /// Records for the sweep and the commit log that the cell was changed in place.
     #[inline]
-    pub(super) fn record_change(&mut self) {
+    pub(crate) fn record_change(&mut self) {
         self.cell().into_iter().for_each(|cell| self.note_expiry(cell));
         if self.table.journal.has_listeners() {
             self.count_use();
@@ -160,7 +160,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     }
 
     /// Records for the sweep and the commit log that `patch` was applied in place, to the version `base`.
-    pub(super) fn record_patch(&mut self, base: Version, patch: Difference<'_>) {
+    pub(crate) fn record_patch(&mut self, base: Version, patch: Difference<'_>) {
         if let Some(cell) = self.cell() {
             self.note_expiry(cell);
             self.note_fields(cell.value_type(), cell.value());
@@ -205,14 +205,14 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
 
     /// Records that a replica changes the cell.
     #[inline]
-    pub(super) fn note_written(&self) {
+    pub(crate) fn note_written(&self) {
         self.table.notes.note_written(self.index);
     }
 
     /// The highest stamp that the key may have had: that of its cell, or the highest one that was removed from its
     /// shard.
     #[inline]
-    pub(super) fn last_stamp(&self) -> Stamp {
+    pub(crate) fn last_stamp(&self) -> Stamp {
         match self.cell() {
             Some(cell) => cell.version().stamp,
             None => self.table.notes.removed(self.index),
@@ -221,7 +221,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
 
     /// Removes the cell, if there is one, at `stamp`; returns it with the change in the table's size.
     #[inline]
-    pub(super) fn remove(mut self, stamp: Stamp) -> (Option<Cell>, i64) {
+    pub(crate) fn remove(mut self, stamp: Stamp) -> (Option<Cell>, i64) {
         self.table.notes.note_removed(self.index, stamp);
         let Some(bucket) = self.bucket.take() else { return (None, 0) };
         // SAFETY: the bucket was found under the lock still held.

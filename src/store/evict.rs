@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam::utils::CachePadded;
 
-use crate::cells::Source;
-use crate::config::Eviction;
-use crate::config::store::LUMP_BYTES;
-use crate::store::memory::{Exchange, Memory, OutOfMemory};
-use crate::store::table::{Evictable, Table};
-use crate::types::{KeyHash, Version};
+use crate::memory::{Exchange, Memory, OutOfMemory};
+use crate::table::{Evictable, Table};
+use annulus_core::cells::Source;
+use annulus_core::config::Eviction;
+use annulus_core::config::store::LUMP_BYTES;
+use annulus_core::types::{KeyHash, Version};
 
 /// One write makes room for at most the limit divided by this, so that it does not remove most other keys.
-pub(super) const WRITE_SHARE_MAX: i64 = 4;
+pub(crate) const WRITE_SHARE_MAX: i64 = 4;
 
 /// How near a replica is to its limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,7 +80,7 @@ impl Evictor {
         self.policy() != Eviction::Never
     }
 
-    pub(super) fn set_policy(&self, policy: Eviction) {
+    pub(crate) fn set_policy(&self, policy: Eviction) {
         self.policy.store(policy as u8, Ordering::Relaxed);
     }
 
@@ -100,7 +100,7 @@ impl Evictor {
         self.evicted.store(0, Ordering::Relaxed);
     }
 
-    pub(super) fn note_refused(&self, bytes: usize) {
+    pub fn note_refused(&self, bytes: usize) {
         self.refused_bytes.fetch_max(bytes, Ordering::Relaxed);
     }
 
@@ -115,7 +115,7 @@ impl Evictor {
     /// Charges the change of a client's write, which was refused with `error`, after making room for it. The caller may
     /// hold locks of shards: those are left out.
     #[cold]
-    pub(super) fn make_room(
+    pub fn make_room(
         &self,
         table: &Table,
         memory: &Memory,
@@ -145,7 +145,7 @@ impl Evictor {
 
     /// Frees what a write of `bytes` lacks, and a little for the next ones; returns how much. If that is not possible,
     /// nothing is removed.
-    pub(super) fn free_for(&self, table: &Table, memory: &Memory, bytes: i64) -> Result<i64, OutOfMemory> {
+    pub(crate) fn free_for(&self, table: &Table, memory: &Memory, bytes: i64) -> Result<i64, OutOfMemory> {
         // Above a lowered limit, a write frees only its own size, so that no single client waits for the rest.
         let lacking = bytes - memory.free_bytes().clamp(0, bytes.max(0));
         let fits = memory.bytes_max().is_some_and(|max| bytes.unsigned_abs() <= max / WRITE_SHARE_MAX as u64);
@@ -166,7 +166,7 @@ impl Evictor {
     }
 
     /// Removes the least used of a few cells; returns the freed bytes, or `None` if no shard has a suitable cell.
-    pub(super) fn evict_one(&self, table: &Table, memory: &Memory) -> Option<i64> {
+    pub(crate) fn evict_one(&self, table: &Table, memory: &Memory) -> Option<i64> {
         let (cell, table_change) =
             table.evict(table.choose(self.evictable(), self.random(), |_| true, &mut 0)?);
         let bytes = cell.charged_bytes() as i64 - table_change;
@@ -178,7 +178,7 @@ impl Evictor {
     }
 
     /// A pseudo-random number (`SplitMix64`; Steele, Lea and Flood, 2014).
-    pub(super) fn random(&self) -> u64 {
+    pub(crate) fn random(&self) -> u64 {
         const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut mixed = self.samples.fetch_add(1, Ordering::Relaxed).wrapping_add(1).wrapping_mul(GAMMA);
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -6,36 +6,36 @@
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::command::hash::REMOVED_AT_ONCE_MAX;
-use crate::space::Space;
-use crate::store::cell::Cell;
-use crate::store::sweep::Step;
-use crate::store::{Store, Sweeper};
-use crate::types::{KeyHash, Version, WallTime};
+use crate::cell::Cell;
+use crate::sweep::Step;
+use crate::{Store, Sweeper};
+use annulus_core::space::Space;
+use annulus_core::types::{KeyHash, Version, WallTime};
+use annulus_value::hash::REMOVED_AT_ONCE_MAX;
 
 /// What a sweep looks for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Expiring {
+pub enum Expiring {
     Fields,
     /// Keys of a replica, each of which counts as a hash with one field.
     Keys,
 }
 
 /// A hash with fields that have expired.
-pub(crate) struct DueHash {
-    pub(crate) hash: KeyHash,
-    pub(crate) key: Vec<u8>,
-    pub(crate) version: Version,
+pub struct DueHash {
+    pub hash: KeyHash,
+    pub key: Vec<u8>,
+    pub version: Version,
     /// Number of those that its next change removes.
-    pub(crate) fields: usize,
+    pub fields: usize,
 }
 
 /// The result of a step.
 #[derive(Default)]
-pub(crate) struct DueHashes {
-    pub(crate) found: Vec<DueHash>,
+pub struct DueHashes {
+    pub found: Vec<DueHash>,
     /// Number of cells that were examined.
-    pub(crate) cells: usize,
+    pub cells: usize,
 }
 
 /// The removal of a field takes about as long as the examination of so many cells.
@@ -43,28 +43,28 @@ const CELLS_PER_FIELD: usize = 32;
 
 impl Store {
     /// Whether any field has ever had an expiry time; if not, there is nothing to find.
-    pub(crate) fn had_expiring_fields(&self) -> bool {
+    pub fn had_expiring_fields(&self) -> bool {
         self.journal().had_expiring_fields()
     }
 
     /// Counts fields that a program has removed because they had expired.
-    pub(crate) fn count_expired_fields(&self, fields: usize) {
+    pub fn count_expired_fields(&self, fields: usize) {
         self.table.notes.expired_fields.fetch_add(fields as u64, Ordering::Relaxed);
     }
 
     /// That count.
-    pub(crate) fn expired_fields(&self) -> &AtomicU64 {
+    pub fn expired_fields(&self) -> &AtomicU64 {
         &self.table.notes.expired_fields
     }
 
     /// Number of hashes in a space that have a field with an expiry time.
-    pub(crate) fn timed_hashes(&self, space: Space) -> usize {
+    pub fn timed_hashes(&self, space: Space) -> usize {
         self.table.notes.timed.of(space)
     }
 
     /// Finds the `wanted` hashes in the sweeper's next shards, until the work on them equals the examination of about
     /// `cells_max` cells, or the whole share was visited. `wanted` must not use the store.
-    pub(crate) fn find_expired(
+    pub fn find_expired(
         &self,
         expiring: Expiring,
         sweeper: &mut Sweeper,

@@ -4,11 +4,11 @@
 
 use std::cell::Cell as ThreadCell;
 
-use crate::space::Spaces;
-use crate::store::Store;
-use crate::store::cell::{Cell, DeadCellKind};
-use crate::store::changes::Changes;
-use crate::store::table::Table;
+use crate::Store;
+use crate::cell::{Cell, DeadCellKind};
+use crate::changes::Changes;
+use crate::table::Table;
+use annulus_core::space::Spaces;
 
 thread_local! {
     /// The client whose command this thread runs, if that client wants to recognize its own changes.
@@ -18,7 +18,7 @@ thread_local! {
 impl Table {
     /// Counts a hash whose fields expire: `by` is 1 for a cell as it is stored, and -1 as it was.
     #[inline]
-    pub(super) fn count_if_timed(&self, cell: &Cell, by: i32) {
+    pub(crate) fn count_if_timed(&self, cell: &Cell, by: i32) {
         if self.journal.had_expiring_fields() {
             self.notes.timed.count(cell, by);
         }
@@ -26,7 +26,7 @@ impl Table {
 
     /// Feeds a cell that is stored. An expiry mark has the version of its value, so it is fed without one.
     #[inline]
-    pub(super) fn feed_stored(&self, cell: &Cell) {
+    pub(crate) fn feed_stored(&self, cell: &Cell) {
         self.tell_claims_of_change(cell.key());
         let has_expired = || cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone);
         if self.journal.has_captures() && !has_expired() {
@@ -39,7 +39,7 @@ impl Table {
 
     /// Feeds a cell that is removed.
     #[inline]
-    pub(super) fn feed_removed(&self, cell: &Cell) {
+    pub(crate) fn feed_removed(&self, cell: &Cell) {
         self.tell_claims_of_change(cell.key());
         if self.journal.has_captures() {
             self.tell_captures_of_change(cell.key());
@@ -50,7 +50,7 @@ impl Table {
     }
 
     /// Feeds a key that one program has created and removed, so that it never had a cell.
-    pub(super) fn feed_fleeting(&self, key: &[u8]) {
+    pub(crate) fn feed_fleeting(&self, key: &[u8]) {
         if self.journal.is_followed() {
             self.feed.add(key, None, AUTHOR.get());
         }
@@ -58,7 +58,7 @@ impl Table {
 
     /// Feeds a cell that has expired or is evicted, which no client has asked for.
     #[inline]
-    pub(super) fn feed_lost(&self, cell: &Cell) {
+    pub(crate) fn feed_lost(&self, cell: &Cell) {
         self.tell_claims_of_change(cell.key());
         if self.journal.has_captures() {
             self.tell_captures_of_loss(cell);
@@ -69,7 +69,7 @@ impl Table {
     }
 
     /// Feeds a flush of these spaces.
-    pub(super) fn feed_flush(&self, spaces: Spaces) {
+    pub(crate) fn feed_flush(&self, spaces: Spaces) {
         self.tell_claims_of_flush();
         if self.journal.is_followed() && !spaces.intersection(Spaces::DATABASES).is_empty() {
             self.feed.fill(Changes::push_everything);

@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 
-use crate::config::anti_entropy::FLOORS_MAX;
-use crate::message::peer::CollectionFloor;
-use crate::types::{Stamp, Token, TokenSpan};
+use annulus_core::config::anti_entropy::FLOORS_MAX;
+use annulus_core::message::peer::CollectionFloor;
+use annulus_core::types::{Stamp, Token, TokenSpan};
 
 /// Marks that tokens have different floors.
 const MIXED: u64 = u64::MAX;
 
 /// The floors of a store.
-pub(super) struct Floors {
+pub(crate) struct Floors {
     /// Clients' versions and ballots up to this stamp are refused.
     fence: AtomicU64,
     /// The floor's stamp of all tokens, if they have one, or `MIXED`.
@@ -35,19 +35,19 @@ impl Default for Floors {
 
 impl Floors {
     /// Refuses clients' versions up to `until` from now on.
-    pub(super) fn raise_fence(&self, until: Stamp) {
+    pub(crate) fn raise_fence(&self, until: Stamp) {
         self.fence.fetch_max(until.0, Ordering::Relaxed);
     }
 
     /// The stamp up to which clients' versions and ballots are refused.
     #[inline]
-    pub(super) fn fence(&self) -> Stamp {
+    pub(crate) fn fence(&self) -> Stamp {
         Stamp(self.fence.load(Ordering::Relaxed))
     }
 
     /// The stamp of a token's floor; 0 without one.
     #[inline]
-    pub(super) fn stamp_of(&self, token: Token) -> Stamp {
+    pub(crate) fn stamp_of(&self, token: Token) -> Stamp {
         match self.common.load(Ordering::Relaxed) {
             MIXED => self.of(token).stamp,
             common => Stamp(common),
@@ -55,13 +55,13 @@ impl Floors {
     }
 
     /// A token's floor.
-    pub(super) fn of(&self, token: Token) -> CollectionFloor {
+    pub(crate) fn of(&self, token: Token) -> CollectionFloor {
         let pieces = self.pieces.read().unwrap_or_else(PoisonError::into_inner);
         pieces.range(..=token.0).next_back().map_or_else(CollectionFloor::default, |(_, floor)| *floor)
     }
 
     /// The lowest stamp of a floor in `span`.
-    pub(super) fn lowest(&self, span: TokenSpan) -> Stamp {
+    pub(crate) fn lowest(&self, span: TokenSpan) -> Stamp {
         let pieces = self.pieces.read().unwrap_or_else(PoisonError::into_inner);
         let first = pieces.range(..=span.first.0).next_back();
         let others = pieces.range(span.first.0..=span.last.0);
@@ -69,7 +69,7 @@ impl Floors {
     }
 
     /// Raises the floor of the tokens in `span`, where it is lower.
-    pub(super) fn raise(&self, span: TokenSpan, floor: CollectionFloor) {
+    pub(crate) fn raise(&self, span: TokenSpan, floor: CollectionFloor) {
         self.raise_fence(floor.stamp);
         let mut pieces = self.pieces.write().unwrap_or_else(PoisonError::into_inner);
         if pieces.len() >= FLOORS_MAX {
@@ -95,7 +95,7 @@ impl Floors {
     }
 
     /// Forgets all floors; the fence stays.
-    pub(super) fn forget(&self) {
+    pub(crate) fn forget(&self) {
         *self.pieces.write().unwrap_or_else(PoisonError::into_inner) =
             BTreeMap::from([(0, CollectionFloor::default())]);
         self.common.store(0, Ordering::Relaxed);
@@ -105,7 +105,7 @@ impl Floors {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::WallTime;
+    use annulus_core::types::WallTime;
 
     fn span(first: u64, last: u64) -> TokenSpan {
         TokenSpan { first: Token(first), last: Token(last) }

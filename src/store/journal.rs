@@ -20,19 +20,19 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
-use crate::command::hash::times;
-use crate::config::durability::{CROWDED_BYTES, KEY_BUCKETS, UNSAVED_BYTES_MAX};
-use crate::config::store::DOMAINS;
-use crate::message::peer::{Cell, Content};
-use crate::protocol::record::{Generation, Record};
-use crate::seeded_bug::seeded_bug;
-use crate::space::Spaces;
-use crate::store::memory::{OutOfMemory, own_domain};
-use crate::store::sharing::{Shareable, is_long};
-use crate::types::{KeyHash, Stamp};
+use crate::memory::{OutOfMemory, own_domain};
+use crate::sharing::{Shareable, is_long};
+use annulus_core::config::durability::{CROWDED_BYTES, KEY_BUCKETS, UNSAVED_BYTES_MAX};
+use annulus_core::config::store::DOMAINS;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::protocol::record::{Generation, Record};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Spaces;
+use annulus_core::types::{KeyHash, Stamp};
+use annulus_value::hash::times;
 
 /// Exchanges the state that a thread keeps between calls, for a simulator that runs several threads on one.
-#[cfg(feature = "simulation")]
+#[cfg(all(feature = "simulation", debug_assertions))]
 pub fn swap_thread_state(state: u64) -> u64 {
     AWAITED.replace(state)
 }
@@ -71,7 +71,7 @@ impl Records {
     }
 
     /// Adds a record whose value may be a part of `shareable`.
-    pub(super) fn push_shared(&mut self, record: &Record<'_>, shareable: Shareable<'_>) {
+    pub(crate) fn push_shared(&mut self, record: &Record<'_>, shareable: Shareable<'_>) {
         self.generation = self.generation.max(Self::generation_of(record));
         let value = record.encode(&mut self.short);
         if is_long(value) {
@@ -112,7 +112,7 @@ impl Records {
     }
 
     /// The same without the long values, which are shared.
-    pub(super) const fn copied_bytes(&self) -> usize {
+    pub const fn copied_bytes(&self) -> usize {
         self.short.len()
     }
 
@@ -280,16 +280,16 @@ impl Journal {
         self.records_expiry.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn records_all_expiry(&self) -> bool {
+    pub(crate) fn records_all_expiry(&self) -> bool {
         self.records_expiry.load(Ordering::Relaxed)
     }
 
-    pub(super) fn had_expiring_fields(&self) -> bool {
+    pub fn had_expiring_fields(&self) -> bool {
         self.had_expiring_fields.load(Ordering::Relaxed)
     }
 
     /// Notes a hash with expiring fields, before its change is recorded. The flag is written once.
-    pub(super) fn note_expiring_fields(&self) {
+    pub(crate) fn note_expiring_fields(&self) {
         if !self.had_expiring_fields() {
             self.had_expiring_fields.store(true, Ordering::Relaxed);
         }
@@ -302,13 +302,13 @@ impl Journal {
     }
 
     /// Whether a change of this key may be recorded as a patch. If not, the caller must record its whole cell.
-    pub(super) fn takes_patch(&self, hash: KeyHash) -> bool {
+    pub(crate) fn takes_patch(&self, hash: KeyHash) -> bool {
         let is_first = || self.based.lock().unwrap_or_else(PoisonError::into_inner).insert(hash);
         !(self.is_partial.load(Ordering::SeqCst) && is_first())
     }
 
     /// Records a [patch](Record::Patched), under the lock of the key's shard.
-    pub(super) fn record_patched(&self, hash: KeyHash, patched: &Record<'_>) {
+    pub(crate) fn record_patched(&self, hash: KeyHash, patched: &Record<'_>) {
         self.record(hash, self.removals.load(Ordering::Relaxed), patched, Shareable(None));
     }
 
@@ -327,29 +327,29 @@ impl Journal {
 
     /// Whether changes are added to the store's feed.
     #[inline]
-    pub(super) fn is_followed(&self) -> bool {
+    pub fn is_followed(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) & FEED != 0
     }
 
     /// Whether the uses of keys are counted.
     #[inline]
-    pub(super) fn counts_uses(&self) -> bool {
+    pub(crate) fn counts_uses(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) & USES != 0
     }
 
     /// Whether a read must be counted, or told to claims or captures, or may have to wait until a change is saved.
     #[inline]
-    pub(super) fn minds_reads(&self) -> bool {
+    pub(crate) fn minds_reads(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) & (LOG | USES | CLAIMS | CAPTURES) != 0
     }
 
     /// Whether any program has a claim.
     #[inline]
-    pub(super) fn has_claims(&self) -> bool {
+    pub(crate) fn has_claims(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) & CLAIMS != 0
     }
 
-    pub(super) fn set_has_claims(&self, has_claims: bool) {
+    pub(crate) fn set_has_claims(&self, has_claims: bool) {
         match has_claims {
             true => self.listeners.fetch_or(CLAIMS, Ordering::SeqCst),
             false => self.listeners.fetch_and(!CLAIMS, Ordering::SeqCst),
@@ -358,18 +358,18 @@ impl Journal {
 
     /// Whether a backup has a capture.
     #[inline]
-    pub(super) fn has_captures(&self) -> bool {
+    pub(crate) fn has_captures(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) & CAPTURES != 0
     }
 
-    pub(super) fn set_has_captures(&self, has_captures: bool) {
+    pub(crate) fn set_has_captures(&self, has_captures: bool) {
         match has_captures {
             true => self.listeners.fetch_or(CAPTURES, Ordering::SeqCst),
             false => self.listeners.fetch_and(!CAPTURES, Ordering::SeqCst),
         };
     }
 
-    pub(super) fn set_counts_uses(&self, counts_uses: bool) {
+    pub(crate) fn set_counts_uses(&self, counts_uses: bool) {
         match counts_uses {
             true => self.listeners.fetch_or(USES, Ordering::Relaxed),
             false => self.listeners.fetch_and(!USES, Ordering::Relaxed),
@@ -378,11 +378,11 @@ impl Journal {
 
     /// Whether changes are recorded, followed, counted, claimed or captured.
     #[inline]
-    pub(super) fn has_listeners(&self) -> bool {
+    pub(crate) fn has_listeners(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) != 0
     }
 
-    pub(super) fn set_followed(&self, is_followed: bool) {
+    pub fn set_followed(&self, is_followed: bool) {
         match is_followed {
             true => self.listeners.fetch_or(FEED, Ordering::SeqCst),
             false => self.listeners.fetch_and(!FEED, Ordering::SeqCst),
@@ -395,7 +395,7 @@ impl Journal {
     }
 
     /// The same for the disks of followers that a majority needs.
-    pub(crate) fn set_followers_full(&self, are_full: bool) -> bool {
+    pub fn set_followers_full(&self, are_full: bool) -> bool {
         self.note_disks(NEEDED_DISKS, are_full)
     }
 
@@ -417,30 +417,30 @@ impl Journal {
 
     /// Whether the disk is slower than the writes.
     #[inline]
-    pub(super) fn is_behind(&self) -> bool {
+    pub fn is_behind(&self) -> bool {
         self.is_behind.load(Ordering::Relaxed)
     }
 
     /// Refuses new values while the disk is full or too slow. Removals go on.
     #[inline]
-    pub(super) fn check_space(&self) -> Result<(), OutOfMemory> {
+    pub(crate) fn check_space(&self) -> Result<(), OutOfMemory> {
         let is_any_full = self.full_disks.load(Ordering::Relaxed) != 0;
         if is_any_full || self.is_behind() { Err(OutOfMemory::Disk) } else { Ok(()) }
     }
 
     /// Records a stored cell, under the lock of the key's shard.
-    pub(super) fn record_stored(&self, hash: KeyHash, key: &[u8], cell: Cell<'_>, shareable: Shareable<'_>) {
+    pub(crate) fn record_stored(&self, hash: KeyHash, key: &[u8], cell: Cell<'_>, shareable: Shareable<'_>) {
         self.record(hash, self.removals.load(Ordering::Relaxed), &Record::Stored { key, cell }, shareable);
     }
 
     /// Records that a key has no cell any more, under the lock of its shard.
-    pub(super) fn record_dropped(&self, hash: KeyHash, key: &[u8], until: Stamp) {
+    pub(crate) fn record_dropped(&self, hash: KeyHash, key: &[u8], until: Stamp) {
         let number = self.next_removal();
         self.record(hash, number, &Record::Dropped { key, until, number }, Shareable(None));
     }
 
     /// Records that these spaces are empty, under the locks of all shards.
-    pub(super) fn record_cleared(&self, until: Stamp, spaces: Spaces) {
+    pub(crate) fn record_cleared(&self, until: Stamp, spaces: Spaces) {
         let number = self.next_removal();
         self.record(KeyHash(0), number, &Record::Cleared { until, number, spaces }, Shareable(None));
         // Any key may be gone.
@@ -483,7 +483,7 @@ impl Journal {
     }
 
     /// Whether so much waits for the saver that clients should slow down.
-    pub(crate) fn is_crowded(&self) -> bool {
+    pub fn is_crowded(&self) -> bool {
         self.is_crowded.load(Ordering::Relaxed)
     }
 
@@ -503,7 +503,7 @@ impl Journal {
 
     /// Records that an operation of this thread has seen a key: its answer must wait until that is saved.
     #[inline]
-    pub(super) fn note_seen(&self, hash: KeyHash) {
+    pub(crate) fn note_seen(&self, hash: KeyHash) {
         if self.is_on() {
             self.wait_for_key(hash);
         }
@@ -644,14 +644,14 @@ impl Journal {
     }
 
     /// Begins an operation on several keys, whose shards are locked: its changes will be in the same group.
-    pub(super) fn begin_together(&self) {
+    pub(crate) fn begin_together(&self) {
         if self.is_on() {
             TOGETHER.set(Some((Records::default(), Vec::new())));
         }
     }
 
     /// Ends it, before the shards are unlocked.
-    pub(super) fn end_together(&self) {
+    pub(crate) fn end_together(&self) {
         let Some((records, hashes)) = TOGETHER.take().filter(|(_, hashes)| !hashes.is_empty()) else {
             return;
         };
@@ -671,7 +671,7 @@ fn lock(domain: &Mutex<Domain>) -> MutexGuard<'_, Domain> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Version, WriterId};
+    use annulus_core::types::{Version, WriterId};
 
     fn keys(records: &[Records]) -> Vec<Vec<u8>> {
         let mut parts = Vec::new();

@@ -13,22 +13,22 @@ mod select;
 
 use std::collections::HashMap;
 
-use crate::cell_size::cell_bytes;
-use crate::cells::Source;
-use crate::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
-use crate::message::peer::{Cell as PeerCell, Content};
-use crate::message::topology::GroupPosition;
-use crate::patch::Difference;
-use crate::protocol::record::Record;
-use crate::seeded_bug::seeded_bug;
-use crate::space::{Space, Spaces};
-use crate::store::cell::{Cell, DeadCellKind};
-use crate::store::entry::Entry;
-use crate::store::memory::{Exchange, hollow_bytes};
-use crate::store::peer_cell::rank;
-use crate::store::unresolved::is_unresolved;
-use crate::store::{Garbage, Store};
-use crate::types::{KeyHash, Stamp, Token, TokenSpan, Version};
+use crate::cell::{Cell, DeadCellKind};
+use crate::entry::Entry;
+use crate::memory::{Exchange, hollow_bytes};
+use crate::peer_cell::rank;
+use crate::unresolved::is_unresolved;
+use crate::{Garbage, Store};
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::cells::Source;
+use annulus_core::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
+use annulus_core::message::peer::{Cell as PeerCell, Content};
+use annulus_core::message::topology::GroupPosition;
+use annulus_core::patch::Difference;
+use annulus_core::protocol::record::Record;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, Version};
 pub use select::{KeyFilter, Wanted};
 
 /// What a follower's loader remembers from one batch of groups to the next.

@@ -3,20 +3,20 @@
 //! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them waits for
 //! no other lock of the store.
 
-use crate::cell_size::cell_bytes;
-use crate::command::demand::Portion;
-use crate::command::mutation::{Edited, Mutation};
-use crate::patch::{Difference, View};
-use crate::store::cell::Cell;
-use crate::store::memory::Exchange;
-use crate::store::table::Locked;
-use crate::store::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
-use crate::types::{KeyHash, WallTime};
+use crate::cell::Cell;
+use crate::memory::Exchange;
+use crate::table::Locked;
+use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::patch::{Difference, View};
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_value::demand::Portion;
+use annulus_value::mutation::{Edited, Mutation};
 
 /// The locked shards of several keys.
 pub struct LockedShards<'s> {
-    pub(super) store: &'s Store,
-    pub(super) locked: Locked<'s>,
+    pub store: &'s Store,
+    pub locked: Locked<'s>,
 }
 
 /// What writes may take beyond the memory that is free.
@@ -40,7 +40,7 @@ impl Store {
         LockedShards { store: self, locked }
     }
 
-    pub(crate) fn shard_count(&self) -> usize {
+    pub fn shard_count(&self) -> usize {
         self.table.shards()
     }
 
@@ -175,7 +175,7 @@ impl LockedShards<'_> {
 
     /// Charges the growth of writes that store something. A cache makes room in the other shards.
     #[inline]
-    pub(super) fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
+    pub fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
         let charged = self.store.journal().check_space().and_then(|()| self.store.memory.charge(bytes));
         charged.or_else(|error| self.charge_when_full(bytes, entitlement, error))
     }

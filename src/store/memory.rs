@@ -15,22 +15,23 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use crossbeam::utils::CachePadded;
 
-use crate::cell_size::cell_bytes;
-use crate::cells::Source;
-use crate::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
-use crate::config::{
+use crate::cell::Cell;
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::cells::Source;
+use annulus_core::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
+use annulus_core::config::{
     AMPLE_BYTES, DEAD_SHARE_DEFAULT, RESERVE_BYTES_MAX, RESERVE_SHARE, RESIDENT_BYTES_FREE,
     RESIDENT_PERCENT_MAX,
 };
-use crate::message::peer::Room;
-use crate::store::cell::Cell;
+use annulus_core::message::peer::Room;
+pub use annulus_value::demand::OutOfMemory;
 
 /// Marks a limit of dead cells that follows the limit of values.
 const FOLLOWS: i64 = -1;
 
 /// The accounts and their limits. Counters that all workers write are on separate cache lines.
 #[derive(Debug)]
-pub(super) struct Memory {
+pub struct Memory {
     /// Cells with values, tables, and unused parts of lumps.
     used: CachePadded<AtomicI64>,
     /// What each domain has charged to `used` and not used yet. Never negative.
@@ -61,31 +62,14 @@ fn limit(bytes_max: i64) -> Option<u64> {
     if bytes_max == i64::MAX { None } else { u64::try_from(bytes_max).ok() }
 }
 
-/// A memory limit is reached, or the disk is full.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum OutOfMemory {
-    /// The limit of values.
-    #[error("the memory limit is reached: remove keys or raise --memory-max")]
-    Values,
-    /// The limit of dead cells: no new key is created.
-    #[error(
-        "dead cells, and those that values leave as they expire, take all the memory that they may: overwrite keys \
-         that are there, or raise --dead-max"
-    )]
-    DeadCells,
-    /// The disk of the commit log.
-    #[error("the disk is full, or slower than the writes: look at that of --data-dir")]
-    Disk,
-}
-
 /// The size of the reserve beside a memory limit.
-pub(super) fn reserve_bytes(limit_bytes: i64) -> i64 {
+pub(crate) fn reserve_bytes(limit_bytes: i64) -> i64 {
     (limit_bytes / RESERVE_SHARE).min(RESERVE_BYTES_MAX)
 }
 
 /// Whose limits apply to a cell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Allowance {
+pub enum Allowance {
     Client,
     /// A cell whose ballot this replica has promised. Other writes may have taken the room that it reported then, and
     /// a change that only some replicas accept ends with an unknown outcome. So it may pass the limits by a margin.
@@ -98,7 +82,7 @@ pub(super) enum Allowance {
 impl Allowance {
     /// Whether no other replica is known to hold the cell, and no transaction depends on it.
     #[inline]
-    pub(super) const fn is_new_data(self) -> bool {
+    pub(crate) const fn is_new_data(self) -> bool {
         matches!(self, Self::Client | Self::Promised)
     }
 }
@@ -117,7 +101,7 @@ impl From<Source> for Allowance {
 
 /// The change of the accounts when one cell replaces another.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Exchange {
+pub struct Exchange {
     /// Growth of values and tables in bytes.
     values: i64,
     /// Growth of dead cells in bytes.
@@ -131,14 +115,14 @@ pub(super) struct Exchange {
 
 /// Size of the dead cell that remains when a value expires.
 #[inline]
-pub(super) const fn hollow_bytes(key_bytes: usize) -> i64 {
+pub(crate) const fn hollow_bytes(key_bytes: usize) -> i64 {
     cell_bytes(key_bytes, 0, true) as i64
 }
 
 impl Exchange {
     /// Returns the change when a cell of `bytes` replaces `present`, and the table grows by `growth`.
     #[inline]
-    pub(super) fn new(present: Option<&Cell>, bytes: usize, is_dead: bool, growth: i64) -> Self {
+    pub fn new(present: Option<&Cell>, bytes: usize, is_dead: bool, growth: i64) -> Self {
         let mut exchange =
             Self { values: growth, dead: 0, reserved: 0, leaves: 0, makes_key: present.is_none() };
         *exchange.account(is_dead) += bytes as i64;
@@ -149,13 +133,13 @@ impl Exchange {
     }
 
     /// Returns the change when values grow by `bytes`.
-    pub(super) const fn of_values(bytes: i64) -> Self {
+    pub(crate) const fn of_values(bytes: i64) -> Self {
         Self { values: bytes, dead: 0, reserved: 0, leaves: 0, makes_key: false }
     }
 
     /// Adds the reservation for dead cells; `expires` says whether the new value has an expiry time.
     #[inline]
-    pub(super) fn reserving(mut self, present: Option<&Cell>, key_bytes: usize, expires: bool) -> Self {
+    pub(crate) fn reserving(mut self, present: Option<&Cell>, key_bytes: usize, expires: bool) -> Self {
         let change = i64::from(expires) - i64::from(present.is_some_and(Cell::expires));
         self.leaves = hollow_bytes(key_bytes);
         self.reserved = change * self.leaves;
@@ -163,7 +147,7 @@ impl Exchange {
     }
 
     /// Growth of values and tables in bytes.
-    pub(super) const fn values_bytes(&self) -> i64 {
+    pub(crate) const fn values_bytes(&self) -> i64 {
         self.values
     }
 
@@ -174,7 +158,7 @@ impl Exchange {
 }
 
 impl Memory {
-    pub(super) fn new(bytes_max: Option<u64>, dead_bytes_max: Option<u64>) -> Self {
+    pub fn new(bytes_max: Option<u64>, dead_bytes_max: Option<u64>) -> Self {
         let dead_max = dead_bytes_max.map_or(FOLLOWS, |bytes| signed(Some(bytes)));
         Self {
             used: CachePadded::new(AtomicI64::new(0)),
@@ -192,24 +176,24 @@ impl Memory {
     }
 
     /// The configured limit; `None` means no limit.
-    pub(super) fn bytes_max(&self) -> Option<u64> {
+    pub fn bytes_max(&self) -> Option<u64> {
         limit(self.max_set.load(Ordering::Relaxed))
     }
 
     /// The limits of values and of dead cells to which a replica evicts keys.
-    pub(super) fn limits(&self) -> (i64, i64) {
+    pub fn limits(&self) -> (i64, i64) {
         (self.max_wanted.load(Ordering::Relaxed), self.dead_max())
     }
 
     /// Sets the limit. Memory in use beyond it stays, and nothing is added.
-    pub(super) fn set_bytes_max(&self, bytes_max: Option<u64>) {
+    pub fn set_bytes_max(&self, bytes_max: Option<u64>) {
         self.max_set.store(signed(bytes_max), Ordering::Relaxed);
         self.max_wanted.store(self.max_in_force(), Ordering::Relaxed);
         self.set_max(self.max_in_force());
     }
 
     /// Keeps to the limit of other stores too.
-    pub(super) fn set_max_of_others(&self, bytes_max: Option<u64>) {
+    pub(crate) fn set_max_of_others(&self, bytes_max: Option<u64>) {
         if self.max_of_others.swap(signed(bytes_max), Ordering::Relaxed) != signed(bytes_max) {
             self.max_wanted.store(self.max_in_force(), Ordering::Relaxed);
             self.set_max(self.max_in_force());
@@ -230,7 +214,7 @@ impl Memory {
         }
     }
 
-    pub(super) fn set_disk_full(&self, is_full: bool) {
+    pub fn set_disk_full(&self, is_full: bool) {
         self.used_when_disk_filled.store(if is_full { self.in_use() } else { i64::MAX }, Ordering::Relaxed);
     }
 
@@ -245,12 +229,12 @@ impl Memory {
     }
 
     /// The bytes in use from which on the reserve is taken.
-    pub(super) fn reserve_start(&self) -> i64 {
+    pub(crate) fn reserve_start(&self) -> i64 {
         self.ceiling().min(self.used_when_disk_filled.load(Ordering::Relaxed))
     }
 
     #[inline]
-    pub(super) fn eighths_in_use(&self) -> u8 {
+    pub fn eighths_in_use(&self) -> u8 {
         let eighth = (self.max.load(Ordering::Relaxed) / 8).max(1);
         (self.used.load(Ordering::Relaxed) / eighth).clamp(0, 7) as u8
     }
@@ -258,7 +242,7 @@ impl Memory {
     /// Lowers the limit of values if the allocator holds more unused memory than is allowed for; returns how much it
     /// holds. At least half of the limit stays: memory that will be returned to the system later can be reused by
     /// writes until then.
-    pub(super) fn note_resident_bytes(&self, bytes: u64, evicts_early: bool) -> u64 {
+    pub fn note_resident_bytes(&self, bytes: u64, evicts_early: bool) -> u64 {
         let unused = bytes.saturating_sub(self.used_bytes()).saturating_sub(self.dead_bytes());
         let max = self.max_in_force();
         if max < i64::MAX {
@@ -272,12 +256,12 @@ impl Memory {
     }
 
     /// The limit of dead cells; `None` means no limit.
-    pub(super) fn dead_bytes_max(&self) -> Option<u64> {
+    pub fn dead_bytes_max(&self) -> Option<u64> {
         limit(self.dead_max())
     }
 
     /// Sets the limit of dead cells; with `None` it follows the limit of values.
-    pub(super) fn set_dead_bytes_max(&self, bytes_max: Option<u64>) {
+    pub fn set_dead_bytes_max(&self, bytes_max: Option<u64>) {
         self.dead_max.store(bytes_max.map_or(FOLLOWS, |bytes| signed(Some(bytes))), Ordering::Relaxed);
     }
 
@@ -292,7 +276,7 @@ impl Memory {
 
     /// Charges a change, or refuses it.
     #[inline]
-    pub(super) fn exchange(&self, exchange: &Exchange, of: impl Into<Allowance>) -> Result<(), OutOfMemory> {
+    pub fn exchange(&self, exchange: &Exchange, of: impl Into<Allowance>) -> Result<(), OutOfMemory> {
         let allowance = of.into();
         if exchange.makes_key && self.dead_or_reserved() > 0 {
             self.admit_key(exchange, allowance)?;
@@ -310,7 +294,7 @@ impl Memory {
 
     /// Charges what a change does to dead cells and their reservation.
     #[inline]
-    pub(super) fn exchange_dead(&self, exchange: &Exchange) {
+    pub(crate) fn exchange_dead(&self, exchange: &Exchange) {
         if exchange.dead != 0 {
             self.dead.fetch_add(exchange.dead, Ordering::Relaxed);
         }
@@ -321,7 +305,7 @@ impl Memory {
 
     /// Charges `bytes` of values, or releases them if they are negative, whatever the limit is.
     #[inline]
-    pub(super) fn charge_anyway(&self, bytes: i64) {
+    pub(crate) fn charge_anyway(&self, bytes: i64) {
         self.charge_within(bytes, i64::MAX).expect("there is no limit");
     }
 
@@ -347,7 +331,7 @@ impl Memory {
     }
 
     /// The largest cell that may replace `present`, if the table grows by `growth` and the key has this length.
-    pub(super) fn room(&self, present: Option<&Cell>, growth: i64, key_bytes: usize) -> Room {
+    pub fn room(&self, present: Option<&Cell>, growth: i64, key_bytes: usize) -> Room {
         let (dead, max) = (self.dead_or_reserved(), self.max.load(Ordering::Relaxed));
         if present.is_none() && dead > 0 && dead.saturating_add(hollow_bytes(key_bytes)) > self.dead_max() {
             return Room::NoNewKeys;
@@ -359,7 +343,7 @@ impl Memory {
     }
 
     /// Whether there is memory for many small values and new keys.
-    pub(super) fn is_ample(&self) -> bool {
+    pub(crate) fn is_ample(&self) -> bool {
         let dead = self.dead_or_reserved();
         let free = self.max.load(Ordering::Relaxed).saturating_sub(self.used.load(Ordering::Relaxed));
         free >= AMPLE_BYTES && (dead == 0 || dead.saturating_add(AMPLE_BYTES) < self.dead_max())
@@ -385,13 +369,13 @@ impl Memory {
 
     /// Charges `bytes`, or refuses. Negative amounts are never refused, and 0 costs nothing.
     #[inline]
-    pub(super) fn charge(&self, bytes: i64) -> Result<(), OutOfMemory> {
+    pub fn charge(&self, bytes: i64) -> Result<(), OutOfMemory> {
         self.charge_within(bytes, self.max.load(Ordering::Relaxed))
     }
 
     /// The same with another limit.
     #[inline]
-    pub(super) fn charge_within(&self, bytes: i64, max: i64) -> Result<(), OutOfMemory> {
+    pub(crate) fn charge_within(&self, bytes: i64, max: i64) -> Result<(), OutOfMemory> {
         if bytes <= 0 {
             self.release(-bytes);
             return Ok(());
@@ -440,7 +424,7 @@ impl Memory {
 
     /// Releases `bytes` of values or tables.
     #[inline]
-    pub(super) fn release(&self, bytes: i64) {
+    pub fn release(&self, bytes: i64) {
         if bytes > 0 {
             let spare = self.own_spare();
             if spare.fetch_add(bytes, Ordering::Relaxed) + bytes > SPARE_LUMPS_MAX * LUMP_BYTES
@@ -454,19 +438,19 @@ impl Memory {
     }
 
     /// Releases `bytes` of values for all threads: while more than the limit is in use, none may take them again.
-    pub(super) fn release_at_once(&self, bytes: i64) {
+    pub(crate) fn release_at_once(&self, bytes: i64) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// Releases `bytes` of the reservation for dead cells.
-    pub(super) fn release_reserved(&self, bytes: i64) {
+    pub(crate) fn release_reserved(&self, bytes: i64) {
         if bytes != 0 {
             self.reserved.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 
     /// Releases `bytes` of dead cells; negative for a cell that has just died.
-    pub(super) fn release_dead(&self, bytes: i64) {
+    pub(crate) fn release_dead(&self, bytes: i64) {
         if bytes != 0 {
             self.dead.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -479,20 +463,20 @@ impl Memory {
     }
 
     /// Bytes that clients may still add; negative above a lowered limit.
-    pub(super) fn free_bytes(&self) -> i64 {
+    pub fn free_bytes(&self) -> i64 {
         self.max.load(Ordering::Relaxed).saturating_sub(self.in_use())
     }
 
-    pub(super) fn used_bytes(&self) -> u64 {
+    pub fn used_bytes(&self) -> u64 {
         u64::try_from(self.in_use()).unwrap_or(0)
     }
 
-    pub(super) fn dead_bytes(&self) -> u64 {
+    pub fn dead_bytes(&self) -> u64 {
         u64::try_from(self.dead.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
     /// Bytes reserved for dead cells.
-    pub(super) fn reserved_bytes(&self) -> i64 {
+    pub fn reserved_bytes(&self) -> i64 {
         self.reserved.load(Ordering::Relaxed)
     }
 }
@@ -502,7 +486,7 @@ thread_local!(static OWN: std::cell::Cell<usize> = const { std::cell::Cell::new(
 /// The domain of this thread, below [`DOMAINS`]: data that all threads would share is divided into domains. A thread
 /// always has the same one. Several can have the same, so it does not give exclusive access.
 #[inline]
-pub(super) fn own_domain() -> usize {
+pub(crate) fn own_domain() -> usize {
     let own = OWN.get();
     if own < DOMAINS { own } else { assign() }
 }

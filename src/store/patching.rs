@@ -5,20 +5,20 @@
 
 use std::ops::DerefMut;
 
-use crate::cell_size::cell_bytes;
-use crate::command::mutation::NewValue;
-use crate::patch::{Difference, Draft, Edits};
-use crate::store::cell::Cell;
-use crate::store::entry::Entry;
-use crate::store::memory::{Exchange, OutOfMemory};
-use crate::store::table::Shard;
-use crate::store::{Store, is_long};
-use crate::types::{ValueType, Version, WallTime};
+use crate::cell::Cell;
+use crate::entry::Entry;
+use crate::memory::{Exchange, OutOfMemory};
+use crate::table::Shard;
+use crate::{Store, is_long};
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::patch::{Difference, Draft, Edits};
+use annulus_core::types::{ValueType, Version, WallTime};
+use annulus_value::mutation::NewValue;
 
 impl Store {
     /// Stores a value that is made from the present one, for a client; returns how many bytes were copied.
     #[inline(never)]
-    pub(super) fn store_changed<G: DerefMut<Target = Shard>>(
+    pub(crate) fn store_changed<G: DerefMut<Target = Shard>>(
         &self,
         entry: Entry<'_, G>,
         key: &[u8],
@@ -52,7 +52,7 @@ impl Store {
 
     /// Applies a difference from the value in `entry`, and returns how many bytes of that were copied. The type stays.
     /// The caller has charged the memory of the new cell.
-    pub(super) fn patch<G: DerefMut<Target = Shard>>(
+    pub fn patch<G: DerefMut<Target = Shard>>(
         mut entry: Entry<'_, G>,
         version: Version,
         expires_at: Option<WallTime>,

@@ -1,15 +1,15 @@
 //! Describes cells of the store as other nodes and the commit log see them.
 
-use crate::message::peer::{Cell as PeerCell, Content, Rank};
-use crate::store::cell::{Cell, DeadCellKind};
+use crate::cell::{Cell, DeadCellKind};
+use annulus_core::message::peer::{Cell as PeerCell, Content, Rank};
 
 #[inline]
-pub(super) fn rank(cell: &Cell) -> Rank {
+pub(crate) fn rank(cell: &Cell) -> Rank {
     Rank { version: cell.version(), expired: cell.dead_kind() == Some(DeadCellKind::Expired) }
 }
 
 #[inline]
-pub(super) fn describe(cell: &Cell) -> PeerCell<'_> {
+pub(crate) fn describe(cell: &Cell) -> PeerCell<'_> {
     let content = match cell.dead_kind() {
         None => Content::Value {
             value: cell.value(),

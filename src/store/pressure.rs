@@ -3,21 +3,21 @@
 //! Invariant: a replica only chooses the keys that its node evicts from all replicas. Only a standalone node removes
 //! them here.
 
-use crate::cell_size::cell_bytes;
-use crate::config::Eviction;
-use crate::config::anti_entropy::CROWDED_SHARE;
-use crate::config::cache::{
+use crate::Store;
+use crate::cell::Cell;
+use crate::evict::{Pressure, Victim, WRITE_SHARE_MAX};
+use crate::memory::OutOfMemory;
+use crate::table::Evictable;
+use crate::uses::Uses;
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::config::Eviction;
+use annulus_core::config::anti_entropy::CROWDED_SHARE;
+use annulus_core::config::cache::{
     CLOSE_HEADROOM_BYTES, CLOSE_HEADROOM_SHARE, DEAD_PERCENT_MAX, HEADROOM_SHARE, PACED_ABOVE_PERCENT,
     PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX, SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, SHOWN_USES,
     WAITS_BELOW_PERCENT,
 };
-use crate::store::Store;
-use crate::store::cell::Cell;
-use crate::store::evict::{Pressure, Victim, WRITE_SHARE_MAX};
-use crate::store::memory::OutOfMemory;
-use crate::store::table::Evictable;
-use crate::store::uses::Uses;
-use crate::types::KeyHash;
+use annulus_core::types::KeyHash;
 
 impl Store {
     /// How near this replica is to its limits, if it is to store `wanted_bytes` more. All replicas are about as near
@@ -101,7 +101,7 @@ impl Store {
 
     /// In cache mode, asks for room for a write that was refused for memory and will be tried again.
     #[cold]
-    pub(crate) fn note_refused(&self, key_bytes: usize, value_bytes: usize) {
+    pub fn note_refused(&self, key_bytes: usize, value_bytes: usize) {
         if self.evicted_bytes_max().is_some_and(|most| key_bytes + value_bytes <= most) {
             self.evictor.note_refused(cell_bytes(key_bytes, value_bytes, true));
         }

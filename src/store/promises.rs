@@ -8,29 +8,29 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use crate::message::peer::Supersession;
-use crate::seeded_bug::seeded_bug;
-use crate::store::table::prefetch;
-use crate::types::{KeyHash, Stamp, Version};
+use crate::table::prefetch;
+use annulus_core::message::peer::Supersession;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Stamp, Version};
 
 /// Promises per bucket. Each bucket has a lock.
 const BUCKET: usize = 8;
 
 /// The lower bounds of a key's next version: nothing at or below them is accepted.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(super) struct Bounds {
+pub(crate) struct Bounds {
     /// The ballot that is promised, or was promised and accepted.
-    pub(super) promised: Option<Version>,
+    pub(crate) promised: Option<Version>,
     /// The highest ballot that was evicted from the key's bucket.
-    pub(super) forgotten: Option<Version>,
+    pub(crate) forgotten: Option<Version>,
     /// The recovery fence of the store.
-    pub(super) fence: Option<Version>,
+    pub(crate) fence: Option<Version>,
 }
 
 impl Bounds {
     /// The highest bound above `version`, and whether a ballot is above it, not only the fence.
     #[inline]
-    pub(super) fn above(&self, version: Version) -> Option<(Version, Supersession)> {
+    pub(crate) fn above(&self, version: Version) -> Option<(Version, Supersession)> {
         let ballot = self.promised.max(self.forgotten);
         let by = ballot.max(self.fence).filter(|by| *by > version)?;
         let what = if ballot > Some(version) { Supersession::Promise } else { Supersession::Fence };
@@ -49,7 +49,7 @@ struct Bucket {
 }
 
 /// The promises of a node.
-pub(super) struct Promises {
+pub(crate) struct Promises {
     /// Whether any promise was ever made: on most nodes none is.
     any: AtomicBool,
     buckets: OnceLock<Box<[Mutex<Bucket>]>>,
@@ -60,7 +60,7 @@ pub(super) struct Promises {
 
 impl Promises {
     /// Returns a table for about `count_max` promises.
-    pub(super) fn new(count_max: usize) -> Self {
+    pub(crate) fn new(count_max: usize) -> Self {
         let buckets_count = (count_max / BUCKET).max(1);
         Self {
             any: AtomicBool::new(false),
@@ -71,7 +71,7 @@ impl Promises {
     }
 
     /// Refuses all versions up to `fence` from now on, for all keys.
-    pub(super) fn raise_fence(&self, fence: Stamp) {
+    pub(crate) fn raise_fence(&self, fence: Stamp) {
         seeded_bug!(FenceNotRaised => return);
         self.fence.fetch_max(fence.0, Ordering::Relaxed);
         self.any.store(true, Ordering::Relaxed);
@@ -79,7 +79,7 @@ impl Promises {
 
     /// The bounds of keys with this hash.
     #[inline]
-    pub(super) fn bounds(&self, hash: KeyHash) -> Bounds {
+    pub(crate) fn bounds(&self, hash: KeyHash) -> Bounds {
         // Relaxed is enough: promises for this key are made under the shard's lock, which the caller holds.
         if self.any.load(Ordering::Relaxed) { self.find(hash) } else { Bounds::default() }
     }
@@ -94,7 +94,7 @@ impl Promises {
     }
 
     /// Promises `ballot`, in the place of an earlier promise for this hash.
-    pub(super) fn promise(&self, hash: KeyHash, ballot: Version) {
+    pub(crate) fn promise(&self, hash: KeyHash, ballot: Version) {
         self.any.store(true, Ordering::Relaxed);
         self.with(hash, |bucket| {
             let slot = bucket.slot_of(hash).unwrap_or_else(|| {
@@ -110,7 +110,7 @@ impl Promises {
 
     /// Prefetches the bucket of this hash.
     #[inline]
-    pub(super) fn prefetch(&self, hash: KeyHash) {
+    pub(crate) fn prefetch(&self, hash: KeyHash) {
         if let Some(buckets) = self.buckets.get() {
             let bucket = std::ptr::from_ref(&buckets[self.place_of(hash)]).addr();
             (0..size_of::<Mutex<Bucket>>()).step_by(64).for_each(|line| prefetch(bucket + line));
@@ -123,7 +123,7 @@ impl Promises {
     }
 
     /// Allocates the buckets, unless that is done.
-    pub(super) fn allocate(&self) {
+    pub(crate) fn allocate(&self) {
         self.buckets();
     }
 
@@ -157,7 +157,7 @@ fn issued(version: Version) -> Option<Version> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::WriterId;
+    use annulus_core::types::WriterId;
 
     fn ballot(stamp: u64) -> Version {
         Version { stamp: Stamp(stamp), writer: WriterId(1) }

@@ -2,13 +2,13 @@
 //!
 //! Invariant: all strings are stored at one moment and in one group of the commit log, or none is.
 
-use crate::cell_size::cell_bytes;
-use crate::command::demand::Portion;
-use crate::hybrid_clock::HybridClock;
-use crate::store::cell::Cell;
-use crate::store::memory::Exchange;
-use crate::store::{Entitlement, OutOfMemory, Shareable, Store, is_long};
-use crate::types::{KeyHash, ValueType};
+use crate::cell::Cell;
+use crate::memory::Exchange;
+use crate::{Entitlement, OutOfMemory, Shareable, Store, is_long};
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::types::{KeyHash, ValueType};
+use annulus_value::demand::Portion;
 
 impl Store {
     /// Stores these keys and values without an expiry time. The last value of a key that is listed twice wins.

@@ -3,10 +3,10 @@
 //! Invariant: the shards are locked in ascending order, and the time is read after that. A caller that holds them takes
 //! no other lock of the store.
 
-use crate::space::Spaces;
-use crate::store::table::LockedForReading;
-use crate::store::{CellCounts, LiveCell, Scanner, Store, live};
-use crate::types::{KeyHash, WallTime};
+use crate::table::LockedForReading;
+use crate::{CellCounts, LiveCell, Scanner, Store, live};
+use annulus_core::space::Spaces;
+use annulus_core::types::{KeyHash, WallTime};
 
 /// The shards of several keys, locked for reading.
 pub struct ReadShards<'s> {

@@ -8,31 +8,33 @@ use std::ops::DerefMut;
 
 use bytes::Bytes;
 
-use crate::cell_size::cell_bytes;
-use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
-use crate::config::PROMISE_HOLDS_OFF_MS;
-use crate::config::coordinator::BUSY_KEY_TIME;
-use crate::message::peer::{Cell as PeerCell, Content, Kind, Rank, Room, Series, Summary, Supersession};
-use crate::patch::Difference;
-use crate::patch::Patch;
-use crate::seeded_bug::seeded_bug;
-use crate::store::cell::{Cell, DeadCellKind};
-use crate::store::entry::Entry;
-use crate::store::memory::{Allowance, Exchange, OutOfMemory};
-use crate::store::peer_cell::{describe, rank};
-use crate::store::promises::Bounds;
-use crate::store::sharing::{Shareable, is_long};
-use crate::store::table::Shard;
-use crate::store::unresolved::{is_locked, is_unresolved};
-use crate::store::{LiveCell, Store, is_live};
-use crate::types::{KeyHash, ValueType, Version, WallTime};
+use crate::cell::{Cell, DeadCellKind};
+use crate::entry::Entry;
+use crate::memory::{Allowance, Exchange, OutOfMemory};
+use crate::peer_cell::{describe, rank};
+use crate::promises::Bounds;
+use crate::sharing::{Shareable, is_long};
+use crate::table::Shard;
+use crate::unresolved::{is_locked, is_unresolved};
+use crate::{LiveCell, Store, is_live};
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
+use annulus_core::config::PROMISE_HOLDS_OFF_MS;
+use annulus_core::config::coordinator::BUSY_KEY_TIME;
+use annulus_core::message::peer::{
+    Cell as PeerCell, Content, Kind, Rank, Room, Series, Summary, Supersession,
+};
+use annulus_core::patch::Difference;
+use annulus_core::patch::Patch;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
 
 /// A cell to be stored, and the bytes that its value may be a part of.
 type Given<'a> = (PeerCell<'a>, Shareable<'a>);
 
 /// What entitles a replica to accept a cell.
 #[derive(Clone, Copy)]
-pub(super) enum Over {
+pub(crate) enum Over {
     /// It has promised the cell's version.
     Promise,
     /// It can promise that now, and holds nothing above this base.
@@ -149,7 +151,7 @@ impl Cells for Store {
 impl Store {
     /// Does what [`Cells::prepare`] says.
     #[inline]
-    pub(super) fn promise<R>(
+    pub(crate) fn promise<R>(
         &self,
         key: &[u8],
         ballot: Version,
@@ -178,7 +180,7 @@ impl Store {
     }
 
     /// Does what [`Cells::accept`] or [`Cells::accept_over`] says.
-    pub(super) fn accept_shared(
+    pub(crate) fn accept_shared(
         &self,
         key: &[u8],
         over: Over,
@@ -218,7 +220,7 @@ impl Store {
     }
 
     /// Does what [`Cells::catch_up`] says.
-    pub(super) fn catch_up_shared(
+    pub(crate) fn catch_up_shared(
         &self,
         key: &[u8],
         base: Option<Version>,
@@ -295,7 +297,7 @@ impl Store {
 
     /// The same, and a cache counts it as a use.
     #[inline]
-    pub(crate) fn inspect_as_use<R>(
+    pub fn inspect_as_use<R>(
         &self,
         hash: KeyHash,
         key: &[u8],
@@ -338,7 +340,7 @@ impl Store {
     }
 
     #[inline]
-    pub(super) fn merge_shared(
+    pub(crate) fn merge_shared(
         &self,
         hash: KeyHash,
         key: &[u8],
@@ -434,7 +436,7 @@ impl Store {
     }
 
     /// Does the same with a cell of a page, which is shared if the cell is most of it.
-    pub(crate) fn merge_of_page(
+    pub fn merge_of_page(
         &self,
         hash: KeyHash,
         key: &[u8],
@@ -451,7 +453,7 @@ impl Store {
 
     /// Stores a `cell` that a majority holds if it ranks above the present one, whatever was promised; returns whether
     /// it has. A copy that arrives after its key was removed and collected is below the floor.
-    pub(super) fn merge_chosen(&self, hash: KeyHash, key: &[u8], cell: PeerCell<'_>) -> bool {
+    pub(crate) fn merge_chosen(&self, hash: KeyHash, key: &[u8], cell: PeerCell<'_>) -> bool {
         let entry = self.table.entry(hash, key);
         entry.cell().is_none_or(|present| rank(present) < cell.rank())
             && self.too_old(hash, &cell, Source::Repair).is_none()
@@ -624,13 +626,4 @@ fn superseded(present: Option<Version>, bounds: &Bounds, version: Version) -> Op
 fn holds_off(promised: Version, present: Rank, version: Version) -> bool {
     let age_ms = version.stamp.wall().0.saturating_sub(promised.stamp.wall().0);
     promised > present.version && age_ms < PROMISE_HOLDS_OFF_MS
-}
-
-impl From<OutOfMemory> for Full {
-    fn from(full: OutOfMemory) -> Self {
-        match full {
-            OutOfMemory::Values | OutOfMemory::Disk => Self::Values,
-            OutOfMemory::DeadCells => Self::DeadCells,
-        }
-    }
 }

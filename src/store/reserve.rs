@@ -4,10 +4,10 @@
 //! lowered below it, or at what was in use when the disk became full. So a store that is far above its limit has a
 //! reserve too, and never grows by more than that.
 
-use crate::command::demand::Portion;
-use crate::config::RESERVE_ON_FULL_DISK_BYTES_MAX;
-use crate::store::Store;
-use crate::store::memory::{Exchange, OutOfMemory, reserve_bytes};
+use crate::Store;
+use crate::memory::{Exchange, OutOfMemory, reserve_bytes};
+use annulus_core::config::RESERVE_ON_FULL_DISK_BYTES_MAX;
+use annulus_value::demand::Portion;
 
 impl Store {
     /// Records whether the disk is full; returns whether it was.
@@ -46,7 +46,7 @@ impl Store {
 
     /// Charges `bytes` to a share of the reserve, for a write that was refused with `error`.
     #[cold]
-    pub(super) fn charge_reserve(
+    pub(crate) fn charge_reserve(
         &self,
         bytes: i64,
         share: Portion,
@@ -61,7 +61,7 @@ impl Store {
     }
 
     /// Charges a change that leaves a value as it is, apart from its expiry time.
-    pub(super) fn charge_kept_value(&self, exchange: &Exchange) -> Result<(), OutOfMemory> {
+    pub(crate) fn charge_kept_value(&self, exchange: &Exchange) -> Result<(), OutOfMemory> {
         let bytes = exchange.values_bytes();
         let charged = self.journal().check_space().and_then(|()| self.memory.charge(bytes));
         charged.or_else(|error| self.charge_reserve(bytes, Portion::Whole, error))?;

@@ -4,17 +4,17 @@
 //! the ring, so it stays valid when tables change, and on other nodes. A page reads one shard after another, and locks
 //! each only while its keys are copied. A caller that holds all shards sees one moment instead.
 
-use crate::command::hash::times;
-use crate::command::keyspace::held::FIRST_KEY;
-use crate::config::store::SHARDS_PER_PAGE;
-use crate::config::work::PASSED_OVER_MAX;
-use crate::message::peer::Cell as PeerCell;
-use crate::space::Spaces;
-use crate::store::cell::Cell;
-use crate::store::peer_cell::describe;
-use crate::store::table::HeldShards;
-use crate::store::{LiveCell, Store, is_live};
-use crate::types::{CURSOR_SHIFT, Token, WallTime};
+use crate::cell::Cell;
+use crate::peer_cell::describe;
+use crate::table::HeldShards;
+use crate::{LiveCell, Store, is_live};
+use annulus_core::config::store::SHARDS_PER_PAGE;
+use annulus_core::config::work::PASSED_OVER_MAX;
+use annulus_core::message::peer::Cell as PeerCell;
+use annulus_core::space::IMPORT_KEY;
+use annulus_core::space::Spaces;
+use annulus_core::types::{CURSOR_SHIFT, Token, WallTime};
+use annulus_value::hash::times;
 
 const CURSOR_END: u64 = 1 << (u64::BITS - CURSOR_SHIFT);
 
@@ -57,8 +57,8 @@ impl Around {
 /// A way to scan a store: shard by shard, or under the locks of all shards.
 #[derive(Clone, Copy)]
 pub struct Scanner<'s> {
-    pub(super) store: &'s Store,
-    pub(super) held: Option<&'s dyn HeldShards>,
+    pub store: &'s Store,
+    pub held: Option<&'s dyn HeldShards>,
 }
 
 impl Store {
@@ -92,13 +92,13 @@ impl Store {
     }
 
     /// Whether it has the first position of an import that was not finished.
-    pub(crate) fn has_unfinished_import(&self) -> bool {
+    pub fn has_unfinished_import(&self) -> bool {
         let is_lasting = |cell: LiveCell<'_>| cell.expires_at().is_none_or(WallTime::marks_lock);
-        self.peek(self.hash(FIRST_KEY), FIRST_KEY, WallTime(0), |cell| cell.is_some_and(is_lasting))
+        self.peek(self.hash(IMPORT_KEY), IMPORT_KEY, WallTime(0), |cell| cell.is_some_and(is_lasting))
     }
 
     /// Scans only the cells that may have a held time, for the key or for a field.
-    pub(crate) fn scan_held(
+    pub fn scan_held(
         &self,
         spaces: Spaces,
         cursor: u64,

@@ -8,27 +8,27 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
 
-use crate::config::store::LARGE_BYTES_MIN;
-use crate::store::space_counts::SpaceCounts;
-use crate::store::timed_hashes::TimedHashes;
-use crate::types::{Stamp, WallTime};
+use crate::space_counts::SpaceCounts;
+use crate::timed_hashes::TimedHashes;
+use annulus_core::config::store::LARGE_BYTES_MIN;
+use annulus_core::types::{Stamp, WallTime};
 
 /// Address and number of a shard's slots in one atomic, to prefetch them and to skip empty shards. Never dereferenced.
 #[derive(Default)]
-pub(super) struct Hint(AtomicU64);
+pub(crate) struct Hint(AtomicU64);
 
 /// Bits of a hint for the logarithm of the number of buckets.
 const HINT_LOG_BITS: u32 = 6;
 
 impl Hint {
     /// Records the address behind the slots, and their number, a power of two.
-    pub(super) fn publish(&self, address: u64, buckets: usize) {
+    pub(crate) fn publish(&self, address: u64, buckets: usize) {
         self.0.store(address << HINT_LOG_BITS | u64::from(buckets.trailing_zeros()), Ordering::Release);
     }
 
     /// The address of the control bytes, which follow the slots, and the mask for bucket numbers.
     #[inline]
-    pub(super) fn guess(&self) -> (usize, usize) {
+    pub(crate) fn guess(&self) -> (usize, usize) {
         let packed = self.0.load(Ordering::Acquire);
         let log = (packed & ((1 << HINT_LOG_BITS) - 1)) as u32;
         ((packed >> HINT_LOG_BITS) as usize, (1usize << log) - 1)
@@ -36,12 +36,12 @@ impl Hint {
 }
 
 /// The notes of all shards, each kind in an array of its own, so that what is only read stays in every core's cache.
-pub(super) struct ShardNotes {
-    pub(super) hints: Box<[Hint]>,
-    pub(super) spaces: SpaceCounts,
-    pub(super) timed: CachePadded<TimedHashes>,
+pub struct ShardNotes {
+    pub(crate) hints: Box<[Hint]>,
+    pub spaces: SpaceCounts,
+    pub(crate) timed: CachePadded<TimedHashes>,
     /// Number of fields that were removed because they had expired.
-    pub(super) expired_fields: CachePadded<AtomicU64>,
+    pub(crate) expired_fields: CachePadded<AtomicU64>,
     /// Number of cells with a value that may expire.
     expiring: Box<[AtomicU32]>,
     /// No value of the shard expires before this time.
@@ -65,7 +65,7 @@ pub(super) struct ShardNotes {
 }
 
 impl ShardNotes {
-    pub(super) fn new(shards: usize) -> Self {
+    pub fn new(shards: usize) -> Self {
         let numbers = || (0..shards).map(|_| AtomicU64::new(0)).collect();
         let counts = || (0..shards).map(|_| AtomicU32::new(0)).collect();
         let flags = || (0..shards).map(|_| AtomicBool::new(false)).collect();
@@ -88,23 +88,23 @@ impl ShardNotes {
     }
 
     /// Number of cells with a value that may expire.
-    pub(super) fn expiring(&self, shard: usize) -> u32 {
+    pub(crate) fn expiring(&self, shard: usize) -> u32 {
         self.expiring[shard].load(Ordering::Relaxed)
     }
 
     /// Whether a value of the shard may have expired by this time.
-    pub(super) fn may_have_expired(&self, shard: usize, by: WallTime) -> bool {
+    pub(crate) fn may_have_expired(&self, shard: usize, by: WallTime) -> bool {
         self.expiring(shard) > 0 && self.soonest[shard].load(Ordering::Relaxed) <= by.0
     }
 
     /// A time that is not after the soonest expiry time of a value in the shard.
-    pub(super) fn soonest(&self, shard: usize) -> WallTime {
+    pub(crate) fn soonest(&self, shard: usize) -> WallTime {
         WallTime(self.soonest[shard].load(Ordering::Relaxed))
     }
 
     /// Records the expiry time of a value. Mostly another one expires sooner, and the note is only read.
     #[inline]
-    pub(super) fn note_expiry(&self, shard: usize, at: WallTime) {
+    pub(crate) fn note_expiry(&self, shard: usize, at: WallTime) {
         if at.0 < self.soonest[shard].load(Ordering::Relaxed) {
             self.set_soonest(shard, at);
         }
@@ -112,33 +112,33 @@ impl ShardNotes {
 
     /// Records the soonest expiry time of all values of a shard.
     #[inline]
-    pub(super) fn set_soonest(&self, shard: usize, at: WallTime) {
+    pub(crate) fn set_soonest(&self, shard: usize, at: WallTime) {
         self.soonest[shard].store(at.0, Ordering::Relaxed);
     }
 
     /// A time that is not after the soonest expiry time of a field in the shard.
-    pub(super) fn soonest_field(&self, shard: usize) -> WallTime {
+    pub(crate) fn soonest_field(&self, shard: usize) -> WallTime {
         WallTime(self.soonest_field[shard].load(Ordering::Relaxed))
     }
 
     /// Records such a time.
-    pub(super) fn set_soonest_field(&self, shard: usize, at: WallTime) {
+    pub(crate) fn set_soonest_field(&self, shard: usize, at: WallTime) {
         self.soonest_field[shard].store(at.0, Ordering::Relaxed);
     }
 
     /// Whether any value has ever had an expiry time.
-    pub(super) fn had_expiring(&self) -> bool {
+    pub fn had_expiring(&self) -> bool {
         self.had_expiring.load(Ordering::Relaxed)
     }
 
     /// Number of dead cells.
-    pub(super) fn dead(&self, shard: usize) -> u32 {
+    pub fn dead(&self, shard: usize) -> u32 {
         self.dead[shard].load(Ordering::Relaxed)
     }
 
     /// Adds to the number of expiring values and to that of dead cells; negative amounts are subtracted.
     #[inline]
-    pub(super) fn count(&self, shard: usize, expiring: i32, dead: i32) {
+    pub fn count(&self, shard: usize, expiring: i32, dead: i32) {
         // Subtracts by wrapping. The counts never become negative, because each cell was counted when it was stored.
         if expiring != 0 {
             self.expiring[shard].fetch_add(expiring as u32, Ordering::Relaxed);
@@ -155,78 +155,78 @@ impl ShardNotes {
 
     /// The highest stamp of a removed cell.
     #[inline]
-    pub(super) fn removed(&self, shard: usize) -> Stamp {
+    pub(crate) fn removed(&self, shard: usize) -> Stamp {
         Stamp(self.removed[shard].load(Ordering::Relaxed))
     }
 
     /// Records the stamp of a removal.
     #[inline]
-    pub(super) fn note_removed(&self, shard: usize, stamp: Stamp) {
+    pub(crate) fn note_removed(&self, shard: usize, stamp: Stamp) {
         self.note_issued(shard, stamp);
         self.note_changed(shard);
     }
 
     /// Has new keys of a shard get stamps above this one.
     #[inline]
-    pub(super) fn note_issued(&self, shard: usize, stamp: Stamp) {
+    pub(crate) fn note_issued(&self, shard: usize, stamp: Stamp) {
         self.removed[shard].fetch_max(stamp.0, Ordering::Relaxed);
     }
 
     /// The highest stamp of a removed cell, in all shards.
-    pub(super) fn all_removed(&self) -> Stamp {
+    pub(crate) fn all_removed(&self) -> Stamp {
         Stamp(self.removed.iter().map(|stamp| stamp.load(Ordering::Relaxed)).max().unwrap_or(0))
     }
 
     /// Records that an earlier process may have removed cells up to this stamp from any shard.
-    pub(super) fn note_all_removed(&self, stamp: Stamp) {
+    pub(crate) fn note_all_removed(&self, stamp: Stamp) {
         self.removed.iter().for_each(|removed| _ = removed.fetch_max(stamp.0, Ordering::Relaxed));
     }
 
     /// Records that a cell changes, before the journal does. Mostly the flag is set already, and is only read.
     #[inline]
-    pub(super) fn note_changed(&self, shard: usize) {
+    pub(crate) fn note_changed(&self, shard: usize) {
         if !self.changed[shard].load(Ordering::Relaxed) {
             self.changed[shard].store(true, Ordering::Relaxed);
         }
     }
 
     /// Whether a cell has changed since the last call.
-    pub(super) fn take_changed(&self, shard: usize) -> bool {
+    pub(crate) fn take_changed(&self, shard: usize) -> bool {
         self.changed[shard].swap(false, Ordering::Relaxed)
     }
 
     /// Records the size of a stored cell.
     #[inline]
-    pub(super) fn note_size(&self, shard: usize, bytes: usize) {
+    pub(crate) fn note_size(&self, shard: usize, bytes: usize) {
         if bytes >= LARGE_BYTES_MIN && bytes > self.largest(shard) {
             self.set_largest(shard, bytes);
         }
     }
 
     /// An upper bound of the sizes of a shard's large cells.
-    pub(super) fn largest(&self, shard: usize) -> usize {
+    pub(crate) fn largest(&self, shard: usize) -> usize {
         self.largest[shard].load(Ordering::Relaxed) as usize
     }
 
-    pub(super) fn set_largest(&self, shard: usize, bytes: usize) {
+    pub(crate) fn set_largest(&self, shard: usize, bytes: usize) {
         self.largest[shard].store(bytes as u32, Ordering::Relaxed);
     }
 
     /// Records that a replica has stored a cell. Mostly the flag is set already, and is only read.
     #[inline]
-    pub(super) fn note_written(&self, shard: usize) {
+    pub(crate) fn note_written(&self, shard: usize) {
         if !self.written[shard].load(Ordering::Relaxed) {
             self.written[shard].store(true, Ordering::Relaxed);
         }
     }
 
     /// Whether the shard has no cell above `stamp`, as far as that is known without a walk. The caller holds its lock.
-    pub(super) fn is_quiet(&self, shard: usize, stamp: Stamp) -> bool {
+    pub fn is_quiet(&self, shard: usize, stamp: Stamp) -> bool {
         !self.written[shard].load(Ordering::Relaxed) && self.highest[shard].load(Ordering::Relaxed) <= stamp.0
     }
 
     /// Records the highest stamp that a walk under the shard's lock has found.
-    pub(super) fn note_walked(&self, shard: usize, highest: Stamp) {
+    pub(crate) fn note_walked(&self, shard: usize, highest: Stamp) {
         self.written[shard].store(false, Ordering::Relaxed);
         self.highest[shard].store(highest.0, Ordering::Relaxed);
     }

@@ -7,16 +7,16 @@ use std::cell::OnceCell;
 
 use bytes::Bytes;
 
-use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
-use crate::message::peer::{Cell as PeerCell, Rank, Room};
-use crate::store::cell::Cell;
-use crate::store::peer_cell::describe;
-use crate::store::replica::Over;
-use crate::store::{Shareable, Store};
-use crate::types::{Version, WallTime};
+use crate::cell::Cell;
+use crate::peer_cell::describe;
+use crate::replica::Over;
+use crate::{Shareable, Store};
+use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
+use annulus_core::message::peer::{Cell as PeerCell, Rank, Room};
+use annulus_core::types::{Version, WallTime};
 
 /// The cells for one request.
-pub(crate) struct SharingCells<'s> {
+pub struct SharingCells<'s> {
     store: &'s Store,
     /// The bytes of the request, and those of the long value that it has read.
     request: Shareable<'s>,
@@ -25,13 +25,13 @@ pub(crate) struct SharingCells<'s> {
 
 impl<'s> SharingCells<'s> {
     #[inline]
-    pub(crate) const fn new(store: &'s Store, request: Shareable<'s>) -> Self {
+    pub const fn new(store: &'s Store, request: Shareable<'s>) -> Self {
         Self { store, request, found: OnceCell::new() }
     }
 
     /// The bytes of the value in the answer.
     #[inline]
-    pub(crate) fn found(&self) -> Shareable<'_> {
+    pub fn found(&self) -> Shareable<'_> {
         Shareable(self.found.get())
     }
 

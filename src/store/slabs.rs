@@ -18,9 +18,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crossbeam::utils::CachePadded;
 
-use crate::cell_size::{SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, size_class};
-use crate::config::store::{DOMAINS, IDLE_SLABS_MAX};
-use crate::store::memory::own_domain;
+use crate::memory::own_domain;
+use annulus_core::cell_size::{SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, size_class};
+use annulus_core::config::store::{DOMAINS, IDLE_SLABS_MAX};
 
 const SLAB_BYTES: usize = 64 << 10;
 const SPAN_BYTES: usize = 2 << 20;
@@ -311,7 +311,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Allocates a block of `bytes`, which must be the size of a size class, aligned to 8 bytes.
 #[inline]
-pub(super) fn allocate(bytes: usize) -> NonNull<u8> {
+pub(crate) fn allocate(bytes: usize) -> NonNull<u8> {
     let (own, class) = (own_domain(), size_class(bytes));
     if let Some(mut open) = CLASSES[own][class].try_lock(bytes) {
         return open.allocate(own, bytes);
@@ -334,7 +334,7 @@ fn allocate_elsewhere(own: usize, class: usize, bytes: usize) -> NonNull<u8> {
 /// # Safety
 /// `allocate` returned it for as many bytes, and nothing uses it any more.
 #[inline]
-pub(super) unsafe fn free(block: NonNull<u8>, bytes: usize) {
+pub(crate) unsafe fn free(block: NonNull<u8>, bytes: usize) {
     let class = &CLASSES[usize::from(Slab::of(block).domain.load(Ordering::Relaxed))][size_class(bytes)];
     match class.try_lock(bytes) {
         Some(mut open) => open.release(block, bytes),
@@ -347,7 +347,7 @@ mod tests {
     use std::thread;
 
     use super::*;
-    use crate::cell_size::size_class_bytes;
+    use annulus_core::cell_size::size_class_bytes;
 
     const BLOCKS: usize = if cfg!(miri) { 200 } else { 30_000 };
 

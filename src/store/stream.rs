@@ -4,19 +4,19 @@
 //! shard after another, each only while its cells are visited. It may leave out cells of which the receiver has
 //! shown by a digest that it holds the same versions.
 
-use crate::config::recovery::PAGE_BYTES;
-use crate::config::store::SHARDS_PER_PAGE;
-use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
-use crate::message::peer::{Cell as PeerCell, HeldSpan};
-use crate::protocol::record::Record;
-use crate::seeded_bug::seeded_bug;
-use crate::space::{Space, Spaces};
-use crate::store::cell::Cell;
-use crate::store::compare::hash_of;
-use crate::store::memory::hollow_bytes;
-use crate::store::peer_cell::describe;
-use crate::store::{Records, Store};
-use crate::types::{KeyHash, Stamp, Token, TokenSpan, ValueType, Version};
+use crate::cell::Cell;
+use crate::compare::hash_of;
+use crate::memory::hollow_bytes;
+use crate::peer_cell::describe;
+use crate::{Records, Store};
+use annulus_core::config::recovery::PAGE_BYTES;
+use annulus_core::config::store::SHARDS_PER_PAGE;
+use annulus_core::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
+use annulus_core::message::peer::{Cell as PeerCell, HeldSpan};
+use annulus_core::protocol::record::Record;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, ValueType, Version};
 
 /// The end of the ring.
 const LAST: Token = Token(u64::MAX);
@@ -71,7 +71,7 @@ impl Store {
     }
 
     /// Whether `holds` for any value of this type in the databases. It is called without a lock, and at no one moment.
-    pub(crate) fn has_value(&self, value_type: ValueType, holds: impl Fn(&[u8]) -> bool) -> bool {
+    pub fn has_value(&self, value_type: ValueType, holds: impl Fn(&[u8]) -> bool) -> bool {
         (0..self.table.shards()).any(|shard| {
             let mut values = Vec::new();
             self.table.for_each_in(shard, None, Spaces::DATABASES, |cells| {
@@ -225,9 +225,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::message::peer::Content;
-    use crate::store::tests::store;
-    use crate::types::{Stamp, Version, WallTime, WriterId};
+    use crate::tests::store;
+    use annulus_core::message::peer::Content;
+    use annulus_core::types::{Stamp, Version, WallTime, WriterId};
 
     #[test]
     fn pages_have_all_that_the_receiver_lacks_and_little_else() {

@@ -8,16 +8,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::config::store::FREED_AT_ONCE_MAX;
-use crate::message::notification::KeyEvent;
-use crate::patch::PATCHED_BYTES_ABOVE;
-use crate::seeded_bug::seeded_bug;
-use crate::space::{Space, Spaces};
-use crate::store::Store;
-use crate::store::cell::{Cell, DeadCellKind};
-use crate::store::memory::Memory;
-use crate::store::table::spaces::Taken;
-use crate::types::{Stamp, WallTime};
+use crate::Store;
+use crate::cell::{Cell, DeadCellKind};
+use crate::memory::Memory;
+use crate::table::spaces::Taken;
+use annulus_core::config::store::FREED_AT_ONCE_MAX;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::patch::PATCHED_BYTES_ABOVE;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{Stamp, WallTime};
 
 /// One worker's sweep over its share of the shards.
 #[derive(Debug)]
@@ -43,13 +43,13 @@ impl Sweeper {
 }
 
 /// The result of sweeping a shard.
-pub(super) struct Step {
+pub(crate) struct Step {
     /// Visited slots.
-    pub(super) slots: usize,
+    pub(crate) slots: usize,
     /// Affected cells.
-    pub(super) cells: u32,
+    pub(crate) cells: u32,
     /// The shard is not finished: the next sweep continues there.
-    pub(super) stopped: bool,
+    pub(crate) stopped: bool,
 }
 
 /// The former content of a cleared store; its memory is freed when it is dropped.
@@ -148,7 +148,7 @@ impl Store {
 
     /// Passes the sweeper's next shards to `sweep`, until about `slots_max` slots were visited, or the whole share.
     /// Returns the number of affected cells.
-    pub(super) fn sweep_shards(
+    pub(crate) fn sweep_shards(
         &self,
         sweeper: &mut Sweeper,
         slots_max: usize,

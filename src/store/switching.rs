@@ -15,17 +15,17 @@ thread_local! {
 }
 
 /// Has this thread call `switch` at each such point of any store.
-pub(crate) fn set_switch(switch: Option<fn()>) {
+pub fn set_switch(switch: Option<fn()>) {
     IS_USED.store(true, Ordering::Relaxed);
     SWITCH.set(switch);
 }
 
 #[inline(always)]
-pub(super) fn is_used() -> bool {
+pub(crate) fn is_used() -> bool {
     IS_USED.load(Ordering::Relaxed)
 }
 
 /// What this thread calls at such a point.
-pub(super) fn switch() -> Option<fn()> {
+pub(crate) fn switch() -> Option<fn()> {
     SWITCH.get()
 }

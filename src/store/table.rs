@@ -8,7 +8,7 @@
 mod fields;
 mod locks;
 mod sampling;
-pub(super) mod spaces;
+pub(crate) mod spaces;
 
 use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::Deref;
@@ -20,27 +20,27 @@ use dashmap::{DashMap, RwLock, RwLockReadGuard, RwLockWriteGuard, SharedValue};
 use hashbrown::raw::RawTable;
 
 pub use self::locks::RecentShards;
-pub(super) use self::sampling::Evictable;
-use crate::cell_size::SLOT_BYTES;
-use crate::config::store::{LEASE_READERS, SHRINK_BUCKETS_MIN};
-use crate::seeded_bug::seeded_bug;
-use crate::space::Spaces;
-use crate::store::absences::Absences;
-use crate::store::announcements::Announcements;
-use crate::store::arcs::Arcs;
-use crate::store::capture::Captures;
-use crate::store::cell::Cell;
-use crate::store::changes::Feed;
-use crate::store::claims::Claims;
-use crate::store::entry::Entry;
-use crate::store::journal::Journal;
-use crate::store::leases::Leases;
-use crate::store::shard_notes::ShardNotes;
-use crate::store::uses::Uses;
-use crate::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, TAG_BITS, Token, WallTime};
+pub(crate) use self::sampling::Evictable;
+use crate::absences::Absences;
+use crate::announcements::Announcements;
+use crate::arcs::Arcs;
+use crate::capture::Captures;
+use crate::cell::Cell;
+use crate::changes::Feed;
+use crate::claims::Claims;
+use crate::entry::Entry;
+use crate::journal::Journal;
+use crate::leases::Leases;
+use crate::shard_notes::ShardNotes;
+use crate::uses::Uses;
+use annulus_core::cell_size::SLOT_BYTES;
+use annulus_core::config::store::{LEASE_READERS, SHRINK_BUCKETS_MIN};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Spaces;
+use annulus_core::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, TAG_BITS, Token, WallTime};
 
-pub(super) type Element = (Cell, SharedValue<()>);
-pub(super) type Shard = RawTable<Element>;
+pub(crate) type Element = (Cell, SharedValue<()>);
+pub(crate) type Shard = RawTable<Element>;
 
 // The size of a slot and its control byte.
 const _: () = assert!(SLOT_BYTES == size_of::<Element>() + 1);
@@ -53,7 +53,7 @@ const WALKED_AHEAD: usize = 8;
 
 /// A hasher that is never called, because every access passes its hash. DashMap requires the type.
 #[derive(Default)]
-pub(super) struct NoHasher(u64);
+pub(crate) struct NoHasher(u64);
 
 impl Hasher for NoHasher {
     fn write(&mut self, bytes: &[u8]) {
@@ -65,28 +65,28 @@ impl Hasher for NoHasher {
     }
 }
 
-pub(super) struct Table {
+pub struct Table {
     map: DashMap<Cell, (), BuildHasherDefault<NoHasher>>,
-    pub(super) leases: Leases,
-    pub(super) notes: ShardNotes,
-    pub(super) journal: Journal,
-    pub(super) feed: Feed,
-    pub(super) announcements: Announcements,
-    pub(super) claims: Claims,
-    pub(super) captures: Captures,
-    pub(super) uses: CachePadded<Uses>,
-    pub(super) absences: Arc<Absences>,
+    pub(crate) leases: Leases,
+    pub notes: ShardNotes,
+    pub journal: Journal,
+    pub feed: Feed,
+    pub(crate) announcements: Announcements,
+    pub(crate) claims: Claims,
+    pub captures: Captures,
+    pub(crate) uses: CachePadded<Uses>,
+    pub absences: Arc<Absences>,
     /// An upper bound of all stamps issued for cells. It is up to a millisecond ahead, so that it is rarely written.
     issued: CachePadded<AtomicU64>,
     /// How often each space was flushed.
-    pub(super) flushes: [AtomicU64; Spaces::PLACES],
-    pub(super) seed: u64,
+    pub flushes: [AtomicU64; Spaces::PLACES],
+    pub seed: u64,
     arcs: Arcs,
 }
 
 impl Table {
     /// Creates a table with `shards` shards, a power of two above 1.
-    pub(super) fn new(shards: usize, seed: u64) -> Self {
+    pub fn new(shards: usize, seed: u64) -> Self {
         assert!(shards.is_power_of_two() && shards > 1, "the number of shards is a power of two above 1");
         let hasher = BuildHasherDefault::default();
         Self {
@@ -107,13 +107,13 @@ impl Table {
         }
     }
 
-    pub(super) fn shards(&self) -> usize {
+    pub fn shards(&self) -> usize {
         self.notes.hints.len()
     }
 
     /// The shard of a token. DashMap itself would choose another one, and is never asked.
     #[inline(always)]
-    pub(super) fn shard_of(&self, token: Token) -> usize {
+    pub(crate) fn shard_of(&self, token: Token) -> usize {
         let shard = self.arcs.shard_of(token);
         // SAFETY: there are as many arcs as shards and hints. This saves each request four checks of bounds.
         unsafe {
@@ -125,17 +125,17 @@ impl Table {
     /// Whether a shard has no slots, and so no cells. Takes no lock; cells that were stored before this call are taken
     /// into account.
     #[inline]
-    pub(super) fn is_vacant(&self, shard: usize) -> bool {
+    pub(crate) fn is_vacant(&self, shard: usize) -> bool {
         self.notes.hints[shard].guess().1 == 0
     }
 
     /// The first token of a shard's arc.
-    pub(super) fn first_token(&self, shard: usize) -> Token {
+    pub(crate) fn first_token(&self, shard: usize) -> Token {
         self.arcs.first_token(shard)
     }
 
     /// The last token of a shard's arc.
-    pub(super) fn last_token(&self, shard: usize) -> Token {
+    pub(crate) fn last_token(&self, shard: usize) -> Token {
         self.arcs.last_token(shard)
     }
 
@@ -146,7 +146,7 @@ impl Table {
 
     /// The first step of a batch: prefetches the shard and the probable slot. Takes no lock.
     #[inline]
-    pub(super) fn prefetch_slot(&self, hash: KeyHash) {
+    pub fn prefetch_slot(&self, hash: KeyHash) {
         let shard = self.shard_of(hash.token());
         prefetch(std::ptr::from_ref(self.lock(shard)).addr());
         let (control, mask) = self.notes.hints[shard].guess();
@@ -158,7 +158,7 @@ impl Table {
 
     /// The second step, when the slots are in the cache: prefetches the cell.
     #[inline(always)]
-    pub(super) fn prefetch_cell(&self, hash: KeyHash) {
+    pub fn prefetch_cell(&self, hash: KeyHash) {
         let index = self.shard_of(hash.token());
         // What is read so often is in the cache.
         if self.leases.has(index) {
@@ -175,7 +175,7 @@ impl Table {
 
     /// Passes the key's cell to `read` under the shard's shared lock.
     #[inline]
-    pub(super) fn read<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<&Cell>) -> R) -> R {
+    pub fn read<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<&Cell>) -> R) -> R {
         self.let_others_run();
         let shard = self.lock(self.shard_of(hash.token())).read();
         self.journal.note_seen(hash);
@@ -185,7 +185,7 @@ impl Table {
 
     /// The same for a read of a client, which a cache counts. `read` must not lock a shard.
     #[inline(always)]
-    pub(super) fn read_counted<R>(
+    pub(crate) fn read_counted<R>(
         &self,
         hash: KeyHash,
         key: &[u8],
@@ -211,7 +211,7 @@ impl Table {
 
     /// The same for a command that may change the key, whose cell the captures may need first.
     #[inline(never)]
-    pub(super) fn note_entry(&self, shard: &Shard, hash: KeyHash, key: &[u8]) {
+    pub(crate) fn note_entry(&self, shard: &Shard, hash: KeyHash, key: &[u8]) {
         self.journal.note_seen(hash);
         self.tell_claims_of_read(hash, key, None);
         if self.journal.has_captures() {
@@ -222,25 +222,25 @@ impl Table {
 
     /// The slot of the key. The shard is locked exclusively until the entry is dropped.
     #[inline]
-    pub(super) fn entry(&self, hash: KeyHash, key: &[u8]) -> Entry<'_> {
+    pub fn entry(&self, hash: KeyHash, key: &[u8]) -> Entry<'_> {
         self.prefetch_slot(hash);
         let index = self.shard_of(hash.token());
         Entry::find(self, self.write(index), index, hash, key)
     }
 
     /// Locks the shards of `hashes` exclusively.
-    pub(super) fn lock_all(&self, hashes: impl Iterator<Item = KeyHash>) -> Locked<'_> {
+    pub(crate) fn lock_all(&self, hashes: impl Iterator<Item = KeyHash>) -> Locked<'_> {
         self.lock_each(hashes, |index| self.write(index))
     }
 
     /// Locks the shards of `hashes` for reading.
-    pub(super) fn read_all(&self, hashes: impl Iterator<Item = KeyHash>) -> LockedForReading<'_> {
+    pub(crate) fn read_all(&self, hashes: impl Iterator<Item = KeyHash>) -> LockedForReading<'_> {
         self.let_others_run();
         self.lock_each(hashes, |index| self.lock(index).read())
     }
 
     /// A hash of each shard.
-    pub(super) fn every_shard(&self) -> impl Iterator<Item = KeyHash> + Clone {
+    pub(crate) fn every_shard(&self) -> impl Iterator<Item = KeyHash> + Clone {
         (0..self.shards()).map(|shard| self.first_token(shard).hash())
     }
 
@@ -267,7 +267,7 @@ impl Table {
     }
 
     /// Passes each cell of a shard, with its token, to `visit` under the shared lock.
-    pub(super) fn for_each<'t>(
+    pub fn for_each<'t>(
         &'t self,
         index: usize,
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>) + 't,
@@ -277,7 +277,7 @@ impl Table {
     }
 
     /// The same, unless the shard is being written; returns whether it was visited.
-    pub(super) fn try_for_each(
+    pub fn try_for_each(
         &self,
         index: usize,
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>),
@@ -295,7 +295,7 @@ impl Table {
 
     /// Passes each cell of a shard with a stamp above `above`, and the hash of its key, to `visit` under the shared
     /// lock. Returns the number of cells that were examined: 0 if there is no such cell for sure.
-    pub(super) fn for_each_above(
+    pub(crate) fn for_each_above(
         &self,
         index: usize,
         above: Stamp,
@@ -330,7 +330,7 @@ impl Table {
 
     /// Removes the dead cells of a shard for which `gone` returns `true`. Also returns the change of the table in
     /// bytes.
-    pub(super) fn collect(&self, index: usize, gone: impl Fn(Token, &Cell) -> bool) -> (Swept, i64) {
+    pub fn collect(&self, index: usize, gone: impl Fn(Token, &Cell) -> bool) -> (Swept, i64) {
         if self.notes.dead(index) == 0 {
             return (Swept { slots: 0, cells: 0, bytes: 0 }, 0);
         }
@@ -355,7 +355,7 @@ impl Table {
 
     /// Removes the cells of a shard that have expired `by` this time, and shows each to `gone`. Returns the number of
     /// visited slots, the removed cells and the change in bytes.
-    pub(super) fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell)) -> Swept {
+    pub fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell)) -> Swept {
         if !self.notes.may_have_expired(index, by) {
             return Swept { slots: 0, cells: 0, bytes: 0 };
         }
@@ -390,7 +390,7 @@ impl Table {
 
     /// Replaces the cells of a shard that have expired `by` this time, at most `cells_max` of them. `replace` gets each
     /// with its expiry time. The result says whether it stopped at that number.
-    pub(super) fn replace_expired(
+    pub(crate) fn replace_expired(
         &self,
         index: usize,
         by: WallTime,
@@ -431,35 +431,35 @@ impl Table {
     }
 
     /// Bytes of the slots of all shards.
-    pub(super) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.notes.hints.iter().map(|hint| bytes_of_buckets(hint.guess().1 + 1)).sum()
     }
 
     /// The shard with the most cells, and their number.
-    pub(super) fn greatest(&self) -> (usize, usize) {
+    pub fn greatest(&self) -> (usize, usize) {
         let lengths = self.map.shards().iter().map(|shard| shard.read().len());
         lengths.enumerate().max_by_key(|(_, length)| *length).unwrap_or((0, 0))
     }
 
     /// Records a stamp that was issued for a cell, before the cell is stored.
     #[inline]
-    pub(super) fn note_issued(&self, stamp: Stamp) {
+    pub(crate) fn note_issued(&self, stamp: Stamp) {
         if stamp.0 > self.issued.load(Ordering::Relaxed) {
             self.issued.fetch_max(stamp.0.saturating_add(1 << STAMP_COUNTER_BITS), Ordering::Relaxed);
         }
     }
 
     /// Has new cells get versions above `latest`, whatever the clock says: the store had such ones before.
-    pub(super) fn note_latest(&self, latest: Stamp) {
+    pub(crate) fn note_latest(&self, latest: Stamp) {
         self.note_issued(latest);
         self.notes.note_all_removed(latest);
     }
 
-    pub(super) fn publish(&self, index: usize, shard: &Shard) {
+    pub fn publish(&self, index: usize, shard: &Shard) {
         self.notes.hints[index].publish(shard.data_end().addr().get() as u64, shard.buckets());
     }
 
-    pub(super) fn shrink_if_sparse(&self, index: usize, shard: &mut Shard) -> i64 {
+    pub(crate) fn shrink_if_sparse(&self, index: usize, shard: &mut Shard) -> i64 {
         let before = shard.buckets();
         if before <= SHRINK_BUCKETS_MIN || shard.len() * 16 > before {
             return 0;
@@ -472,7 +472,7 @@ impl Table {
 }
 
 /// The cells of a table.
-pub(super) fn cells_of(table: &Shard) -> impl Iterator<Item = &Cell> {
+pub(crate) fn cells_of(table: &Shard) -> impl Iterator<Item = &Cell> {
     // SAFETY: the table is borrowed, and so neither changed nor dropped, as long as the iterator and its cells are.
     unsafe { table.iter().map(|bucket| &bucket.as_ref().0) }
 }
@@ -521,33 +521,33 @@ fn take_at(table: &mut Shard, slot: usize) -> Option<Cell> {
 }
 
 /// The result of sweeping one shard.
-pub(super) struct Swept {
-    pub(super) slots: usize,
-    pub(super) cells: u32,
-    pub(super) bytes: i64,
+pub struct Swept {
+    pub slots: usize,
+    pub cells: u32,
+    pub bytes: i64,
 }
 
 /// The result of replacing cells of one shard.
 #[derive(Default)]
-pub(super) struct Replaced {
-    pub(super) slots: usize,
-    pub(super) cells: u32,
-    pub(super) bytes_before: i64,
-    pub(super) bytes_after: i64,
+pub(crate) struct Replaced {
+    pub(crate) slots: usize,
+    pub(crate) cells: u32,
+    pub(crate) bytes_before: i64,
+    pub(crate) bytes_after: i64,
 }
 
 /// Several locked shards.
-pub(super) struct Locked<'t, G = RwLockWriteGuard<'t, Shard>> {
+pub struct Locked<'t, G = RwLockWriteGuard<'t, Shard>> {
     table: &'t Table,
     /// The shard and its index, if there is exactly one. Otherwise they are in `several`, by ascending indexes.
     only: Option<(usize, G)>,
     several: Vec<(usize, G)>,
 }
 
-pub(super) type LockedForReading<'t> = Locked<'t, RwLockReadGuard<'t, Shard>>;
+pub(crate) type LockedForReading<'t> = Locked<'t, RwLockReadGuard<'t, Shard>>;
 
 /// The shards that a thread has locked.
-pub(super) trait HeldShards {
+pub trait HeldShards {
     /// The shard with this index, which must be locked.
     fn shard(&self, index: usize) -> &Shard;
 }
@@ -580,18 +580,18 @@ impl<G: Deref<Target = Shard>> Locked<'_, G> {
     }
 
     /// Whether the shard of this hash is locked.
-    pub(super) fn covers(&self, hash: KeyHash) -> bool {
+    pub(crate) fn covers(&self, hash: KeyHash) -> bool {
         self.place(hash).is_some()
     }
 
     /// Whether every shard is locked.
     #[inline]
-    pub(super) fn covers_all(&self) -> bool {
+    pub(crate) fn covers_all(&self) -> bool {
         self.several.len() == self.table.shards()
     }
 
     /// The cell of the key, whose shard must be locked.
-    pub(super) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<&Cell> {
+    pub(crate) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<&Cell> {
         self.table.journal.note_seen(hash);
         let shard = self.shard(self.table.shard_of(hash.token()));
         shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell)
@@ -600,7 +600,7 @@ impl<G: Deref<Target = Shard>> Locked<'_, G> {
 
 impl Locked<'_> {
     /// Counts a use of the key with this hash, whose shard must be locked.
-    pub(super) fn count_use(&mut self, hash: KeyHash) {
+    pub(crate) fn count_use(&mut self, hash: KeyHash) {
         let (table, place) = (self.table, self.place(hash).expect("locked by the caller"));
         let (_, shard) = self.only.as_mut().unwrap_or_else(|| &mut self.several[place]);
         if let Some((cell, _)) =
@@ -611,7 +611,7 @@ impl Locked<'_> {
     }
 
     /// The slot of the key, whose shard must be locked.
-    pub(super) fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, &mut Shard> {
+    pub fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, &mut Shard> {
         let place = self.place(hash).expect("locked by the caller");
         let (index, shard) = self.only.as_mut().unwrap_or_else(|| &mut self.several[place]);
         Entry::find(self.table, &mut **shard, *index, hash, key)
@@ -620,7 +620,7 @@ impl Locked<'_> {
 
 /// Bytes of a shard's slots and control bytes.
 #[inline]
-pub(super) fn table_bytes(shard: &Shard) -> usize {
+pub(crate) fn table_bytes(shard: &Shard) -> usize {
     bytes_of_buckets(shard.buckets())
 }
 
@@ -631,13 +631,13 @@ const fn bytes_of_buckets(buckets: usize) -> usize {
 }
 
 #[inline]
-pub(super) fn signed(bytes: usize) -> i64 {
+pub(crate) fn signed(bytes: usize) -> i64 {
     i64::try_from(bytes).expect("less than the address space")
 }
 
 /// Prefetches the cache line at `address`, which need not be valid.
 #[inline]
-pub(super) fn prefetch(address: usize) {
+pub(crate) fn prefetch(address: usize) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
     // SAFETY: a prefetch of any address, mapped or not, has no effect that a program can see.
     unsafe {

@@ -17,17 +17,17 @@ mod threads;
 mod versions;
 
 use super::{OutOfMemory, Store, Updated};
-use crate::command::mutation::{Current, Mutation};
-use crate::command::{keyspace, string};
-use crate::config::{ShardCount, StoreConfig};
-use crate::hybrid_clock::HybridClock;
-use crate::message::{Condition, ExpiryChange};
-use crate::types::{Version, WallTime, WriterId};
+use annulus_core::config::{ShardCount, StoreConfig};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::types::{Version, WallTime, WriterId};
+use annulus_value::mutation::{Current, Mutation};
+use annulus_value::{keyspace, string};
 
 /// Values in these tests may be this long.
 const VALUE_BYTES_MAX: usize = 1 << 20;
 
-pub(super) fn store(shards: usize, memory_bytes_max: Option<u64>) -> Store {
+pub(crate) fn store(shards: usize, memory_bytes_max: Option<u64>) -> Store {
     let shards = ShardCount::new(shards).unwrap();
     Store::new(&StoreConfig { shards, memory_bytes_max, ..StoreConfig::default() })
 }

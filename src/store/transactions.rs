@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::message::peer::{Cell, Content};
-use crate::store::Store;
-use crate::store::unresolved::{is_locked, is_unresolved};
-use crate::types::{KeyHash, Stamp};
+use crate::Store;
+use crate::unresolved::{is_locked, is_unresolved};
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::types::{KeyHash, Stamp};
 
 /// The number of locks and records that had been stored when a key had no lock.
 #[derive(Clone, Copy)]

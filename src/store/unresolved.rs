@@ -6,38 +6,38 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use crate::space::Space;
-use crate::store::cell::Cell;
-use crate::types::WallTime;
+use crate::cell::Cell;
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
 
 #[derive(Default)]
-pub(super) struct Unresolved {
+pub(crate) struct Unresolved {
     /// The keys, each after its length in four bytes. A key may be there several times.
     keys: Mutex<Vec<u8>>,
     stored: AtomicU64,
     /// Held by whoever has taken the keys, until they are back.
-    pub(super) visiting: Mutex<()>,
+    pub(crate) visiting: Mutex<()>,
 }
 
 impl Unresolved {
     /// Notes a lock or record, under the lock of its shard.
-    pub(super) fn note_stored(&self, key: &[u8]) {
+    pub(crate) fn note_stored(&self, key: &[u8]) {
         self.stored.fetch_add(1, Ordering::Release);
         self.add(key);
     }
 
     /// The number of locks and records that were stored so far.
     #[inline]
-    pub(super) fn stored(&self) -> u64 {
+    pub(crate) fn stored(&self) -> u64 {
         self.stored.load(Ordering::Acquire)
     }
 
     /// Empties the list, and returns its keys, each after its length in four bytes.
-    pub(super) fn take(&self) -> Vec<u8> {
+    pub(crate) fn take(&self) -> Vec<u8> {
         std::mem::take(&mut *self.keys.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(super) fn add(&self, key: &[u8]) {
+    pub(crate) fn add(&self, key: &[u8]) {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         keys.extend_from_slice(&(key.len() as u32).to_le_bytes());
         keys.extend_from_slice(key);
@@ -46,11 +46,11 @@ impl Unresolved {
 
 /// Whether a value with this key and expiry time is a lock or a record.
 #[inline]
-pub(super) fn is_unresolved(key: &[u8], expires_at: Option<WallTime>) -> bool {
+pub(crate) fn is_unresolved(key: &[u8], expires_at: Option<WallTime>) -> bool {
     expires_at.is_some_and(WallTime::marks_lock) || Space::of(key).0 == Space::RECORDS
 }
 
 #[inline]
-pub(super) fn is_locked(cell: Option<&Cell>) -> bool {
+pub(crate) fn is_locked(cell: Option<&Cell>) -> bool {
     cell.and_then(Cell::expires_at).is_some_and(WallTime::marks_lock)
 }

@@ -10,19 +10,19 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use crate::config::cache::{
+use crate::cell::{Cell, USES_MAX};
+use annulus_core::config::cache::{
     AGED_SAMPLE_INTERVAL, OBSERVED_EVENTS, OBSERVED_KEY_INTERVAL, SAMPLE_STEPS_MAX, SAMPLED_CELLS,
     SAMPLED_UNUSED_MIN,
 };
-use crate::store::cell::{Cell, USES_MAX};
-use crate::types::{KeyHash, Version};
+use annulus_core::types::{KeyHash, Version};
 
 /// A share of 1.
 const WHOLE: u32 = 1 << 16;
 
 /// What a cache has learnt of its load. Threads may overwrite each other's updates.
 #[derive(Default)]
-pub(super) struct Uses {
+pub(crate) struct Uses {
     /// A moving average: the share of first uses among first uses and new keys, in parts of [`WHOLE`].
     first_uses: AtomicU32,
     /// Whether the last sample had too few keys on probation, so that the next one is aged.
@@ -31,12 +31,12 @@ pub(super) struct Uses {
 
 impl Uses {
     /// Whether a use would raise the count of this cell.
-    pub(super) fn would_count(cell: &Cell) -> bool {
+    pub(crate) fn would_count(cell: &Cell) -> bool {
         cell.uses() < USES_MAX && !cell.is_dead()
     }
 
     /// Counts a use of a cell.
-    pub(super) fn count(&self, hash: KeyHash, cell: &mut Cell) {
+    pub(crate) fn count(&self, hash: KeyHash, cell: &mut Cell) {
         if Self::would_count(cell) {
             if cell.uses() == 0 {
                 self.observe(hash, WHOLE);
@@ -46,7 +46,7 @@ impl Uses {
     }
 
     /// Counts that `new` takes the place of `present`.
-    pub(super) fn count_stored(&self, hash: KeyHash, present: Option<&Cell>, new: &mut Cell) {
+    pub(crate) fn count_stored(&self, hash: KeyHash, present: Option<&Cell>, new: &mut Cell) {
         match present.filter(|present| !present.is_dead()) {
             _ if new.is_dead() => {}
             Some(present) => {
@@ -67,7 +67,7 @@ impl Uses {
     }
 
     /// Begins a sample.
-    pub(super) fn sample(&self, random: u64) -> Sample {
+    pub(crate) fn sample(&self, random: u64) -> Sample {
         let share = self.first_uses.load(Ordering::Relaxed).min(WHOLE / 2);
         Sample {
             // Without some aging in any case, keys that were once used could keep all new ones from a second use.
@@ -78,7 +78,7 @@ impl Uses {
     }
 
     /// Learns from a sample that is complete.
-    pub(super) fn conclude(&self, sample: &Sample) {
+    pub(crate) fn conclude(&self, sample: &Sample) {
         // A cache with few keys has small samples.
         let is_due = sample.unused * SAMPLED_CELLS < sample.unused_wanted * sample.cells;
         self.is_aging_due.store(is_due, Ordering::Relaxed);
@@ -87,7 +87,7 @@ impl Uses {
 
 /// The cells that were looked at for one eviction.
 #[derive(Default)]
-pub(super) struct Sample {
+pub(crate) struct Sample {
     ages: bool,
     /// So many of [`SAMPLED_CELLS`] should be on probation.
     unused_wanted: u32,
@@ -102,7 +102,7 @@ pub(super) struct Sample {
 impl Sample {
     /// Adds a cell, and returns whether it is the best one so far: the least used that `may_go`, and of those on
     /// probation the oldest. For most cells, only the pointer is read.
-    pub(super) fn add(&mut self, cell: &mut Cell, may_go: impl Fn(&Cell) -> bool) -> bool {
+    pub(crate) fn add(&mut self, cell: &mut Cell, may_go: impl Fn(&Cell) -> bool) -> bool {
         let uses = cell.uses();
         self.cells += 1;
         self.unused += u32::from(uses == 0);
@@ -118,7 +118,7 @@ impl Sample {
     }
 
     /// Counts a shard or a cell that is passed; returns `false` instead if the sample is complete.
-    pub(super) fn step(&mut self) -> bool {
+    pub(crate) fn step(&mut self) -> bool {
         self.steps = self.steps.saturating_add(1);
         self.best.is_none_or(|(least, _)| {
             let has_choice = least == 0 && self.unused >= self.unused_wanted.max(SAMPLED_UNUSED_MIN);

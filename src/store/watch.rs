@@ -1,10 +1,10 @@
 //! What WATCH notes of a key on a standalone node: its version, or its absence.
 
-use crate::command::mutation::Mutation;
-use crate::hybrid_clock::HybridClock;
-use crate::store::absences::Absence;
-use crate::store::{Store, is_live};
-use crate::types::{KeyHash, Version};
+use crate::absences::Absence;
+use crate::{Store, is_live};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::types::{KeyHash, Version};
+use annulus_value::mutation::Mutation;
 
 impl Store {
     /// Returns the version of a key.

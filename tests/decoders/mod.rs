@@ -30,7 +30,7 @@ fn split(packed: &[u8]) -> Vec<&[u8]> {
 
 /// The inputs of a corpus. The file has the name of each before it.
 fn corpus_of(name: &str) -> Vec<Vec<u8>> {
-    let path: PathBuf = [env!("CARGO_MANIFEST_DIR"), "fuzz", "corpora"].iter().collect();
+    let path: PathBuf = [env!("CARGO_MANIFEST_DIR"), "../fuzz", "corpora"].iter().collect();
     let packed = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let parts = split(&packed);
     let corpus = parts.chunks_exact(2).find(|part| part[0] == name.as_bytes());
@@ -100,7 +100,7 @@ fn a_corpus_begins_with_one_of_each_kind() {
     assert_eq!(begun.len(), PROPERTIES.len());
     if std::env::var_os("CORPUS_BEGIN").is_some() {
         for (name, inputs) in begun {
-            let folder: PathBuf = [env!("CARGO_MANIFEST_DIR"), "fuzz", "corpus", name].iter().collect();
+            let folder: PathBuf = [env!("CARGO_MANIFEST_DIR"), "../fuzz", "corpus", name].iter().collect();
             std::fs::create_dir_all(&folder).expect("it can be made");
             for (number, input) in inputs.iter().enumerate() {
                 std::fs::write(folder.join(format!("begin-{number:02}")), input).expect("it can be written");

@@ -6,6 +6,7 @@ use annulus::hybrid_clock::HybridClock;
 use annulus::message::peer::{Cell, Content};
 use annulus::patch::{Draft, Edits};
 use annulus::protocol::record::Record;
+#[cfg(debug_assertions)]
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::{Loader, Records, Store, Sweeper};
 use annulus::types::{Stamp, ValueType, Version, WallTime, WriterId};
@@ -70,6 +71,7 @@ fn replayed(groups: &[&[Records]]) -> Result<Option<Vec<u8>>, usize> {
 fn the_patches_of_a_group_are_applied_in_the_order_of_their_versions() {
     let replay = || replayed(&[&[patched(4), patched(2), stored(1), patched(3)], &[patched(5)]]);
     assert_eq!(replay(), Ok(Some(value_of(5))));
+    #[cfg(debug_assertions)]
     assert_eq!(with_bug(SeededBug::PatchesReplayedAsWritten, replay), Err(1));
 }
 

@@ -7,6 +7,9 @@
 //! machines by hand, for interleavings that chance would rarely produce. The topology log and gossip also have
 //! simulations of their own, `agreement` and `membership`, which reach larger clusters and harsher networks.
 
+// Other builds have neither seeded bugs nor simulated sockets.
+#![cfg(debug_assertions)]
+
 mod agreement;
 mod machines;
 mod membership;

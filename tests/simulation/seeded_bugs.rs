@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-/// The text of all Rust files below a directory of the repository.
+/// The text of all Rust files below a directory that is given relative to `tests`.
 fn sources(directory: &Path) -> String {
     let entries = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(directory));
     let text = |path: std::path::PathBuf| match path.extension() {
@@ -15,7 +15,7 @@ fn sources(directory: &Path) -> String {
 
 /// The names of the bugs that do not occur in `text` right after `prefix`.
 fn missing(text: &str, prefix: &str) -> Vec<&'static str> {
-    let lines = include_str!("../../src/seeded_bug.rs").lines();
+    let lines = include_str!("../../src/core/seeded_bug.rs").lines();
     let variants = lines.filter_map(|line| line.strip_prefix("    ")?.strip_suffix(','));
     let bugs: Vec<&str> = variants.filter(|name| name.chars().all(char::is_alphanumeric)).collect();
     assert!(bugs.len() > 50 && bugs[0] == "None", "{bugs:?}");
@@ -27,11 +27,11 @@ fn missing(text: &str, prefix: &str) -> Vec<&'static str> {
 
 #[test]
 fn each_seeded_bug_breaks_production_code() {
-    assert_eq!(missing(&sources("src".as_ref()), "seeded_bug!("), [""; 0]);
+    assert_eq!(missing(&sources("../src".as_ref()), "seeded_bug!("), [""; 0]);
 }
 
 #[test]
 fn each_seeded_bug_has_a_test_that_finds_it() {
-    let tests = ["tests/simulation", "tests/durability"].map(|folder| sources(folder.as_ref())).concat();
+    let tests = ["simulation", "durability"].map(|folder| sources(folder.as_ref())).concat();
     assert_eq!(missing(&tests, "SeededBug::"), [""; 0]);
 }

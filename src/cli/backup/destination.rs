@@ -9,10 +9,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use crate::backup::{BACKUP_PREFIX, directory_of};
-use crate::cli::clock::wall_time;
-use crate::cli::output::CliError;
-use crate::durability::DiskFile;
+use crate::clock::wall_time;
+use crate::output::CliError;
+use annulus_backup::{BACKUP_PREFIX, directory_of};
+use annulus_store::durability::DiskFile;
 
 /// Where a backup is written.
 pub(crate) enum Destination {

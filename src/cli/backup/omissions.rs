@@ -8,7 +8,7 @@ use std::fmt::{self, Display, Write};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
-use crate::space::Space;
+use annulus_core::space::Space;
 
 /// Maximum number of names for one reason: in the text, and in JSON.
 const PRINTED_MAX: usize = 100;

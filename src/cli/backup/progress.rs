@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::cli::clock::now;
-use crate::cli::output::escaped;
+use crate::clock::now;
+use crate::output::escaped;
 
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
 const LOG_INTERVAL: Duration = Duration::from_secs(2);

@@ -18,22 +18,22 @@ use super::progress::Progress;
 use super::settings::{self, SavedSettings};
 use super::source::{Chosen, Entries, FileContents, KeySource, Selection};
 use super::users::{UserRestoration, are_initial};
-use crate::backup::{
+use crate::clock::wall_time;
+use crate::database::{check_offered, parse_database};
+use crate::moving::follow::Follow;
+use crate::output::{CliError, EXIT_PART, print};
+use crate::target::Target;
+use crate::times::TypedTime;
+use annulus_backup::{
     Existing, FileEntry, KEYS_AT_ONCE, Restored, RestoredLibraries, Restorer, SavedLibrary, find_absent,
     restore_libraries, restore_scripts,
 };
-use crate::cli::clock::wall_time;
-use crate::cli::database::{check_offered, parse_database};
-use crate::cli::moving::follow::Follow;
-use crate::cli::output::{CliError, EXIT_PART, print};
-use crate::cli::target::Target;
-use crate::cli::times::TypedTime;
-use crate::client::{self, ClusterClient, CommandReply};
-use crate::command::glob::Pattern;
-use crate::config::KEY_BYTES_MAX;
-use crate::message::Refusal;
-use crate::space::Space;
-use crate::types::Level;
+use annulus_client::{ClusterClient, CommandReply};
+use annulus_core::config::KEY_BYTES_MAX;
+use annulus_core::message::Refusal;
+use annulus_core::space::Space;
+use annulus_core::types::Level;
+use annulus_value::glob::Pattern;
 
 /// Options of the `restore` command.
 #[derive(Args, Clone, Debug)]
@@ -330,7 +330,7 @@ fn evicted_keys(
         }
         let found_absent = match find_absent(client, &keys) {
             // A user that may only write cannot find out.
-            Err(client::Error::Refused { reason: Refusal::NotPermitted, .. }) => return Ok(absent),
+            Err(annulus_client::Error::Refused { reason: Refusal::NotPermitted, .. }) => return Ok(absent),
             counted => counted?,
         };
         for index in

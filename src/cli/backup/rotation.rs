@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use bytesize::ByteSize;
 
 use super::source::{KeySource, Selection};
-use crate::backup::{BACKUP_PREFIX, FileEntry, directory_of, remove_backup};
-use crate::cli::clock::wall_time;
-use crate::cli::output::CliError;
+use crate::clock::wall_time;
+use crate::output::CliError;
+use annulus_backup::{BACKUP_PREFIX, FileEntry, directory_of, remove_backup};
 
 /// The backups in a directory, the newest first. They are named by their times in milliseconds since 1970.
 pub(super) fn backups_in(directory: &Path) -> io::Result<Vec<PathBuf>> {

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::output::CliError;
-use crate::cli::target::Target;
-use crate::client::{CommandReply, Operations};
-use crate::message::description::Cluster;
-use crate::message::notification::EventClasses;
-use crate::message::settings::NOTIFY_KEYSPACE_EVENTS;
+use crate::output::CliError;
+use crate::target::Target;
+use annulus_client::{CommandReply, Operations};
+use annulus_core::message::description::Cluster;
+use annulus_core::message::notification::EventClasses;
+use annulus_core::message::settings::NOTIFY_KEYSPACE_EVENTS;
 
 /// The values by their names.
 pub(super) type SavedSettings = BTreeMap<String, String>;

@@ -17,21 +17,21 @@ use super::omissions::Omissions;
 use super::progress::Progress;
 use super::rotation::backups_in;
 use super::survivors::{self, share};
-use crate::backup::{
+use crate::clock::wall_time;
+use crate::output::{CliError, note};
+use crate::times::{TypedTime, in_utc};
+use annulus_backup::{
     BEGINNING_BYTES, BackupDescription, FileDraft, FileEntry, KeyFile, KeyFileError, LeftOut, PassedOver,
     RdbError, SavedKey, SavedLibrary, SavedUsers, check_beginning, directory_of, is_incremental,
     open_incremental,
 };
-use crate::cli::clock::wall_time;
-use crate::cli::output::{CliError, note};
-use crate::cli::times::{TypedTime, in_utc};
-use crate::command::glob::Pattern;
-use crate::command::keyspace::held::hides_times;
-use crate::message::peer::Cell;
-use crate::server::machine::purge;
-use crate::space::Space;
-use crate::store::{Store, Wanted};
-use crate::types::{Token, ValueType, WallTime};
+use annulus_command::keyspace::held::hides_times;
+use annulus_core::message::peer::Cell;
+use annulus_core::space::Space;
+use annulus_core::types::{Token, ValueType, WallTime};
+use annulus_server::machine::purge;
+use annulus_store::{Store, Wanted};
+use annulus_value::glob::Pattern;
 
 /// About so many bytes of keys are read while earlier ones are written.
 const AHEAD_BYTES: usize = 256 << 10;
@@ -42,7 +42,7 @@ const ALONE_BYTES: usize = 8 << 20;
 /// Something with keys.
 pub(crate) enum KeySource {
     /// A backup or an RDB file. The draft is the copy of a pipe. With a time, hashes are read as
-    /// [`RdbReader::persist_fields_at`](crate::backup::RdbReader::persist_fields_at) says.
+    /// [`RdbReader::persist_fields_at`](annulus_backup::RdbReader::persist_fields_at) says.
     File { path: PathBuf, file: File, _copy: Option<FileDraft>, persists_fields_at: Option<WallTime> },
     /// The directory of an incremental backup.
     Incremental(PathBuf),

@@ -11,22 +11,22 @@ use super::progress::Progress;
 use super::source::{KeySource, Selection, each_cell, unreadable};
 use super::undo::Past;
 use super::users::read_user_file;
-use crate::backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
-use crate::cli::clock::wall_time;
-use crate::cli::output::{CliError, note};
-use crate::cli::target::Target;
-use crate::cli::times::TypedTime;
-use crate::client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
-use crate::config::control::CLOCK_BOUND_AHEAD;
-use crate::message::address::Address;
-use crate::message::description::Cluster;
-use crate::message::peer::{Cell, Content};
-use crate::message::topology::Topology;
-use crate::protocol::record::Record;
-use crate::server::disk::inspect::{has_stopped, read_manifest, read_removals, read_selected};
-use crate::server::disk::shortfall::Shortfall;
-use crate::server::{ValuesError, read_metadata};
-use crate::types::{NodeNumber, Version, WallTime};
+use crate::clock::wall_time;
+use crate::output::{CliError, note};
+use crate::target::Target;
+use crate::times::TypedTime;
+use annulus_backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
+use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
+use annulus_core::config::control::CLOCK_BOUND_AHEAD;
+use annulus_core::message::address::Address;
+use annulus_core::message::description::Cluster;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::message::topology::Topology;
+use annulus_core::protocol::record::Record;
+use annulus_core::types::{NodeNumber, Version, WallTime};
+use annulus_server::disk::inspect::{has_stopped, read_manifest, read_removals, read_selected};
+use annulus_server::disk::shortfall::Shortfall;
+use annulus_server::{ValuesError, read_metadata};
 
 /// A share of the ring in words.
 pub(super) fn share(permille: u16) -> String {

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use jiff::tz::TimeZone;
 
 use super::progress::Progress;
-use crate::cli::clock::wall_time;
-use crate::cli::output::CliError;
-use crate::cli::times::{TypedTime, in_utc};
-use crate::durability::{Loaded, LogCut, LoggedFlush, stamp_of};
-use crate::protocol::record::Record;
-use crate::server::disk::shortfall::Shortfall;
-use crate::server::{PastState, PastValues, ValuesError};
-use crate::store::{KeyFilter, Store};
-use crate::types::WallTime;
+use crate::clock::wall_time;
+use crate::output::CliError;
+use crate::times::{TypedTime, in_utc};
+use annulus_core::protocol::record::Record;
+use annulus_core::types::WallTime;
+use annulus_server::disk::shortfall::Shortfall;
+use annulus_server::{PastState, PastValues, ValuesError};
+use annulus_store::durability::{Loaded, LogCut, LoggedFlush, stamp_of};
+use annulus_store::{KeyFilter, Store};
 
 /// The nodes of a ring carry out one flush within so many milliseconds of each other.
 const SAME_FLUSH_MS: u64 = 5000;

@@ -8,12 +8,12 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use super::source::unreadable;
-use crate::backup::SavedUsers;
-use crate::cli::output::CliError;
-use crate::cli::target::Target;
-use crate::client::{CommandClient, CommandReply};
-use crate::command::users::{DEFAULT_RULES, DEFAULT_USER};
-use crate::message::topology::UserRules;
+use crate::output::CliError;
+use crate::target::Target;
+use annulus_backup::SavedUsers;
+use annulus_client::{CommandClient, CommandReply};
+use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER};
+use annulus_core::message::topology::UserRules;
 
 /// No node writes a longer file of users.
 const USER_FILE_BYTES_MAX: u64 = 4 << 20;

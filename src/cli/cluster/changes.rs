@@ -14,16 +14,16 @@ use serde_json::{Value, json};
 use super::operator::Operator;
 use super::wait::{self, Waiting};
 use super::{describe, find};
-use crate::cli::output::{CliError, print};
-use crate::cli::target::Target;
-use crate::cli::values::Size;
-use crate::cluster::survey::room::NodeRoom;
-use crate::config::local::SILENCE_MAX;
-use crate::message::description::survey::Survey;
-use crate::message::description::{Cluster, RingPlan};
-use crate::message::settings::row::Unit;
-use crate::message::settings::{CLUSTER_ROWS, ClusterRow};
-use crate::types::Durability;
+use crate::output::{CliError, print};
+use crate::target::Target;
+use crate::values::Size;
+use annulus_core::config::local::SILENCE_MAX;
+use annulus_core::message::description::survey::Survey;
+use annulus_core::message::description::{Cluster, RingPlan};
+use annulus_core::message::settings::row::Unit;
+use annulus_core::message::settings::{CLUSTER_ROWS, ClusterRow};
+use annulus_core::survey::room::NodeRoom;
+use annulus_core::types::Durability;
 
 /// Number of addresses that a new node is given to join through.
 const JOINED_MAX: usize = 3;

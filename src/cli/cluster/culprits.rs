@@ -6,8 +6,8 @@ use std::fmt::Write;
 
 use bytesize::ByteSize;
 
-use crate::cli::output::escaped;
-use crate::message::description::survey::{AwaitedKey, KeyName, LargeKey, Survey};
+use crate::output::escaped;
+use annulus_core::message::description::survey::{AwaitedKey, KeyName, LargeKey, Survey};
 
 fn named(KeyName { database, name }: &KeyName) -> String {
     let place = if *database == 0 { String::new() } else { format!(" of database {database}") };

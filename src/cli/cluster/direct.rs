@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 
-use crate::client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
-use crate::config::Eviction;
-use crate::message::address::Address;
-use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
-use crate::message::description::{Cluster, ClusterNode};
-use crate::types::Durability;
+use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
+use annulus_core::config::Eviction;
+use annulus_core::message::address::Address;
+use annulus_core::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::types::Durability;
 
 /// Asks all nodes at once. The one that has described the cluster is at the address `asked`.
 pub(super) fn survey(cluster: Cluster, asked: Option<Address>, options: &ClientOptions) -> Survey {

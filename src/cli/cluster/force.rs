@@ -9,10 +9,10 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::cli::output::{CliError, print};
-use crate::message::consensus::Metadata;
-use crate::server::force_new_cluster;
-use crate::types::ClusterId;
+use crate::output::{CliError, print};
+use annulus_core::message::consensus::Metadata;
+use annulus_core::types::ClusterId;
+use annulus_server::force_new_cluster;
 
 /// The answer that confirms it.
 const CONFIRMATION: &str = "yes";

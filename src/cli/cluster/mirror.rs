@@ -11,14 +11,14 @@ use super::changes::complete;
 use super::find;
 use super::operator::Operator;
 use super::wait::{Waiting, patient_operator};
-use crate::cli::clock::{now, pause};
-use crate::cli::output::{CliError, print};
-use crate::cli::target::Target;
-use crate::config::control::ORDER_TIMEOUT;
-use crate::config::local::WATCH_PERIOD;
-use crate::message::description::ClusterNode;
-use crate::message::description::survey::Survey;
-use crate::message::topology::{ClusterLayout, Denial};
+use crate::clock::{now, pause};
+use crate::output::{CliError, print};
+use crate::target::Target;
+use annulus_core::config::control::ORDER_TIMEOUT;
+use annulus_core::config::local::WATCH_PERIOD;
+use annulus_core::message::description::ClusterNode;
+use annulus_core::message::description::survey::Survey;
+use annulus_core::message::topology::{ClusterLayout, Denial};
 
 /// `cluster switch-over`.
 pub(super) fn switch_over(target: &Target, to: Option<&str>) -> Result<ExitCode, CliError> {

@@ -8,14 +8,14 @@ use std::net::ToSocketAddrs;
 use serde::de::DeserializeOwned;
 
 use super::direct;
-use crate::cli::output::CliError;
-use crate::cli::target::Target;
-use crate::client::{Client, ClientOptions, CommandClient, CommandReply, Error, Operations};
-use crate::message::address::Address;
-use crate::message::description::Cluster;
-use crate::message::description::survey::Survey;
-use crate::message::endpoint::Endpoint;
-use crate::message::topology::ProtocolVersions;
+use crate::output::CliError;
+use crate::target::Target;
+use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Error, Operations};
+use annulus_core::message::address::Address;
+use annulus_core::message::description::Cluster;
+use annulus_core::message::description::survey::Survey;
+use annulus_core::message::endpoint::Endpoint;
+use annulus_core::message::topology::ProtocolVersions;
 
 const STANDALONE: &str = "this node is standalone: it was started without --id and belongs to no cluster";
 

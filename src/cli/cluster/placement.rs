@@ -9,13 +9,13 @@ use serde_json::json;
 use super::super::output::print;
 use super::operator::Operator;
 use super::{describe, placement};
-use crate::cli::output::CliError;
-use crate::cli::output::table;
-use crate::cli::target::Target;
-use crate::cluster::placement::{ReplicaLocation, RingShare, replicas};
-use crate::cluster::ring::{Reason, Step};
-use crate::message::description::{Cluster, ClusterNode};
-use crate::types::NodeNumber;
+use crate::output::CliError;
+use crate::output::table;
+use crate::target::Target;
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::placement::{ReplicaLocation, RingShare, replicas};
+use annulus_core::ring::{Reason, Step};
+use annulus_core::types::NodeNumber;
 
 /// A node with its share of the ring.
 #[derive(Serialize)]

@@ -5,9 +5,9 @@
 
 use std::fmt::Write;
 
-use crate::cli::output::table;
-use crate::message::description::survey::{NodeReport, Survey};
-use crate::message::description::{ReplicaSetDescription, RoundsDescription};
+use crate::output::table;
+use annulus_core::message::description::survey::{NodeReport, Survey};
+use annulus_core::message::description::{ReplicaSetDescription, RoundsDescription};
 
 /// Number of sets in the text; JSON has all.
 const ROWS_MAX: usize = 10;

@@ -11,12 +11,12 @@ use serde_json::json;
 
 use super::operator::Operator;
 use super::{culprits, differences, rounds};
-use crate::cli::moving::has_unfinished_import;
-use crate::cli::output::{CliError, EXIT_NO, print, table};
-use crate::cli::target::Target;
-use crate::cluster::survey::health::{HealthProblem, Severity};
-use crate::message::description::survey::{NodeReport, Survey};
-use crate::message::description::{Cluster, ClusterNode, RebalanceDescription};
+use crate::moving::has_unfinished_import;
+use crate::output::{CliError, EXIT_NO, print, table};
+use crate::target::Target;
+use annulus_core::message::description::survey::{NodeReport, Survey};
+use annulus_core::message::description::{Cluster, ClusterNode, RebalanceDescription};
+use annulus_core::survey::health::{HealthProblem, Severity};
 
 const UNFINISHED_IMPORT: &str =
     "\nwarning: An import is unfinished. Its keys do not expire until `annulus import --finish`.\n";

@@ -10,11 +10,11 @@ use clap::{Arg, Args};
 use serde_json::json;
 
 use super::operator::Operator;
-use crate::cli::clock::{now, pause};
-use crate::cli::output::{CliError, EXIT_NO, note, print};
-use crate::cli::target::Target;
-use crate::config::local::{ANSWERS_WITHIN, WATCH_PERIOD};
-use crate::message::description::survey::Survey;
+use crate::clock::{now, pause};
+use crate::output::{CliError, EXIT_NO, note, print};
+use crate::target::Target;
+use annulus_core::config::local::{ANSWERS_WITHIN, WATCH_PERIOD};
+use annulus_core::message::description::survey::Survey;
 
 /// The default of `--timeout` for a command that waits, in seconds.
 const TIMEOUT_DEFAULT: &str = "3600";

@@ -10,11 +10,11 @@ use serde_json::json;
 use super::super::output::write;
 use super::operator::Operator;
 use super::status::overview;
-use crate::cli::clock::{now, now_in_utc, pause};
-use crate::cli::output::CliError;
-use crate::cli::target::Target;
-use crate::config::local::WATCH_PERIOD;
-use crate::message::description::survey::Survey;
+use crate::clock::{now, now_in_utc, pause};
+use crate::output::CliError;
+use crate::target::Target;
+use annulus_core::config::local::WATCH_PERIOD;
+use annulus_core::message::description::survey::Survey;
 
 /// The values that are compared: by node and property; the name is empty for the cluster.
 type Facts<'c> = BTreeMap<(&'c str, &'static str), String>;

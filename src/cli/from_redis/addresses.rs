@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::conversion::{Conversion, Fate};
 use super::lines::{Line, Source};
-use crate::config::LISTEN_DEFAULT;
+use annulus_core::config::LISTEN_DEFAULT;
 
 const ANY_V4: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const ANY_V6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);

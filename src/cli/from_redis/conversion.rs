@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::lines::Line;
-use crate::cli::options::given::{Given, Place};
-use crate::cli::output::escaped;
+use crate::options::given::{Given, Place};
+use crate::output::escaped;
 
 /// What has become of a line.
 pub(super) enum Fate {

@@ -5,10 +5,10 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use crate::cli::options::given::Place;
-use crate::cli::options::input;
-use crate::command::glob::Pattern;
-use crate::protocol::resp::inline::next_word;
+use crate::options::given::Place;
+use crate::options::input;
+use annulus_core::protocol::resp::inline::next_word;
+use annulus_value::glob::Pattern;
 
 const DEPTH_MAX: usize = 8;
 const LINES_MAX: usize = 100_000;

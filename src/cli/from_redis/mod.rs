@@ -35,7 +35,7 @@ fn convert(source: &Source) -> Result<Conversion, String> {
 }
 
 /// Prints the configuration for a file of Redis, or only its users.
-pub(super) fn run(path: &Path, only_users: bool, json: bool) -> Result<ExitCode, CliError> {
+pub(crate) fn run(path: &Path, only_users: bool, json: bool) -> Result<ExitCode, CliError> {
     let conversion = Source::read(path).and_then(|source| convert(&source)).map_err(CliError::Usage)?;
     let remarks: Vec<_> =
         conversion.remarks().map(|(is_lost, text)| json!({ "text": text, "lost": is_lost })).collect();
@@ -54,7 +54,7 @@ pub(super) fn run(path: &Path, only_users: bool, json: bool) -> Result<ExitCode,
 }
 
 /// If a text that is no TOML has a setting of Redis: the first such setting, and the option that takes its place.
-pub(super) fn first_setting_in(text: &str) -> Option<(&str, &'static str)> {
+pub(crate) fn first_setting_in(text: &str) -> Option<(&str, &'static str)> {
     let lines = text.lines().filter(|line| !line.contains('='));
     lines.filter_map(|line| line.split_whitespace().next()).find_map(|name| Some((name, option_for(name)?)))
 }

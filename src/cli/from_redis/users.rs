@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 
 use super::conversion::{Conversion, Fate};
 use super::lines::{Line, Source};
-use crate::cli::redis_rules::user_of;
-use crate::command::CommandError;
-use crate::command::error::WrongWord;
-use crate::command::spec::{entry, find};
-use crate::command::users::error::RuleError;
-use crate::command::users::password::PasswordHash;
-use crate::command::users::{DEFAULT_RULES, DEFAULT_USER, User, is_about_passwords, join_selectors};
-use crate::config::PASSWORD_BYTES_MAX;
-use crate::config::topology::{USERS_BYTES_MAX, USERS_MAX};
+use crate::redis_rules::user_of;
+use annulus_command::CommandError;
+use annulus_command::error::WrongWord;
+use annulus_command::spec::{entry, find};
+use annulus_command::users::error::RuleError;
+use annulus_command::users::password::PasswordHash;
+use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER, User, is_about_passwords, join_selectors};
+use annulus_core::config::PASSWORD_BYTES_MAX;
+use annulus_core::config::topology::{USERS_BYTES_MAX, USERS_MAX};
 
 /// A user of the server.
 pub(super) struct Account<'a> {

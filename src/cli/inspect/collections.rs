@@ -4,10 +4,10 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::client::CommandReply;
-use crate::command::dump::contents::{field_times, listing};
-use crate::protocol::resp::reply::{array_head, bulk};
-use crate::types::{ValueType, WallTime};
+use annulus_client::CommandReply;
+use annulus_command::dump::contents::{field_times, listing};
+use annulus_core::protocol::resp::reply::{array_head, bulk};
+use annulus_core::types::{ValueType, WallTime};
 
 /// A command gets no further element when it has so many, or so many bytes.
 const ELEMENTS_MAX: usize = 1000;

@@ -8,16 +8,16 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
-use crate::cli::backup::Progress;
-use crate::cli::backup::undo::Timeline;
-use crate::cli::output::{CliError, EXIT_PART, escaped};
-use crate::cli::times::in_utc;
-use crate::durability::{LoggedFlush, stamp_of};
-use crate::message::peer::Content;
-use crate::protocol::record::Record;
-use crate::server::disk::shortfall::Shortfall;
-use crate::space::{Space, Spaces};
-use crate::types::{Stamp, ValueType, WallTime};
+use crate::backup::Progress;
+use crate::backup::undo::Timeline;
+use crate::output::{CliError, EXIT_PART, escaped};
+use crate::times::in_utc;
+use annulus_core::message::peer::Content;
+use annulus_core::protocol::record::Record;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{Stamp, ValueType, WallTime};
+use annulus_server::disk::shortfall::Shortfall;
+use annulus_store::durability::{LoggedFlush, stamp_of};
 
 /// So many of the latest flushes or changes are listed.
 const LISTED_MAX: usize = 100;

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::backup::FileDraft;
+use annulus_backup::FileDraft;
 
 #[derive(Default)]
 struct AheadState {

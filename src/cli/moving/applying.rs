@@ -18,10 +18,10 @@ use super::server::{Server, Session};
 use super::showing::Reached;
 use super::snapshot::Room;
 use super::sources::{SLOTS_MOVED, SourceShards};
-use crate::cli::clock::{now, pause};
-use crate::cli::output::{CliError, note};
-use crate::command::spec::find;
-use crate::space::DATABASES;
+use crate::clock::{now, pause};
+use crate::output::{CliError, note};
+use annulus_command::spec::find;
+use annulus_core::space::DATABASES;
 
 /// How long it waits for a command before it looks at the target again, and before it tries again after a failure.
 const PATIENCE: Duration = Duration::from_millis(100);

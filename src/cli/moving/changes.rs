@@ -131,7 +131,7 @@ fn read_length(input: &mut impl BufRead, mark: u8, offset: &mut u64) -> io::Resu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::resp::reply::{array_head, bulk};
+    use annulus_core::protocol::resp::reply::{array_head, bulk};
 
     fn stream() -> Vec<u8> {
         let mut bytes = Vec::new();

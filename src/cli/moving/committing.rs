@@ -7,10 +7,10 @@ use super::changes::Change;
 use super::listing::TargetKeys;
 use super::position::{Position, Standing, connect_in_order, key_of};
 use super::server::{Server, Session};
-use crate::cli::output::CliError;
-use crate::client::CommandReply;
-use crate::protocol::resp::slot::slot_of;
-use crate::space::DATABASES;
+use crate::output::CliError;
+use annulus_client::CommandReply;
+use annulus_core::protocol::resp::slot::slot_of;
+use annulus_core::space::DATABASES;
 
 /// Errors of the target that pass by themselves.
 const PASSING: [&str; 4] = ["UNAVAILABLE", "TIMEOUT", "LOADING", "OVERLOADED"];

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use super::states::{Side, State};
 use super::walk::{Part, PartKind, number_in};
-use crate::cli::output::CliError;
-use crate::cli::times::in_utc;
-use crate::types::WallTime;
+use crate::output::CliError;
+use crate::times::in_utc;
+use annulus_core::types::WallTime;
 
 const BUCKETS: usize = 1 << 16;
 

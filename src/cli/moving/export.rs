@@ -13,14 +13,14 @@ use serde_json::json;
 
 use super::feeding::follow;
 use super::server::Server;
-use crate::backup::{FileDraft, FileEntry, SavedKey, directory_of};
-use crate::cli::backup::{Destination, KeySource, Progress, Selection, temporary_backup};
-use crate::cli::clock::wall_time;
-use crate::cli::output::{CliError, EXIT_PART, note, print};
-use crate::cli::target::{GivenAddress, Target, TlsTarget};
-use crate::command::rdb::{RdbFile, RdbFormat};
-use crate::durability::DiskFile;
-use crate::space::Space;
+use crate::backup::{Destination, KeySource, Progress, Selection, temporary_backup};
+use crate::clock::wall_time;
+use crate::output::{CliError, EXIT_PART, note, print};
+use crate::target::{GivenAddress, Target, TlsTarget};
+use annulus_backup::{FileDraft, FileEntry, SavedKey, directory_of};
+use annulus_command::rdb::{RdbFile, RdbFormat};
+use annulus_core::space::Space;
+use annulus_store::durability::DiskFile;
 
 /// So many bytes are written at once.
 const BUFFER_BYTES_HIGH: usize = 1 << 20;

@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use serde::Serialize;
 
 use super::unfinished::UnfinishedImport;
-use crate::cli::backup::omissions::Omissions;
-use crate::cli::output::{CliError, EXIT_NO, EXIT_PART, write};
+use crate::backup::omissions::Omissions;
+use crate::output::{CliError, EXIT_NO, EXIT_PART, write};
 
 #[derive(Default, Serialize)]
 pub(super) struct Findings {

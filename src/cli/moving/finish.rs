@@ -20,9 +20,9 @@ use super::showing::{Phase, Shown};
 use super::source_watch::SwitchWitness;
 use super::sources::{SLOTS_MOVED, SourceShards};
 use super::users::carry_users;
-use crate::cli::clock::{now, pause};
-use crate::cli::output::{CliError, note};
-use crate::space::DATABASES;
+use crate::clock::{now, pause};
+use crate::output::{CliError, note};
+use annulus_core::space::DATABASES;
 
 /// The source must be quiet for so long before the target leaves it. The writers pause meanwhile.
 const QUIET_BEFORE: Duration = Duration::from_millis(250);

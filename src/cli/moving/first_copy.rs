@@ -17,10 +17,10 @@ use super::server::{Server, Session};
 use super::showing::{Phase, Shown};
 use super::snapshot::Snapshot;
 use super::users::announce_users;
-use crate::backup::FileDraft;
-use crate::cli::backup::omissions::Omissions;
-use crate::cli::output::{CliError, note};
-use crate::cli::target::Target;
+use crate::backup::omissions::Omissions;
+use crate::output::{CliError, note};
+use crate::target::Target;
+use annulus_backup::FileDraft;
 
 /// Below this backlog, a source under load forgets its changes within a second.
 const BACKLOG_BYTES_LOW: u64 = 64 << 20;

@@ -22,10 +22,10 @@ use super::server::Server;
 use super::showing::{Lag, Phase, Shown};
 use super::snapshot::Room;
 use super::sources::{SLOTS_MOVED, SourceShards};
-use crate::cli::backup::progress::Progress;
-use crate::cli::clock::pause;
-use crate::cli::output::{CliError, print};
-use crate::cli::target::{GivenAddress, Target, TlsTarget};
+use crate::backup::progress::Progress;
+use crate::clock::pause;
+use crate::output::{CliError, print};
+use crate::target::{GivenAddress, Target, TlsTarget};
 
 /// How often the progress is looked at.
 const TICK: Duration = Duration::from_millis(100);

@@ -4,9 +4,9 @@
 //! while the command that extends its life is still on its way. So every time is written as a
 //! [held](WallTime::unheld) one, and the target removes a key when the source says so.
 
-use crate::command::dump::payload;
-use crate::command::keyspace::held::with_field_times;
-use crate::types::WallTime;
+use annulus_command::dump::payload;
+use annulus_command::keyspace::held::with_field_times;
+use annulus_core::types::WallTime;
 
 /// Later times, from the year 2248 on, stand for "never", and stay as they are. The span of the held times is twice as
 /// long, because a number that is held may count from now.

@@ -5,7 +5,7 @@
 
 use super::position::Position;
 use super::server::{Info, Session};
-use crate::cli::output::CliError;
+use crate::output::CliError;
 
 pub(super) struct Lineage {
     info: Info,

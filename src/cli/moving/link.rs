@@ -15,10 +15,10 @@ use super::held::Holding;
 use super::position::Position;
 use super::server::Server;
 use super::showing::Reached;
-use crate::cli::clock::{now, pause};
-use crate::cli::output::CliError;
-use crate::client::CommandClient;
-use crate::protocol::resp::reply::{array_head, bulk};
+use crate::clock::{now, pause};
+use crate::output::CliError;
+use annulus_client::CommandClient;
+use annulus_core::protocol::resp::reply::{array_head, bulk};
 
 /// How long a read waits before the source is told of progress.
 const TICK: Duration = Duration::from_millis(20);

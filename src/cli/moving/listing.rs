@@ -4,7 +4,7 @@
 
 use super::position::{KEY_PREFIX, connect_in_order};
 use super::server::{Server, Session};
-use crate::cli::output::CliError;
+use crate::output::CliError;
 
 pub(super) struct TargetKeys(Vec<Session>);
 

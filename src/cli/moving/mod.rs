@@ -25,7 +25,7 @@ mod feeding;
 mod findings;
 mod finish;
 mod first_copy;
-pub(super) mod follow;
+pub(crate) mod follow;
 mod held;
 mod lineage;
 mod link;
@@ -48,5 +48,5 @@ mod walk;
 mod witness;
 
 pub use export::Export;
-pub(super) use position::has_unfinished_import;
+pub(crate) use position::has_unfinished_import;
 pub use verify::Verify;

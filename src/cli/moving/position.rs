@@ -11,12 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use super::held::Holding;
 use super::server::{Server, Session};
-use crate::cli::clock::{now, pause};
-use crate::cli::output::CliError;
-use crate::cli::target::Target;
-use crate::client::CommandReply;
-pub(super) use crate::command::keyspace::held::KEY_PREFIX;
-use crate::command::keyspace::held::{FIRST_KEY, FORMAT};
+use crate::clock::{now, pause};
+use crate::output::CliError;
+use crate::target::Target;
+use annulus_client::CommandReply;
+use annulus_command::keyspace::held::FORMAT;
+pub(super) use annulus_command::keyspace::held::KEY_PREFIX;
+use annulus_core::space::IMPORT_KEY;
 
 /// An importer that is attached changes a position in format 2 at least so often.
 pub(super) const BEAT_EVERY: Duration = Duration::from_millis(500);
@@ -187,7 +188,7 @@ pub(super) fn must_begin_again(why: impl fmt::Display) -> CliError {
 pub(super) fn record_gap(target: &Server, why: &str) -> CliError {
     let store = || {
         let mut target = connect_in_order(target)?;
-        let standing = match Standing::of(&target.ask(&[b"GET", FIRST_KEY])?) {
+        let standing = match Standing::of(&target.ask(&[b"GET", IMPORT_KEY])?) {
             Some(Standing::Following(Position { notes: None, .. })) => Standing::Incomplete,
             Some(Standing::Following(_)) => Standing::Lost(why.into()),
             Some(Standing::Finished(_)) => return Ok(true),
@@ -232,7 +233,7 @@ pub(super) fn is_followed(target: &mut Session) -> Result<bool, CliError> {
 
 /// Whether the target has an import whose times are not all released.
 fn is_unfinished(target: &mut Session) -> Result<bool, CliError> {
-    Ok(target.ask(&[b"PTTL", FIRST_KEY])?.parse() == Some(-1))
+    Ok(target.ask(&[b"PTTL", IMPORT_KEY])?.parse() == Some(-1))
 }
 
 /// Whether a target is known to have such an import.

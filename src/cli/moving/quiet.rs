@@ -7,10 +7,10 @@ use std::collections::HashMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::backup::Change;
-use crate::command::hash::times::{Outlook, soonest};
-use crate::message::peer::{Cell, Content};
-use crate::types::{ValueType, WallTime};
+use annulus_backup::Change;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::hash::times::{Outlook, soonest};
 
 /// The times of so many keys fit into a table of 13 MB.
 const KEYS_MAX: usize = 400_000;

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 use super::server::Server;
 use super::shard::Shard;
 use super::witness::Witness;
-use crate::backup::{Change, Restorer, SavedKey, SavedLibrary};
-use crate::cli::clock::now;
-use crate::cli::output::CliError;
-use crate::command::dump::payload::TRAILER_BYTES;
-use crate::command::hash::times::Outlook;
-use crate::command::rdb::RdbFormat;
-use crate::config::VALUE_BYTES_MAX_DEFAULT;
-use crate::message::peer::Content;
-use crate::protocol::resp::slot::slot_of;
-use crate::space::{Space, Spaces};
-use crate::types::{ValueType, WallTime};
+use crate::clock::now;
+use crate::output::CliError;
+use annulus_backup::{Change, Restorer, SavedKey, SavedLibrary};
+use annulus_command::dump::payload::TRAILER_BYTES;
+use annulus_command::rdb::RdbFormat;
+use annulus_core::config::VALUE_BYTES_MAX_DEFAULT;
+use annulus_core::message::peer::Content;
+use annulus_core::protocol::resp::slot::slot_of;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::hash::times::Outlook;
 
 /// How often the destination is checked, so that an export does not go on in vain.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,10 +5,10 @@
 use super::held::Holding;
 use super::listing::TargetKeys;
 use super::server::Session;
-use crate::cli::output::CliError;
-use crate::client::CommandReply;
-use crate::space::DATABASES;
-use crate::types::WallTime;
+use crate::output::CliError;
+use annulus_client::CommandReply;
+use annulus_core::space::DATABASES;
+use annulus_core::types::WallTime;
 
 /// Releases the times of its keys, or of these fields of one key. Returns how many it has released, and the keys that
 /// are hashes. A node that knows a held time shows the true one, and `LT` then tells the two apart.

@@ -7,13 +7,13 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cli::options::files;
-use crate::cli::output::CliError;
-use crate::cli::target::{GivenAddress, Target, TargetAddress, TlsTarget, widest_limits};
-use crate::client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
-use crate::message::address::Address;
-use crate::space::DATABASES;
-use crate::types::Level;
+use crate::options::files;
+use crate::output::CliError;
+use crate::target::{GivenAddress, Target, TargetAddress, TlsTarget, widest_limits};
+use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
+use annulus_core::message::address::Address;
+use annulus_core::space::DATABASES;
+use annulus_core::types::Level;
 
 /// How to reach a server.
 #[derive(Clone)]

@@ -6,9 +6,9 @@
 use std::mem;
 
 use super::server::{Server, Session};
-use crate::cli::output::{CliError, note};
-use crate::client::CommandReply;
-use crate::space::{Space, Spaces};
+use crate::output::{CliError, note};
+use annulus_client::CommandReply;
+use annulus_core::space::{Space, Spaces};
 
 /// So many commands, or so many bytes of them, are sent together. Their replies are short, and the smallest query
 /// buffer of Redis has room for four times as much.

@@ -12,8 +12,8 @@ use serde_json::json;
 use super::position::must_begin_again;
 use super::server::{Server, Session};
 use super::sources::SourceShards;
-use crate::cli::backup::progress::Progress;
-use crate::cli::output::{CliError, print};
+use crate::backup::progress::Progress;
+use crate::output::{CliError, print};
 
 /// The target counts as in step when it has what the source had this many looks before.
 const LOOKS_BEHIND_MAX: usize = 3;

@@ -10,16 +10,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::held::{Holding, NEAR_MS};
 use super::position::KEY_PREFIX;
 use super::server::Session;
-use crate::backup::{
+use crate::backup::omissions::Omissions;
+use crate::output::CliError;
+use crate::target::Target;
+use annulus_backup::{
     Existing, FileEntry, Limit, PassedOver, RdbReader, Restorer, restore_libraries, restore_scripts,
 };
-use crate::cli::backup::omissions::Omissions;
-use crate::cli::output::CliError;
-use crate::cli::target::Target;
-use crate::command::hash::times;
-use crate::config::Limits;
-use crate::space::Space;
-use crate::types::{Level, WallTime};
+use annulus_core::config::Limits;
+use annulus_core::space::Space;
+use annulus_core::types::{Level, WallTime};
+use annulus_value::hash::times;
 
 /// What a target stores at most, in bytes.
 #[derive(Clone)]
@@ -105,7 +105,7 @@ impl Snapshot {
         file.scripts = Some(Vec::new());
         let (mut restorer, mut libraries) =
             (Restorer::new(&mut client, Existing::Replace, WallTime(0)), Vec::new());
-        let failed = |error: crate::backup::RestoreError| CliError::Part(error.to_string());
+        let failed = |error: annulus_backup::RestoreError| CliError::Part(error.to_string());
         while let Some(entry) = file.read_entry().map_err(unreadable)? {
             match entry {
                 FileEntry::Key(saved) if saved.key.starts_with(KEY_PREFIX.as_bytes()) => {}

@@ -11,7 +11,7 @@ use super::lineage::{Lineage, other_history};
 use super::link::{Attached, Feed, Link};
 use super::position::Position;
 use super::server::{Server, Session};
-use crate::cli::output::{CliError, note};
+use crate::output::{CliError, note};
 
 /// A primary pings its replicas every ten seconds by default.
 const SILENCE_MAX: Duration = Duration::from_secs(15);

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::position::Standing;
 use super::server::Server;
-use crate::cli::output::CliError;
+use crate::output::CliError;
 
 pub(super) const SLOTS_MOVED: &str = "the source has moved slots between its shards";
 

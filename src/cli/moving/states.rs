@@ -5,10 +5,10 @@
 
 use super::server::{Server, Session};
 use super::walk::{Part, PartKind, TimeRules, Walk, number_in};
-use crate::cli::clock::wall_time;
-use crate::cli::output::CliError;
-use crate::client::CommandReply;
-use crate::protocol::resp::slot::slot_of;
+use crate::clock::wall_time;
+use crate::output::CliError;
+use annulus_client::CommandReply;
+use annulus_core::protocol::resp::slot::slot_of;
 
 /// Before version 7 a server tells only the time that a key has left, which gives its expiry time within so much.
 const INEXACT_MS: u64 = 2000;

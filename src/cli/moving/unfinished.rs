@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::position::{Position, Standing, is_followed, key_of, standings};
 use super::states::Side;
-use crate::cli::clock::{now, pause};
-use crate::cli::output::CliError;
-use crate::client::CommandReply;
+use crate::clock::{now, pause};
+use crate::output::CliError;
+use annulus_client::CommandReply;
 
 #[derive(Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]

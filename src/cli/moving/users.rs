@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use super::server::{Server, Session};
-use crate::cli::output::{CliError, note};
-use crate::cli::redis_rules::user_of;
-use crate::client::CommandReply;
-use crate::command::spec::{entry, find};
-use crate::command::users::join_selectors;
+use crate::output::{CliError, note};
+use crate::redis_rules::user_of;
+use annulus_client::CommandReply;
+use annulus_command::spec::{entry, find};
+use annulus_command::users::join_selectors;
 
 const ADVICE: &str = "`annulus config from-redis --users` converts them";
 

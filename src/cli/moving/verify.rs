@@ -17,13 +17,13 @@ use super::position::KEY_PREFIX;
 use super::server::Server;
 use super::states::{Side, State, select_if_present};
 use super::unfinished::{CatchUp, UnfinishedImport};
-use crate::cli::backup::omissions::shown_name;
-use crate::cli::backup::progress::Progress;
-use crate::cli::clock::{now, pause};
-use crate::cli::output::CliError;
-use crate::cli::target::{GivenAddress, TlsTarget};
-use crate::cli::values::Seconds;
-use crate::space::DATABASES;
+use crate::backup::omissions::shown_name;
+use crate::backup::progress::Progress;
+use crate::clock::{now, pause};
+use crate::output::CliError;
+use crate::target::{GivenAddress, TlsTarget};
+use crate::values::Seconds;
+use annulus_core::space::DATABASES;
 
 /// Suspects are settled when they take so much memory.
 const SUSPECTS_BYTES_HIGH: usize = 16 << 20;

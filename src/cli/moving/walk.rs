@@ -9,7 +9,7 @@ use std::mem;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::held::released;
-use crate::client::CommandReply;
+use annulus_client::CommandReply;
 
 /// The first page of a string has room for any HyperLogLog.
 const STRING_BYTES_FIRST: usize = 64 << 10;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::server::Server;
-use crate::backup::{Members, at_once};
-use crate::cli::output::{CliError, note};
-use crate::client::{CommandClient, CommandReply, Operations};
-use crate::command::spec::{entry, find};
-use crate::types::WallTime;
+use crate::output::{CliError, note};
+use annulus_backup::{Members, at_once};
+use annulus_client::{CommandClient, CommandReply, Operations};
+use annulus_command::spec::{entry, find};
+use annulus_core::types::WallTime;
 
 /// Fields of INFO that must stay as they are, and what a change means.
 const CONSTANT: [(&str, &str); 6] = [

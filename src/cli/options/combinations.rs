@@ -5,12 +5,12 @@
 use std::net::{Ipv6Addr, SocketAddr};
 
 use super::{Options, OptionsError};
-use crate::cli::values::Whole;
-use crate::config::mirror::MEMBERS_MAX;
-use crate::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
-use crate::message::endpoint::Endpoint;
-use crate::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
-use crate::message::topology::{ClusterLayout, Name, RedisMode};
+use crate::values::Whole;
+use annulus_core::config::mirror::MEMBERS_MAX;
+use annulus_core::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
+use annulus_core::message::endpoint::Endpoint;
+use annulus_core::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
+use annulus_core::message::topology::{ClusterLayout, Name, RedisMode};
 
 impl Options {
     /// The errors of all combinations.

@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 
 use super::{LogFormat, Options, flag_rows};
-use crate::cli::values::in_words;
-use crate::config::{
+use crate::values::in_words;
+use annulus_core::config::{
     DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, LogLevel, PEER_LISTEN_DEFAULT,
     SHARDS_DEFAULT, UNIX_PERMISSIONS_DEFAULT, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount,
     ZONE_DEFAULT, sentinel,
 };
-use crate::message::settings::Settings;
-use crate::message::settings::row::Unit;
-use crate::message::topology::ClusterLayout;
+use annulus_core::message::settings::Settings;
+use annulus_core::message::settings::row::Unit;
+use annulus_core::message::topology::ClusterLayout;
 
 /// The options that have a default, with its value on this machine.
 pub(crate) fn defaults() -> Value {

@@ -4,10 +4,10 @@
 
 use std::net::SocketAddr;
 
-use crate::config::PASSWORD_BYTES_MAX;
-use crate::config::mirror::MEMBERS_MAX;
-use crate::message::topology::Name;
-use crate::tls::authority::SECRET_BYTES_MIN;
+use annulus_core::config::PASSWORD_BYTES_MAX;
+use annulus_core::config::mirror::MEMBERS_MAX;
+use annulus_core::message::topology::Name;
+use annulus_core::tls::authority::SECRET_BYTES_MIN;
 
 /// The options contradict each other or the environment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,10 +5,10 @@
 use std::path::Path;
 
 use super::{Options, OptionsError, input};
-use crate::config::sentinel::{NAME_DEFAULT, SentinelConfig};
-use crate::config::{ClientTls, HttpConfig, Password};
-use crate::tls::authority::Secret;
-use crate::tls::{Identity, IdentityError, KEYS, TlsOptions};
+use annulus_core::config::sentinel::{NAME_DEFAULT, SentinelConfig};
+use annulus_core::config::{ClientTls, HttpConfig, Password};
+use annulus_core::tls::authority::Secret;
+use annulus_core::tls::{Identity, IdentityError, KEYS, TlsOptions};
 
 /// The options for a certificate, its key and the authorities.
 const CERTIFICATE: [&str; 3] = ["--tls-cert", "--tls-key", "--tls-ca"];

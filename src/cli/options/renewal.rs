@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Options, input};
-use crate::config::{Config, Password};
-use crate::server::RunningNode;
-use crate::tls::Identity;
+use annulus_core::config::{Config, Password};
+use annulus_core::tls::Identity;
+use annulus_server::RunningNode;
 
 /// What is renewed as a whole.
 #[derive(Clone, Copy, PartialEq, Eq)]

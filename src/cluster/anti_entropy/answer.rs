@@ -2,17 +2,19 @@
 //!
 //! Invariant: a request of another epoch, or with a floor that is too recent by this replica's clock, changes nothing.
 
-pub use crate::cells::ComparedCells;
-use crate::cluster::replica::{Cells, Replica};
-use crate::config::anti_entropy::{CELLS_PER_STEP, COPIED_VALUE_BYTES_MAX, COPY_BYTES, INVENTORY_BYTES};
-use crate::message::peer::{
+use crate::replica::{Cells, Replica};
+pub use annulus_core::cells::ComparedCells;
+use annulus_core::config::anti_entropy::{
+    CELLS_PER_STEP, COPIED_VALUE_BYTES_MAX, COPY_BYTES, INVENTORY_BYTES,
+};
+use annulus_core::message::peer::{
     Cell, CollectionFloor, RangeRequest, RangeStep, ReplicaRefusal, ReplicaResponse, ReplicaResult,
     SliceDigest,
 };
-use crate::protocol::page::{begin_inventory, encode_digests};
-use crate::protocol::peer::encode_answer;
-use crate::protocol::range_copy::{CopyHead, CopyStep, RangeCopy};
-use crate::types::Stamp;
+use annulus_core::protocol::page::{begin_inventory, encode_digests};
+use annulus_core::protocol::peer::encode_answer;
+use annulus_core::protocol::range_copy::{CopyHead, CopyStep, RangeCopy};
+use annulus_core::types::Stamp;
 
 /// Carries out a step, and appends the answer to `out`. `old` is the latest floor that this replica allows: all
 /// operations with versions up to it have ended, by its clock.

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::anti_entropy::parts::RingPart;
-use crate::config::anti_entropy::{FAILURES_MIN, LACKING_MIN, PATIENCE};
-use crate::types::{NodeNumber, Timestamp, Token};
+use crate::anti_entropy::parts::RingPart;
+use annulus_core::config::anti_entropy::{FAILURES_MIN, LACKING_MIN, PATIENCE};
+use annulus_core::types::{NodeNumber, Timestamp, Token};
 
 /// Failures without a success in between.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Blame {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::TokenSpan;
+    use annulus_core::types::TokenSpan;
 
     fn part(first: u64) -> RingPart {
         let span = TokenSpan { first: Token(first), last: Token(first) };

@@ -6,19 +6,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::anti_entropy::answer::ComparedCells;
-use crate::cluster::anti_entropy::copying::{self, Copying, Returned, Route};
-use crate::cluster::anti_entropy::pass::PartWork;
-use crate::cluster::anti_entropy::status::{ReplicaSet, share_of};
-use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::{
+use crate::anti_entropy::answer::ComparedCells;
+use crate::anti_entropy::copying::{self, Copying, Returned, Route};
+use crate::anti_entropy::pass::PartWork;
+use crate::anti_entropy::status::{ReplicaSet, share_of};
+use crate::view::RoutingView;
+use annulus_core::config::anti_entropy::{
     DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, JOINED_CELLS_MIN, LISTED_CELLS_MAX, LISTED_IF_ONE_IN,
 };
-use crate::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
-use crate::protocol::page::{EncodedCells, RangeDigests, RangeInventory};
-use crate::protocol::range_copy::CopyStep;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Stamp, Token, TokenSpan};
+use annulus_core::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
+use annulus_core::protocol::page::{EncodedCells, RangeDigests, RangeInventory};
+use annulus_core::protocol::range_copy::CopyStep;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Stamp, Token, TokenSpan};
 
 /// The answer of a replica.
 #[derive(Debug, Default)]
@@ -224,8 +224,8 @@ fn differs(cells: &[Option<Summary>], lowest: &[Stamp], until: Stamp) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::peer::Rank;
-    use crate::types::{Version, WriterId};
+    use annulus_core::message::peer::Rank;
+    use annulus_core::types::{Version, WriterId};
 
     fn cell(stamp: u64, kind: Kind) -> Option<Summary> {
         let version = Version { stamp: Stamp(stamp), writer: WriterId(1) };

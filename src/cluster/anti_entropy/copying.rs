@@ -5,13 +5,13 @@
 //! Its receiver therefore stores it whatever it has promised. That matters after a restart: the node has forgotten its
 //! promises, refuses every old version in their place, and would need a round of consensus for each key that it missed.
 
-use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::COPY_BYTES;
-use crate::message::peer::{Kind, Summary};
-use crate::protocol::page::EncodedCells;
-use crate::protocol::range_copy::{CopyHead, CopyStep};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Stamp};
+use crate::view::RoutingView;
+use annulus_core::config::anti_entropy::COPY_BYTES;
+use annulus_core::message::peer::{Kind, Summary};
+use annulus_core::protocol::page::EncodedCells;
+use annulus_core::protocol::range_copy::{CopyHead, CopyStep};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Stamp};
 
 /// A key, and the summary of its cell.
 type Named = (Box<[u8]>, Summary);

@@ -14,7 +14,7 @@
 //! ```
 //! A replica that recovers or receives keys has no floor for them: the next round compares all their cells.
 
-pub(crate) mod answer;
+pub mod answer;
 mod blame;
 mod compared;
 mod copying;
@@ -25,13 +25,13 @@ mod status;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::{SOON, STEP_TIMEOUT};
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::peer::{CollectionFloor, OperationId, RangeRequest};
-use crate::protocol::peer::PeerMessage;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
+use crate::view::RoutingView;
+use annulus_core::config::anti_entropy::{SOON, STEP_TIMEOUT};
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::peer::{CollectionFloor, OperationId, RangeRequest};
+use annulus_core::protocol::peer::PeerMessage;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, NodeNumber, Stamp, Timestamp};
 
 pub use answer::{ComparedCells, answer, answer_copy};
 pub use status::{ReplicaSet, ReplicaSets};
@@ -315,8 +315,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::ring::{Member, Ring};
-    use crate::types::{WallTime, Zone};
+    use annulus_core::ring::{Member, Ring};
+    use annulus_core::types::{WallTime, Zone};
 
     #[test]
     fn what_a_node_may_have_missed_is_compared_first_when_it_is_back() {

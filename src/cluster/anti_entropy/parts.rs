@@ -6,8 +6,8 @@
 
 use std::ops::RangeInclusive;
 
-use crate::cluster::view::RoutingView;
-use crate::types::{NodeNumber, Token, TokenSpan};
+use crate::view::RoutingView;
+use annulus_core::types::{NodeNumber, Token, TokenSpan};
 
 /// Neighbouring tokens with the same replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,9 +66,9 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::ring::{Member, Ring};
-    use crate::config::anti_entropy::PART_BITS;
-    use crate::types::{Epoch, Zone};
+    use annulus_core::config::anti_entropy::PART_BITS;
+    use annulus_core::ring::{Member, Ring};
+    use annulus_core::types::{Epoch, Zone};
 
     fn parts_of(nodes: u16, own: u16) -> Vec<RingPart> {
         parts_without(nodes, own, &[])

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::anti_entropy::parts::RingPart;
-use crate::types::{NodeNumber, Timestamp, TokenSpan};
+use crate::anti_entropy::parts::RingPart;
+use annulus_core::types::{NodeNumber, Timestamp, TokenSpan};
 
 /// The share of the ring that a span has, from 0 to 1.
 pub(super) fn share_of(span: TokenSpan) -> f64 {
@@ -76,7 +76,7 @@ pub(super) fn renewed(before: &ReplicaSets, parts: &[RingPart]) -> ReplicaSets {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Token;
+    use annulus_core::types::Token;
 
     #[test]
     fn a_replica_is_less_behind_with_each_part_that_is_equal() {

@@ -14,12 +14,12 @@ mod slewed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::control::{
+use annulus_core::config::control::{
     CLOCK_BOUND_AHEAD, CLOCK_KNOWN_MAX, CLOCK_STEP_REST, PERSISTED_AHEAD_MAX, SLEW_LEAD_MAX, SLEW_SHARE,
 };
-use crate::message::control::ClockReadings;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Stamp, Timestamp, WallTime};
+use annulus_core::message::control::ClockReadings;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Stamp, Timestamp, WallTime};
 
 use slewed::{NANOS_PER_MS, SlewedClock};
 

@@ -3,7 +3,7 @@
 //! Invariant: it never goes back, and differs from monotonic time by at most the given share, unless it is told to
 //! step. It reads no clock: both times are arguments. It begins at the target.
 
-use crate::types::{Timestamp, WallTime};
+use annulus_core::types::{Timestamp, WallTime};
 
 pub(super) const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -55,7 +55,7 @@ impl SlewedClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::control::SLEW_SHARE;
+    use annulus_core::config::control::SLEW_SHARE;
 
     const START_MS: u64 = 1_700_000_000_000;
 

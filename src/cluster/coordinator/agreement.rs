@@ -6,18 +6,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::coordinator::Coordinator;
-use crate::cluster::coordinator::ask::{Action, Ask, ClientTag};
-use crate::cluster::coordinator::claims::is_of_a_clock;
-use crate::cluster::coordinator::effects::{Effect, Effects};
-use crate::cluster::coordinator::env::{Common, Env};
-use crate::cluster::coordinator::operation::Operation;
-use crate::cluster::coordinator::proposer::{Proposers, Traces, Wanted};
-use crate::cluster::coordinator::replicas::Replicas;
-use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{Kind, Proposal, Proposed, Report};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version};
+use crate::coordinator::Coordinator;
+use crate::coordinator::ask::{Action, Ask, ClientTag};
+use crate::coordinator::claims::is_of_a_clock;
+use crate::coordinator::effects::{Effect, Effects};
+use crate::coordinator::env::{Common, Env};
+use crate::coordinator::operation::Operation;
+use crate::coordinator::proposer::{Proposers, Traces, Wanted};
+use crate::coordinator::replicas::Replicas;
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::peer::{Kind, Proposal, Proposed, Report};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version};
 
 impl Wanted<'_> {
     /// Whether it is a plain write for which the majority of consensus is not enough.

@@ -1,6 +1,6 @@
 //! Requests to a coordinator.
 
-use crate::types::{KeyHash, RequestContext, WallTime};
+use annulus_core::types::{KeyHash, RequestContext, WallTime};
 
 /// Where a reply goes, chosen by the caller.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::config::coordinator::PROMISE_HOLDS_OFF_MS;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, Timestamp};
+use annulus_core::config::coordinator::PROMISE_HOLDS_OFF_MS;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Timestamp};
 
 const PLACES: usize = 256;
 

@@ -3,14 +3,14 @@
 //! Invariant: a check succeeds only if a majority has reported that version as its newest one after the check began, so
 //! it is a linearizable read. It repairs nothing, and a refusal says nothing about the key.
 
-use crate::cluster::coordinator::context::{Check, NoAnswer, OperationContext, Step};
-use crate::cluster::coordinator::effects::{Effects, KeyReply};
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::Set;
-use crate::message::failure::Cause;
-use crate::message::peer::{Kind, Rank, ReplicaResult, ReplicaTask};
-use crate::seeded_bug::seeded_bug;
-use crate::types::Version;
+use crate::coordinator::context::{Check, NoAnswer, OperationContext, Step};
+use crate::coordinator::effects::{Effects, KeyReply};
+use crate::coordinator::env::Env;
+use crate::coordinator::replicas::Set;
+use annulus_core::message::failure::Cause;
+use annulus_core::message::peer::{Kind, Rank, ReplicaResult, ReplicaTask};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Version;
 
 impl Check {
     pub(super) fn new(version: Version) -> Self {

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::config::coordinator::DRIFTS_MAX;
-use crate::message::peer::ReplicaResult;
-use crate::types::{Stamp, WallTime};
+use annulus_core::config::coordinator::DRIFTS_MAX;
+use annulus_core::message::peer::ReplicaResult;
+use annulus_core::types::{Stamp, WallTime};
 
 /// Returns whether a clock can show the time of `stamp` while this node's clock shows `wall`.
 #[inline]
@@ -30,15 +30,17 @@ mod tests {
     use std::sync::Arc;
 
     use super::DRIFTS_MAX;
-    use crate::cluster::coordinator::Coordinator;
-    use crate::cluster::coordinator::ask::{Action, Ask, ClientTag};
-    use crate::cluster::coordinator::effects::Effect;
-    use crate::cluster::ring::{Member, Ring};
-    use crate::cluster::view::RoutingView;
-    use crate::config::CoordinatorConfig;
-    use crate::hybrid_clock::HybridClock;
-    use crate::message::peer::{OperationId, ReplicaResponse, ReplicaResult, ReplicaTask, Supersession};
-    use crate::types::{
+    use crate::coordinator::Coordinator;
+    use crate::coordinator::ask::{Action, Ask, ClientTag};
+    use crate::coordinator::effects::Effect;
+    use crate::view::RoutingView;
+    use annulus_core::config::CoordinatorConfig;
+    use annulus_core::hybrid_clock::HybridClock;
+    use annulus_core::message::peer::{
+        OperationId, ReplicaResponse, ReplicaResult, ReplicaTask, Supersession,
+    };
+    use annulus_core::ring::{Member, Ring};
+    use annulus_core::types::{
         Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version, WallTime, WriterId,
         Zone,
     };

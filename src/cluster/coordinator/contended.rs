@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::types::{KeyHash, Timestamp};
+use annulus_core::types::{KeyHash, Timestamp};
 
 const PLACES: usize = 16;
 

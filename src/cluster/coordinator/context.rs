@@ -5,20 +5,20 @@
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::ask::ClientTag;
-use crate::cluster::coordinator::effects::KeyReply;
-use crate::cluster::coordinator::effects::{Effect, Effects};
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::forward::Forward;
-use crate::cluster::coordinator::read::{BackgroundRepair, Read};
-use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
-use crate::cluster::coordinator::value::long;
-use crate::cluster::coordinator::write::Write;
-use crate::cluster::coordinator::write_back::WriteBack;
-use crate::invariant::first_violation;
-use crate::message::failure::{Cause, Doubt, Failure};
-use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
-use crate::types::{KeyHash, Level, RequestContext, Timestamp, Version};
+use crate::coordinator::ask::ClientTag;
+use crate::coordinator::effects::KeyReply;
+use crate::coordinator::effects::{Effect, Effects};
+use crate::coordinator::env::Env;
+use crate::coordinator::forward::Forward;
+use crate::coordinator::read::{BackgroundRepair, Read};
+use crate::coordinator::replicas::{Quorum, Replicas, Set};
+use crate::coordinator::value::long;
+use crate::coordinator::write::Write;
+use crate::coordinator::write_back::WriteBack;
+use annulus_core::invariant::first_violation;
+use annulus_core::message::failure::{Cause, Doubt, Failure};
+use annulus_core::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
+use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp, Version};
 
 /// The next step of an operation.
 pub(super) enum Step {
@@ -119,9 +119,9 @@ impl From<Owed> for KeyReply<'_> {
 impl OperationContext {
     /// The context of an operation on a key with three replicas, before any is asked.
     pub(super) fn of_three() -> Self {
-        use crate::cluster::ring::{Member, Ring};
-        use crate::cluster::view::RoutingView;
-        use crate::types::{Epoch, NodeNumber, Zone};
+        use crate::view::RoutingView;
+        use annulus_core::ring::{Member, Ring};
+        use annulus_core::types::{Epoch, NodeNumber, Zone};
 
         let nodes = || (1..=3).map(NodeNumber);
         let members: Vec<Member> =

@@ -4,15 +4,15 @@
 
 use bytes::Bytes;
 
-pub use crate::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
-use crate::cluster::coordinator::ask::ClientTag;
-use crate::message::failure::{Cause, Failure};
-use crate::message::notification::KeyEvent;
-use crate::message::peer::{
+use crate::coordinator::ask::ClientTag;
+pub use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Rank, ReplicaRefusal,
     ReplicaRequest, ReplicaResponse, ReplicaResult, Summary,
 };
-use crate::types::{KeyHash, NodeNumber, Version, WallTime};
+use annulus_core::types::{KeyHash, NodeNumber, Version, WallTime};
 
 /// The outcome of a read or a plain write that was done.
 #[derive(Clone, PartialEq, Eq, Debug)]

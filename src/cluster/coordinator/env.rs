@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::cluster::coordinator::counts::Counts;
-use crate::cluster::coordinator::handover::Handover;
-use crate::cluster::coordinator::patience::Patience;
-use crate::cluster::view::RoutingView;
-use crate::config::coordinator::KEEPS_MAX;
-use crate::config::{CRAMPED_FOR, CoordinatorConfig};
-use crate::hybrid_clock::HybridClock;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Timestamp, WallTime};
+use crate::coordinator::counts::Counts;
+use crate::coordinator::handover::Handover;
+use crate::coordinator::patience::Patience;
+use crate::view::RoutingView;
+use annulus_core::config::coordinator::KEEPS_MAX;
+use annulus_core::config::{CRAMPED_FOR, CoordinatorConfig};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Timestamp, WallTime};
 
 /// State shared by all operations of a worker.
 pub(super) struct Common {

@@ -5,22 +5,22 @@
 //! The answer of the local replica that travels with a change is of the present epoch, and its ballot is sent only
 //! once.
 
-use crate::cluster::coordinator::context::{NoAnswer, OperationContext, Owed, State, Step};
-use crate::cluster::coordinator::effects::{Effect, Effects};
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::proposer::{Traces, Wanted};
-use crate::cluster::coordinator::read;
-use crate::cluster::coordinator::read::{Confirmed, Read};
-use crate::config::coordinator::EXTENSIONS_MAX;
-use crate::invariant::first_violation;
-use crate::message::failure::{Cause, Doubt, Failure};
-use crate::message::peer::{
+use crate::coordinator::context::{NoAnswer, OperationContext, Owed, State, Step};
+use crate::coordinator::effects::{Effect, Effects};
+use crate::coordinator::env::Env;
+use crate::coordinator::proposer::{Traces, Wanted};
+use crate::coordinator::read;
+use crate::coordinator::read::{Confirmed, Read};
+use annulus_core::config::coordinator::EXTENSIONS_MAX;
+use annulus_core::invariant::first_violation;
+use annulus_core::message::failure::{Cause, Doubt, Failure};
+use annulus_core::message::peer::{
     Cell, Kind, LastAcceptance, OperationId, Promise, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
     ReplicaResponse, ReplicaResult, ReplicaTask, Report, Summary,
 };
-use crate::message::topology::ProtocolVersions;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, Level, NodeNumber, Stamp, Version, WriterId};
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Version, WriterId};
 
 #[derive(Default)]
 pub(super) struct Forward {

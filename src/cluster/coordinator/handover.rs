@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
-use crate::cluster::coordinator::replicas::Replicas;
-use crate::cluster::view::RoutingView;
-use crate::config::coordinator::{HANDOVER_LASTS, HANDOVER_PAUSE};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, Timestamp};
+use crate::coordinator::replicas::Replicas;
+use crate::view::RoutingView;
+use annulus_core::config::coordinator::{HANDOVER_LASTS, HANDOVER_PAUSE};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Timestamp};
 
 #[derive(Default)]
 pub(super) struct Handover {

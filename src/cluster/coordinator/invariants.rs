@@ -1,9 +1,9 @@
 //! Invariants of all operations of a worker, checked when one begins and when time passes.
 
 use super::{Common, Coordinator};
-use crate::cluster::view::RoutingView;
-use crate::config::REPLICAS_MAX;
-use crate::invariant::{assert_invariants, first_violation};
+use crate::view::RoutingView;
+use annulus_core::config::REPLICAS_MAX;
+use annulus_core::invariant::{assert_invariants, first_violation};
 
 impl Coordinator {
     #[inline]
@@ -39,12 +39,12 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::coordinator::{Action, Ask, ClientTag, Effect};
-    use crate::cluster::ring::{Member, Ring};
-    use crate::config::CoordinatorConfig;
-    use crate::hybrid_clock::HybridClock;
-    use crate::invariant::violated;
-    use crate::types::{
+    use crate::coordinator::{Action, Ask, ClientTag, Effect};
+    use annulus_core::config::CoordinatorConfig;
+    use annulus_core::hybrid_clock::HybridClock;
+    use annulus_core::invariant::violated;
+    use annulus_core::ring::{Member, Ring};
+    use annulus_core::types::{
         Epoch, KeyHash, Level, NodeNumber, RequestContext, Timestamp, WallTime, WriterId, Zone,
     };
 

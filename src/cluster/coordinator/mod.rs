@@ -51,17 +51,17 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use crate::cluster::view::RoutingView;
-use crate::config::CoordinatorConfig;
-use crate::config::coordinator::CONTENDED_FOR_HEDGES;
-use crate::config::link::UNANSWERED_TENTHS;
-use crate::hybrid_clock::HybridClock;
-use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{
+use crate::view::RoutingView;
+use annulus_core::config::CoordinatorConfig;
+use annulus_core::config::coordinator::CONTENDED_FOR_HEDGES;
+use annulus_core::config::link::UNANSWERED_TENTHS;
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::peer::{
     LastAcceptance, OperationId, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
 };
-use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, Level, NodeNumber, Timestamp, Version, WallTime, WriterId};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Level, NodeNumber, Timestamp, Version, WallTime, WriterId};
 
 pub use ask::{Action, Ask, ClientTag};
 pub use counts::Counts;
@@ -152,7 +152,7 @@ impl Coordinator {
     }
 
     /// Has every round until this time begin with the promises of all replicas, as after a refusal for memory.
-    #[cfg(feature = "simulation")]
+    #[cfg(all(feature = "simulation", debug_assertions))]
     pub const fn prepare_until(&mut self, until: Timestamp) {
         self.common.prepares_until = until;
     }

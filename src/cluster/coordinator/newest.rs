@@ -2,9 +2,9 @@
 //!
 //! Invariant: all `holders` have reported this very cell. Older cells are not kept.
 
-use crate::cluster::coordinator::replicas::Set;
-use crate::message::peer::Summary;
-use crate::seeded_bug::seeded_bug;
+use crate::coordinator::replicas::Set;
+use annulus_core::message::peer::Summary;
+use annulus_core::seeded_bug::seeded_bug;
 
 /// The newest cell; `None` if no replica has one.
 #[derive(Clone, Copy, Default, Debug)]
@@ -40,8 +40,8 @@ impl Newest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::peer::{Kind, Rank};
-    use crate::types::{Stamp, Version, WriterId};
+    use annulus_core::message::peer::{Kind, Rank};
+    use annulus_core::types::{Stamp, Version, WriterId};
 
     #[test]
     fn the_highest_is_kept_with_all_that_have_it() {
@@ -49,7 +49,7 @@ mod tests {
             let version = Version { stamp: Stamp(stamp), writer: WriterId(1) };
             Some(Summary { rank: Rank { version, expired: false }, kind })
         };
-        let hollow = Kind::Hollow { expires_at: crate::types::WallTime(5) };
+        let hollow = Kind::Hollow { expires_at: annulus_core::types::WallTime(5) };
         let mut newest = Newest::default();
         newest.add(0, None);
         assert_eq!((newest.cell, newest.holders), (None, Set::default()));

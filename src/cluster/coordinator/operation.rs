@@ -5,22 +5,22 @@
 
 use std::time::Duration;
 
-use crate::cluster::coordinator::ask::{Action, Ask, ClientTag};
-use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::forward::Forward;
-use crate::cluster::coordinator::proposer::{Traces, Wanted};
-use crate::cluster::coordinator::read::Read;
-use crate::cluster::coordinator::replicas::{Replicas, Set};
-use crate::cluster::coordinator::value::long;
-use crate::cluster::coordinator::write::Write;
-use crate::cluster::view::RoutingView;
-use crate::config::CoordinatorConfig;
-use crate::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
-use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
+use crate::coordinator::ask::{Action, Ask, ClientTag};
+use crate::coordinator::context::{NoAnswer, OperationContext, State, Step};
+use crate::coordinator::effects::Effects;
+use crate::coordinator::env::Env;
+use crate::coordinator::forward::Forward;
+use crate::coordinator::proposer::{Traces, Wanted};
+use crate::coordinator::read::Read;
+use crate::coordinator::replicas::{Replicas, Set};
+use crate::coordinator::value::long;
+use crate::coordinator::write::Write;
+use crate::view::RoutingView;
+use annulus_core::config::CoordinatorConfig;
+use annulus_core::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
+use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 /// Why an operation has ended here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -394,7 +394,7 @@ impl Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Stamp, Timestamp, Version};
+    use annulus_core::types::{Stamp, Timestamp, Version};
 
     /// An operation that has asked the first of three replicas.
     fn under_way(state: State) -> Operation {

@@ -7,16 +7,16 @@
 //! A caller that evaluates a read on the local cell itself names that cell, and learns only whether it is confirmed.
 //! Such a read never becomes an operation, so the other replica is asked once, in the order in which the reads began.
 
-use crate::cluster::coordinator::Coordinator;
-use crate::cluster::coordinator::ask::{Action, Ask, ClientTag};
-use crate::cluster::coordinator::context::State;
-use crate::cluster::coordinator::effects::{Effect, Effects, KeyReply};
-use crate::cluster::coordinator::read::Read;
-use crate::cluster::coordinator::replicas::Replicas;
-use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
+use crate::coordinator::Coordinator;
+use crate::coordinator::ask::{Action, Ask, ClientTag};
+use crate::coordinator::context::State;
+use crate::coordinator::effects::{Effect, Effects, KeyReply};
+use crate::coordinator::read::Read;
+use crate::coordinator::replicas::Replicas;
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::peer::{Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 /// The slots of paired reads begin here, above those of operations.
 pub(super) const FIRST_SLOT: usize = 1 << 29;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::config::coordinator::{ANSWER_TIME_KEPT_FOR, HEDGES_IN_TIMEOUT};
-use crate::seeded_bug::seeded_bug;
-use crate::types::Timestamp;
+use annulus_core::config::coordinator::{ANSWER_TIME_KEPT_FOR, HEDGES_IN_TIMEOUT};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 pub(super) struct Patience {
     /// The shortest wait.

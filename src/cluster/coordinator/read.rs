@@ -4,21 +4,23 @@
 //! expired value is reported as absent only after as many replicas hold its expiry mark. A read changes no client's
 //! data, so a failed read is always *refused*.
 
-use crate::cells::lock::Lock;
-use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::effects::KeyReply;
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::newest::Newest;
-use crate::cluster::coordinator::replicas::Set;
-use crate::cluster::coordinator::write_back::WriteBack;
-use crate::config::coordinator::PROMISE_IS_FRESH_FOR;
-use crate::config::link::BULKY_VALUE_BYTES_MIN;
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::failure::Cause;
-use crate::message::peer::{Cell, Content, Kind, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Level, Version, WallTime};
+use crate::coordinator::context::{NoAnswer, OperationContext, State, Step};
+use crate::coordinator::effects::Effects;
+use crate::coordinator::effects::KeyReply;
+use crate::coordinator::env::Env;
+use crate::coordinator::newest::Newest;
+use crate::coordinator::replicas::Set;
+use crate::coordinator::write_back::WriteBack;
+use annulus_core::cells::lock::Lock;
+use annulus_core::config::coordinator::PROMISE_IS_FRESH_FOR;
+use annulus_core::config::link::BULKY_VALUE_BYTES_MIN;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::failure::Cause;
+use annulus_core::message::peer::{
+    Cell, Content, Kind, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary,
+};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Level, Version, WallTime};
 
 pub(super) struct Read {
     newest: Newest,

@@ -2,11 +2,11 @@
 //!
 //! Invariant: a set has one bit for each place in the preference list, so it is copied like a number.
 
-use crate::cluster::view::RoutingView;
-use crate::config::REPLICAS_MAX;
-use crate::config::coordinator::PLACES_MAX;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Level, NodeNumber, Token, Version};
+use crate::view::RoutingView;
+use annulus_core::config::REPLICAS_MAX;
+use annulus_core::config::coordinator::PLACES_MAX;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Level, NodeNumber, Token, Version};
 
 /// The nodes that hold a key, the preferred one first. During a rebalance, its future owners follow.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 //!
 //! Invariant: each key belongs to exactly one worker.
 
-use crate::types::KeyHash;
+use annulus_core::types::KeyHash;
 
 /// The part of the ring for which one worker proposes. The parts have equal lengths.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,10 +2,10 @@
 //!
 //! Invariant: each answer holds for the present view, and nothing is sent here.
 
-use crate::cluster::coordinator::Coordinator;
-use crate::cluster::coordinator::ask::ClientTag;
-use crate::cluster::coordinator::replicas::Replicas;
-use crate::types::{KeyHash, Level, NodeNumber, RequestContext};
+use crate::coordinator::Coordinator;
+use crate::coordinator::ask::ClientTag;
+use crate::coordinator::replicas::Replicas;
+use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext};
 
 impl Coordinator {
     /// Whether the local replica alone can answer a read at level `one` of keys with this hash.

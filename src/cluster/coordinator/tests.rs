@@ -6,10 +6,10 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use super::*;
-use crate::cluster::coordinator::effects::KeyReply;
-use crate::cluster::ring::{Member, Ring};
-use crate::message::peer::{Cell, Content, Proposal, Proposed, ReplicaTask};
-use crate::types::{Epoch, KeyHash, RequestContext, Stamp, Version, WriterId, Zone};
+use crate::coordinator::effects::KeyReply;
+use annulus_core::message::peer::{Cell, Content, Proposal, Proposed, ReplicaTask};
+use annulus_core::ring::{Member, Ring};
+use annulus_core::types::{Epoch, KeyHash, RequestContext, Stamp, Version, WriterId, Zone};
 use world::{NODES, World, check};
 
 fn ask_at(level: Level, action: Action<'_>) -> Ask<'_> {

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
-use crate::types::Timestamp;
+use annulus_core::types::Timestamp;
 
 /// The time, a slot, and the number of the operation in that slot, which distinguishes it from earlier ones.
 pub(super) type Timer = (Timestamp, u32, u32);

@@ -3,8 +3,8 @@
 //! Invariant: a read is shared only until its requests may have left. Every answer then describes a replica at a time
 //! after all readers had arrived. A reader that joined later could miss a write that was acknowledged before it began.
 
-use crate::seeded_bug::seeded_bug;
-use crate::types::KeyHash;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::KeyHash;
 
 /// Number of reads that are remembered. One that is forgotten is only not shared.
 const PLACES: usize = 128;

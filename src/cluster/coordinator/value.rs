@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::effects::{Effects, Evaluated};
-use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::coordinator::effects::{Effects, Evaluated};
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 
 #[derive(Default)]
 pub(super) struct Value {

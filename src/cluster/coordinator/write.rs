@@ -11,18 +11,20 @@
 //! Source: the two rounds are those of a multi-writer register: Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in
 //! Message-Passing Systems" (1995); Lynch, Shvartsman, "Robust emulation of shared memory" (1997).
 
-use crate::cluster::coordinator::context::{NoAnswer, OperationContext, Step};
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::effects::KeyReply;
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::proposer::Traces;
-use crate::cluster::coordinator::replicas::Set;
-use crate::config::CRAMPED_FOR;
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::failure::{Cause, Doubt, Failure};
-use crate::message::peer::{Cell, Kind, Proposed, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Level, Stamp, Version};
+use crate::coordinator::context::{NoAnswer, OperationContext, Step};
+use crate::coordinator::effects::Effects;
+use crate::coordinator::effects::KeyReply;
+use crate::coordinator::env::Env;
+use crate::coordinator::proposer::Traces;
+use crate::coordinator::replicas::Set;
+use annulus_core::config::CRAMPED_FOR;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::failure::{Cause, Doubt, Failure};
+use annulus_core::message::peer::{
+    Cell, Kind, Proposed, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession,
+};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Level, Stamp, Version};
 
 pub(super) struct Write {
     kind: Kind,
@@ -388,7 +390,7 @@ impl Write {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::WriterId;
+    use annulus_core::types::WriterId;
 
     #[test]
     fn each_write_invariant_is_checked() {

@@ -5,16 +5,16 @@
 //! newer one is in its place, the value may never have reached a majority, and the read starts again. A write-back
 //! stores only cells that some replica already holds, or an expiry mark.
 
-use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::read;
-use crate::cluster::coordinator::read::Read;
-use crate::cluster::coordinator::replicas::Set;
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::failure::Cause;
-use crate::message::peer::{ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
-use crate::seeded_bug::seeded_bug;
+use crate::coordinator::context::{NoAnswer, OperationContext, State, Step};
+use crate::coordinator::effects::Effects;
+use crate::coordinator::env::Env;
+use crate::coordinator::read;
+use crate::coordinator::read::Read;
+use crate::coordinator::replicas::Set;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::failure::Cause;
+use annulus_core::message::peer::{ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
+use annulus_core::seeded_bug::seeded_bug;
 
 pub(super) struct WriteBack {
     newest: Summary,
@@ -148,7 +148,7 @@ impl WriteBack {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::peer::{Kind, Rank};
+    use annulus_core::message::peer::{Kind, Rank};
 
     #[test]
     fn each_write_back_invariant_is_checked() {

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use crate::config::link::{HEARTBEAT_AFTER_SILENCE, HEARTBEAT_INTERVAL, SILENCE_MAX};
-use crate::seeded_bug::seeded_bug;
-use crate::types::Timestamp;
+use annulus_core::config::link::{HEARTBEAT_AFTER_SILENCE, HEARTBEAT_INTERVAL, SILENCE_MAX};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// State of an established link.
 #[derive(Debug)]

@@ -9,17 +9,17 @@ use std::io::{self, ErrorKind, IoSlice, Write};
 
 use bytes::Bytes;
 
-use crate::cluster::link::staged::Staged;
-use crate::cluster::link::stall::Stall;
-use crate::config::buffers::COMPACTED_BYTES_MIN;
-use crate::config::link::{
+use crate::link::staged::Staged;
+use crate::link::stall::Stall;
+use annulus_core::config::buffers::COMPACTED_BYTES_MIN;
+use annulus_core::config::link::{
     ANSWERS_BYTES_HIGH, CHUNK_BYTES, KEPT_BYTES_MAX, LONG_ANSWERS_BYTES_HIGH, OUTPUT_STALLED_MAX, TURN_BYTES,
 };
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::peer::OperationId;
-use crate::protocol::chunk::{CHUNK_HEAD_BYTES, chunk_head};
-use crate::protocol::frame::LENGTH_BYTES;
-use crate::types::Timestamp;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::peer::OperationId;
+use annulus_core::protocol::chunk::{CHUNK_HEAD_BYTES, chunk_head};
+use annulus_core::protocol::frame::LENGTH_BYTES;
+use annulus_core::types::Timestamp;
 
 /// A message that is sent in parts.
 #[derive(Debug)]
@@ -288,9 +288,9 @@ fn write_chunk(socket: &mut impl Write, chunk: &Chunk, long: &Long) -> io::Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::FrameLimits;
-    use crate::protocol::chunk::{Assembly, is_chunk};
-    use crate::protocol::frame::{Split, split_frame};
+    use annulus_core::protocol::FrameLimits;
+    use annulus_core::protocol::chunk::{Assembly, is_chunk};
+    use annulus_core::protocol::frame::{Split, split_frame};
 
     /// A socket that accepts so many bytes, and then blocks.
     struct Narrow {

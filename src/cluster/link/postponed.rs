@@ -7,9 +7,9 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use crate::config::link::POSTPONED_BYTES_MAX;
-use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
-use crate::types::Timestamp;
+use annulus_core::config::link::POSTPONED_BYTES_MAX;
+use annulus_core::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
+use annulus_core::types::Timestamp;
 
 /// A read that waits.
 pub struct PostponedRead {

@@ -8,14 +8,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::config::blocking::NOTICE_BYTES_MAX;
-use crate::config::channels::{
+use annulus_core::config::blocking::NOTICE_BYTES_MAX;
+use annulus_core::config::channels::{
     BACKLOG_BYTES_HIGH, BACKLOG_BYTES_MAX, MESSAGE_BYTES, NODE_BYTES_MAX, PART_BYTES, SUBSCRIPTION_BYTES,
     WINDOW_BYTES,
 };
-use crate::message::peer::{Publication, Receipt, Relayed, StreamId, Subscription};
-use crate::protocol::peer::encode_relayed;
-use crate::types::{KeyHash, Version};
+use annulus_core::message::peer::{Publication, Receipt, Relayed, StreamId, Subscription};
+use annulus_core::protocol::peer::encode_relayed;
+use annulus_core::types::{KeyHash, Version};
 
 /// Messages that wait for a worker or a link, in their order.
 #[derive(Default, Debug)]
@@ -341,9 +341,9 @@ impl StreamReceiver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::FrameLimits;
-    use crate::protocol::frame::{Split, split_frame};
-    use crate::protocol::peer::{PeerMessage, decode_peer};
+    use annulus_core::protocol::FrameLimits;
+    use annulus_core::protocol::frame::{Split, split_frame};
+    use annulus_core::protocol::peer::{PeerMessage, decode_peer};
 
     const ID: StreamId = StreamId { process: 1, worker: 0, number: 2 };
 

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::config::link::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
-use crate::invariant::{assert_invariants, first_violation};
+use annulus_core::config::link::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
+use annulus_core::invariant::{assert_invariants, first_violation};
 
 /// State of the retries of a link.
 #[derive(Debug)]

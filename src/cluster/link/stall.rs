@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::types::Timestamp;
+use annulus_core::types::Timestamp;
 
 /// A count, and when it was first seen.
 #[derive(Default, Debug)]

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::gossip::{MISSED_MIN, REPORT_INTERVAL, REPORT_VALID};
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::config::gossip::{MISSED_MIN, REPORT_INTERVAL, REPORT_VALID};
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// Pairs of nodes that do not reach each other, the lower number first.
 pub type Apart = BTreeSet<(NodeNumber, NodeNumber)>;

@@ -3,8 +3,8 @@
 use foca::Codec;
 
 use super::{Liveness, Membership};
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::gossip::Peer;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::gossip::Peer;
 
 impl<C> Membership<C>
 where
@@ -44,8 +44,8 @@ mod tests {
 
     use super::super::{Input, Suspicion};
     use super::*;
-    use crate::config::MembershipConfig;
-    use crate::types::{Incarnation, NodeNumber, Timestamp};
+    use annulus_core::config::MembershipConfig;
+    use annulus_core::types::{Incarnation, NodeNumber, Timestamp};
 
     /// A codec that is never used.
     #[derive(Clone)]

@@ -29,15 +29,15 @@ use std::collections::BTreeMap;
 
 use foca::{Codec, Foca, Header, Member, Message, NoCustomBroadcast, State, Timer};
 
-use crate::cluster::rate_limit::RateLimit;
-use crate::config::MembershipConfig;
-use crate::config::gossip::{
+use crate::rate_limit::RateLimit;
+use annulus_core::config::MembershipConfig;
+use annulus_core::config::gossip::{
     HELPERS, MESSAGE_BYTES_MAX, RENEWAL_INTERVAL, RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX, RENEWALS_MAX,
     SOUGHT_MAX, TRANSMISSIONS_MAX,
 };
-use crate::message::gossip::Peer;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Incarnation, NodeNumber, Timestamp};
+use annulus_core::message::gossip::Peer;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Incarnation, NodeNumber, Timestamp};
 
 use filter::{Filter, Mention};
 use local_health::LocalHealth;

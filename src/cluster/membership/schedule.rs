@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use foca::Timer;
 
-use crate::message::gossip::Peer;
-use crate::types::Timestamp;
+use annulus_core::message::gossip::Peer;
+use annulus_core::types::Timestamp;
 
 /// A timer.
 #[derive(Clone, Debug)]

@@ -4,12 +4,12 @@
 
 use std::collections::VecDeque;
 
-use crate::cluster::mirror::run::GroupRun;
-use crate::config::mirror::{PIECE_BYTES, UNCOMMITTED_BYTES_MAX};
-use crate::message::topology::GroupPosition;
-use crate::protocol::logged_groups::LoggedGroups;
-use crate::protocol::mirror::{KeptGroups, StreamedParts};
-use crate::seeded_bug::seeded_bug;
+use crate::mirror::run::GroupRun;
+use annulus_core::config::mirror::{PIECE_BYTES, UNCOMMITTED_BYTES_MAX};
+use annulus_core::message::topology::GroupPosition;
+use annulus_core::protocol::logged_groups::LoggedGroups;
+use annulus_core::protocol::mirror::{KeptGroups, StreamedParts};
+use annulus_core::seeded_bug::seeded_bug;
 
 /// The memory of a group beyond its message.
 const GROUP_OVERHEAD_BYTES: u64 = 160;

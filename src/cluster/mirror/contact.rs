@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use crate::config::mirror::{BUSY_MAX, ISOLATION_MAX, TURN_GAP_MAX};
-use crate::protocol::heartbeat::MirrorHeartbeat;
-use crate::seeded_bug::seeded_bug;
-use crate::types::Timestamp;
+use annulus_core::config::mirror::{BUSY_MAX, ISOLATION_MAX, TURN_GAP_MAX};
+use annulus_core::protocol::heartbeat::MirrorHeartbeat;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// After how much silence a member acts.
 #[derive(Clone, Copy, Debug)]

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use super::{Contact, Signs};
-use crate::config::mirror::{DISK_BYTES_PER_SECOND_MIN, DISK_SILENCE_MAX};
-use crate::seeded_bug::seeded_bug;
-use crate::types::Timestamp;
+use annulus_core::config::mirror::{DISK_BYTES_PER_SECOND_MIN, DISK_SILENCE_MAX};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// The progress of one disk.
 pub struct DiskWatch {

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Contact, Signs, Timeouts};
-use crate::config::mirror::DRAIN_MAX;
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::topology::Standing;
-use crate::protocol::mirror::FollowerState;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::config::mirror::DRAIN_MAX;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::topology::Standing;
+use annulus_core::protocol::mirror::FollowerState;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// What a primary has last heard of a follower.
 #[derive(Clone, Copy, Default, Debug)]
@@ -115,13 +115,13 @@ impl PrimaryHealth {
 mod tests {
     use super::super::at;
     use super::*;
-    use crate::protocol::heartbeat::MirrorHeartbeat;
-    use crate::protocol::mirror::Beat;
+    use annulus_core::protocol::heartbeat::MirrorHeartbeat;
+    use annulus_core::protocol::mirror::Beat;
 
     const WHOLE: FollowerState = FollowerState {
         standing: Standing::Whole,
         held: 9,
-        beat: Beat { sent: at(0), time: crate::types::WallTime(0) },
+        beat: Beat { sent: at(0), time: annulus_core::types::WallTime(0) },
         saves: true,
         is_full: false,
         memory_bytes_max: None,

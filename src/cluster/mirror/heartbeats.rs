@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use super::{Grants, Lease, Signs};
-use crate::config::mirror::TURN_GAP_MAX;
-use crate::invariant::{assert_invariants, first_violation};
-use crate::protocol::heartbeat::MirrorHeartbeat;
-use crate::protocol::mirror::Beat;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::config::mirror::TURN_GAP_MAX;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::protocol::heartbeat::MirrorHeartbeat;
+use annulus_core::protocol::mirror::Beat;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 #[derive(Default)]
 enum Duty {
@@ -146,5 +146,5 @@ fn only_a_whole_follower_of_the_term_grants_a_lease_also_while_both_are_busy() {
     }
     [&mut primary, &mut follower].into_iter().for_each(Heartbeats::end_term);
     assert_eq!((follower.handle_heartbeat(one, &heartbeat, now), primary.lease()), (None, Lease::default()));
-    assert!(crate::invariant::violated(|| follower.follow(6, one)).contains("earlier term"));
+    assert!(annulus_core::invariant::violated(|| follower.follow(6, one)).contains("earlier term"));
 }

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::tally::highest_first;
-use crate::config::mirror::{ISOLATION_MAX, LEASE};
-use crate::invariant::{assert_invariants, first_violation};
-use crate::protocol::mirror::Beat;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Timestamp, WallTime};
+use annulus_core::config::mirror::{ISOLATION_MAX, LEASE};
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::protocol::mirror::Beat;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp, WallTime};
 
 /// How long a primary may answer reads by itself. The default has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -110,5 +110,5 @@ fn the_lease_of_an_open_term_counts_from_the_latest_heartbeat_that_most_members_
     assert_eq!(grants.lease(), Lease { until: at(270), until_uptime: at(1_270), time: WallTime(270) });
     grants.begin(beat(3_020), at(4_020));
     assert_eq!(grants.lease(), Lease::default());
-    assert!(crate::invariant::violated(|| _ = grants.begin(beat(1), at(1))).contains("order"));
+    assert!(annulus_core::invariant::violated(|| _ = grants.begin(beat(1), at(1))).contains("order"));
 }

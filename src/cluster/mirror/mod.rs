@@ -27,6 +27,6 @@ pub use tally::Tally;
 
 /// The time so many milliseconds after the start.
 #[cfg(test)]
-const fn at(ms: u64) -> crate::types::Timestamp {
-    crate::types::Timestamp(ms * 1_000_000)
+const fn at(ms: u64) -> annulus_core::types::Timestamp {
+    annulus_core::types::Timestamp(ms * 1_000_000)
 }

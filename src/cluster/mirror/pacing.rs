@@ -6,8 +6,8 @@
 //! Invariant: with a slower network or disk nothing is delayed, so a write there takes one round trip. No group is kept
 //! from a follower unless the thread `mirror` is about to wake by itself.
 
-use crate::config::mirror::{BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX};
-use crate::types::Timestamp;
+use annulus_core::config::mirror::{BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX};
+use annulus_core::types::Timestamp;
 
 /// The state of one term.
 #[derive(Default)]

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::protocol::record::Record;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Token, TokenSpan};
+use annulus_core::protocol::record::Record;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Token, TokenSpan};
 
 /// The bytes of a page that the primary has not sent yet.
 #[derive(PartialEq, Eq, Debug)]
@@ -82,7 +82,7 @@ impl ArrivingPage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Stamp;
+    use annulus_core::types::Stamp;
 
     #[test]
     fn pieces_are_bounded_and_add_up_to_the_page() {

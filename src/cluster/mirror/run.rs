@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use crate::message::topology::GroupPosition;
-use crate::protocol::logged_groups::LoggedGroups;
-use crate::protocol::mirror::KeptGroups;
-use crate::seeded_bug::seeded_bug;
+use annulus_core::message::topology::GroupPosition;
+use annulus_core::protocol::logged_groups::LoggedGroups;
+use annulus_core::protocol::mirror::KeptGroups;
+use annulus_core::seeded_bug::seeded_bug;
 
 /// The positions of the groups.
 #[derive(Default)]

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::mirror::MEMBERS_MAX;
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::topology::Standing;
-use crate::protocol::mirror::{Beat, FollowerState};
-use crate::seeded_bug::seeded_bug;
-use crate::types::NodeNumber;
+use annulus_core::config::mirror::MEMBERS_MAX;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::topology::Standing;
+use annulus_core::protocol::mirror::{Beat, FollowerState};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::NodeNumber;
 
 /// The tally of one term.
 pub struct Tally {
@@ -132,7 +132,7 @@ pub(super) fn highest_first(
 
 #[test]
 fn a_majority_of_whole_members_commits_once_it_holds_a_group_of_the_term() {
-    use crate::types::{Timestamp, WallTime};
+    use annulus_core::types::{Timestamp, WallTime};
     let mut tally = Tally::new(NodeNumber(1), (1..=3).map(NodeNumber).collect(), 10);
     let beat = |at| Beat { sent: Timestamp(at), time: WallTime(at) };
     let state = |standing, held| FollowerState {
@@ -153,5 +153,5 @@ fn a_majority_of_whole_members_commits_once_it_holds_a_group_of_the_term() {
     tally.note(NodeNumber(3), state(Standing::Whole, 12), 12);
     assert_eq!([0, 11, 12, 11].map(|own| tally.commit(own, 12)), [None, Some(11), Some(12), Some(12)]);
     assert_eq!((tally.held_by_all(12), tally.memory_bytes_max()), (9, Some(9)));
-    assert!(crate::invariant::violated(|| _ = tally.commit(11, 11)).contains("has made"));
+    assert!(annulus_core::invariant::violated(|| _ = tally.commit(11, 11)).contains("has made"));
 }

@@ -7,11 +7,11 @@
 //! arrived, and only while the request is still being repeated.
 
 use super::{ChangeStatus, RaftEffect, TopologyLog, convert};
-use crate::config::control::{REQUEST_STANDS_FOR, WANTED_MAX};
-use crate::message::consensus::{Change, Index, Term};
-use crate::message::topology::TopologyChange;
-use crate::seeded_bug::seeded_bug;
-use crate::types::Timestamp;
+use annulus_core::config::control::{REQUEST_STANDS_FOR, WANTED_MAX};
+use annulus_core::message::consensus::{Change, Index, Term};
+use annulus_core::message::topology::TopologyChange;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// A flush that waits for an empty entry.
 pub(super) struct Unconfirmed {

@@ -7,8 +7,8 @@
 use protobuf::Message as _;
 use raft::eraftpb::{self, ConfChangeSingle, ConfChangeType, ConfChangeV2, EntryType, MessageType};
 
-use crate::message::consensus::{Change, LogEntry, Message, MessageKind, Role, Snapshot, VoterSet};
-use crate::types::NodeNumber;
+use annulus_core::message::consensus::{Change, LogEntry, Message, MessageKind, Role, Snapshot, VoterSet};
+use annulus_core::types::NodeNumber;
 
 const KINDS: [(MessageKind, MessageType); 10] = [
     (MessageKind::Append, MessageType::MsgAppend),

@@ -8,8 +8,8 @@
 
 use raft::{INVALID_ID, Raft, StateRole, Storage};
 
-use crate::config::topology::{ELECTION_GRACE_HALVED_AFTER, ELECTION_GRACE_TICKS_MAX, TICK};
-use crate::types::Timestamp;
+use annulus_core::config::topology::{ELECTION_GRACE_HALVED_AFTER, ELECTION_GRACE_TICKS_MAX, TICK};
+use annulus_core::types::Timestamp;
 
 /// The longest recent delay of this node.
 #[derive(Clone, Copy, Debug, Default)]

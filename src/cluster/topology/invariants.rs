@@ -1,8 +1,8 @@
 //! Invariants of a node's topology log, checked after every call.
 
 use super::{Leadership, TopologyLog};
-use crate::invariant::{assert_invariants, first_violation};
-use crate::types::Epoch;
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::types::Epoch;
 
 /// The state before the call.
 #[derive(Clone, Copy)]
@@ -37,9 +37,9 @@ impl TopologyLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::consensus::PersistentState;
-    use crate::message::topology::{JoinRequest, ProtocolVersions, Topology};
-    use crate::types::{ClusterId, NodeNumber, ProcessId, Timestamp};
+    use annulus_core::message::consensus::PersistentState;
+    use annulus_core::message::topology::{JoinRequest, ProtocolVersions, Topology};
+    use annulus_core::types::{ClusterId, NodeNumber, ProcessId, Timestamp};
     use std::num::NonZeroU64;
 
     fn founded() -> TopologyLog {
@@ -56,7 +56,7 @@ mod tests {
             virtual_nodes: 4,
             protocol: ProtocolVersions::OWN,
         };
-        let topology = Topology::new(ClusterId(1), 7, crate::config::settings(1, None));
+        let topology = Topology::new(ClusterId(1), 7, annulus_core::config::settings(1, None));
         let persistent_state = PersistentState::founding(topology, founder).unwrap();
         let mut log = TopologyLog::new(&persistent_state, NodeNumber(1), 1, Timestamp(0));
         log.handle_timeout(Timestamp(1), &mut Vec::new());

@@ -6,11 +6,11 @@
 use raft::{GetEntriesContext, RaftState, Storage, StorageError, eraftpb};
 
 use super::convert;
-use crate::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
-use crate::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};
-use crate::message::topology::{Denial, JoinRequest, NodeState, ProtocolVersions, Topology, TopologyChange};
-use crate::seeded_bug::seeded_bug;
-use crate::types::NodeNumber;
+use annulus_core::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
+use annulus_core::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};
+use annulus_core::message::topology::{NodeState, ProtocolVersions};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::NodeNumber;
 
 /// The log of one node.
 pub(super) struct Log {
@@ -165,31 +165,10 @@ impl Storage for Log {
     }
 }
 
-impl PersistentState {
-    /// The state of the first node of a new cluster.
-    ///
-    /// # Errors
-    /// [`Denial`], if the cluster could not admit the node.
-    pub fn founding(mut topology: Topology, founder: JoinRequest) -> Result<Self, Denial> {
-        let first = topology.next_node;
-        topology.apply(&TopologyChange::Join(founder))?;
-        let voter_set = VoterSet { voters: vec![first], ..VoterSet::default() };
-        let snapshot = Snapshot { index: 1, term: 1, voter_set, topology };
-        Ok(Self { term: 1, vote: Some(first), commit: 1, snapshot, entries: Vec::new() })
-    }
-
-    /// The state of a node that was admitted to a cluster with this topology; the log is empty.
-    #[must_use]
-    pub fn admitted(topology: Topology) -> Self {
-        let snapshot = Snapshot { index: 0, term: 0, voter_set: VoterSet::default(), topology };
-        Self { term: 0, vote: None, commit: 0, snapshot, entries: Vec::new() }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::topology::rules::tests::{join, join_request, topology};
+    use annulus_core::topology::examples::{join, join_request, topology};
 
     #[test]
     fn only_a_node_that_has_restarted_is_sent_the_state_before_the_entries() {

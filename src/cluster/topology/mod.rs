@@ -19,10 +19,8 @@ mod log;
 mod losses;
 mod moving;
 mod plausible;
-pub(crate) mod rules;
 mod term_limit;
 mod upgrade;
-pub(crate) mod validate;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,20 +28,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft::eraftpb;
 use raft::{INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
 
-use crate::cluster::rate_limit::RateLimit;
-use crate::config::topology::{
+use crate::rate_limit::RateLimit;
+use annulus_core::config::topology::{
     ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, INFLIGHT_MAX, LATE_TICKS_MAX, MESSAGE_BYTES_MAX,
     PROPOSAL_INTERVAL, PROPOSALS_MAX, SNAPSHOT_INTERVAL, SNAPSHOTS_MAX, TERM_JUMP_MAX, TICK,
     UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX,
 };
-use crate::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
-use crate::message::topology::{Denial, MirrorChange, Topology, TopologyChange};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
+use annulus_core::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
+use annulus_core::message::topology::{Denial, MirrorChange, Topology, TopologyChange};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
+pub use annulus_core::topology::validate::PersistentStateError;
 pub use effects::{ChangeStatus, Leadership, RaftEffect};
 pub use plausible::RejectReason;
-pub use validate::PersistentStateError;
 
 use confirming::Unconfirmed;
 use election_grace::ElectionGrace;

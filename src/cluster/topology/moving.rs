@@ -4,12 +4,12 @@
 //! majority of the voters, and a leader. The rules of the topology are in `rules`.
 
 use super::{TopologyLog, convert};
-use crate::config::control::REQUEST_STANDS_FOR;
-use crate::config::topology::{LEAVE_LASTS_MIN, TRANSFER_INTERVAL};
-use crate::message::consensus::{Change, VoterSet};
-use crate::message::topology::{Denial, MirrorChange, RingMembers, Setting, TopologyChange};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::config::control::REQUEST_STANDS_FOR;
+use annulus_core::config::topology::{LEAVE_LASTS_MIN, TRANSFER_INTERVAL};
+use annulus_core::message::consensus::{Change, VoterSet};
+use annulus_core::message::topology::{Denial, MirrorChange, RingMembers, Setting, TopologyChange};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 impl TopologyLog {
     /// Why a command should not be proposed now: nodes that a rebalance needs are missing, or a node that would be

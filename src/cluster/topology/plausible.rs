@@ -10,10 +10,12 @@ use raft::{CAMPAIGN_TRANSFER, INVALID_ID, RawNode, StateRole};
 use super::convert;
 use super::log::Log;
 use super::term_limit::TICKET_BYTES;
-use super::validate::is_valid_entry;
-use crate::config::topology::{COUNTER_MAX, INDEX_JUMP_MAX, MESSAGE_ENTRIES_MAX, UNCOMMITTED_ENTRIES_MAX};
-use crate::message::consensus::{Message, MessageKind, Snapshot, Term};
-use crate::types::NodeNumber;
+use annulus_core::config::topology::{
+    COUNTER_MAX, INDEX_JUMP_MAX, MESSAGE_ENTRIES_MAX, UNCOMMITTED_ENTRIES_MAX,
+};
+use annulus_core::message::consensus::{Message, MessageKind, Snapshot, Term};
+use annulus_core::topology::validate::is_valid_entry;
+use annulus_core::types::NodeNumber;
 
 /// Why a message of the topology log was dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

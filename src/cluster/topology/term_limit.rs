@@ -14,11 +14,11 @@ use raft::{CAMPAIGN_TRANSFER, INVALID_ID, Raft, StateRole};
 use super::convert;
 use super::log::Log;
 use super::plausible::RejectReason;
-use crate::cluster::rate_limit::RateLimit;
-use crate::config::topology::{TERM_RAISE_INTERVAL, TERM_RAISES_MAX, TRANSFER_INTERVAL};
-use crate::invariant::first_violation;
-use crate::message::consensus::{Message, MessageKind, Term};
-use crate::types::{NodeNumber, Timestamp};
+use crate::rate_limit::RateLimit;
+use annulus_core::config::topology::{TERM_RAISE_INTERVAL, TERM_RAISES_MAX, TRANSFER_INTERVAL};
+use annulus_core::invariant::first_violation;
+use annulus_core::message::consensus::{Message, MessageKind, Term};
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// Bytes of a ticket.
 pub(super) const TICKET_BYTES: usize = 8;

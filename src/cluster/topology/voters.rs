@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 
 use super::{TopologyLog, convert};
-use crate::config::topology::VOTERS_MAX;
-use crate::message::consensus::{Role, VoterSet};
-use crate::message::topology::Node;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Zone};
+use annulus_core::config::topology::VOTERS_MAX;
+use annulus_core::message::consensus::{Role, VoterSet};
+use annulus_core::message::topology::Node;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Zone};
 
 impl TopologyLog {
     /// As the leader, proposes changes of the voters. Returns whether it has proposed anything.

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::command::budget::Budget;
-use crate::command::glob::{Pattern, Search};
-use crate::config::channels::ANNOUNCING_NAME_BYTES_MAX;
-use crate::config::work::STEPS_PER_PATTERN;
-use crate::message::peer::Subscription;
+use annulus_core::config::channels::ANNOUNCING_NAME_BYTES_MAX;
+use annulus_core::config::work::STEPS_PER_PATTERN;
+use annulus_core::message::peer::Subscription;
+use annulus_value::budget::Budget;
+use annulus_value::glob::{Pattern, Search};
 
 /// The listeners of one channel or pattern, each with its number of subscribers.
-pub(crate) type Listeners<L> = BTreeMap<L, u32>;
+pub type Listeners<L> = BTreeMap<L, u32>;
 
 struct Entry<L> {
     listeners: Listeners<L>,
@@ -22,7 +22,7 @@ struct Entry<L> {
 }
 
 /// The listeners of all channels and patterns, by the kind of their subscription.
-pub(crate) struct Audience<L>([BTreeMap<Bytes, Entry<L>>; Subscription::ALL.len()]);
+pub struct Audience<L>([BTreeMap<Bytes, Entry<L>>; Subscription::ALL.len()]);
 
 impl<L> Default for Audience<L> {
     fn default() -> Self {
@@ -32,7 +32,7 @@ impl<L> Default for Audience<L> {
 
 impl<L: Ord + Copy> Audience<L> {
     /// Sets the number of a listener's subscribers to a channel or pattern; returns the number before.
-    pub(crate) fn set(&mut self, kind: Subscription, name: &Bytes, listener: L, subscribers: u32) -> u32 {
+    pub fn set(&mut self, kind: Subscription, name: &Bytes, listener: L, subscribers: u32) -> u32 {
         let entries = &mut self.0[kind as usize];
         if subscribers > 0 {
             let compile = || Box::new(Pattern::new(name, ANNOUNCING_NAME_BYTES_MAX));
@@ -56,7 +56,7 @@ impl<L: Ord + Copy> Audience<L> {
     }
 
     /// Removes a listener from all channels and patterns.
-    pub(crate) fn remove(&mut self, listener: L) {
+    pub fn remove(&mut self, listener: L) {
         for entries in &mut self.0 {
             entries.retain(|_, entry| {
                 entry.listeners.remove(&listener);
@@ -66,18 +66,18 @@ impl<L: Ord + Copy> Audience<L> {
     }
 
     /// The listeners of one channel or pattern, if it has any.
-    pub(crate) fn listeners(&self, kind: Subscription, name: &[u8]) -> Option<&Listeners<L>> {
+    pub fn listeners(&self, kind: Subscription, name: &[u8]) -> Option<&Listeners<L>> {
         self.0[kind as usize].get(name).map(|entry| &entry.listeners)
     }
 
     /// All channels or patterns of a kind, with their listeners.
-    pub(crate) fn all(&self, kind: Subscription) -> impl ExactSizeIterator<Item = (&Bytes, &Listeners<L>)> {
+    pub fn all(&self, kind: Subscription) -> impl ExactSizeIterator<Item = (&Bytes, &Listeners<L>)> {
         self.0[kind as usize].iter().map(|(name, entry)| (name, &entry.listeners))
     }
 
     /// Passes the listeners of a channel to `found`: first those that have named it, then those of each pattern that
     /// matches. The comparisons are charged to the budget, and are completed even if it is spent.
-    pub(crate) fn find<'a>(
+    pub fn find<'a>(
         &'a self,
         channel: &[u8],
         sharded: bool,

@@ -1,13 +1,13 @@
 //! Why a command about channels, or MONITOR, can fail, in the words that its client reads.
 
-use crate::config::channels::{
+use annulus_core::config::channels::{
     CONNECTION_BYTES_MAX, NAME_BYTES_MAX, NODE_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX, SUBSCRIPTION_BYTES,
 };
-use crate::config::monitor::MONITORS_MAX;
+use annulus_core::config::monitor::MONITORS_MAX;
 
 /// Why a command about channels failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum ChannelError {
+pub enum ChannelError {
     #[error(
         "ERR Can't execute '{0}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
          context"

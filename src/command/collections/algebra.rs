@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 
 use super::arguments::at_least;
-use crate::collection::CollectionResult;
-use crate::command::error::CommandError;
+use crate::error::CommandError;
+use annulus_value::collection::CollectionResult;
 
 /// Number of members for which a union makes room at once.
 const RESERVED_MAX: usize = 4096;

@@ -8,11 +8,11 @@ use std::time::Duration;
 use rustc_apfloat::ieee::X87DoubleExtended;
 use rustc_apfloat::{Float, Round};
 
-use crate::command::collections::refusal;
-use crate::command::error::CommandError;
-use crate::command::string::{float, parse_integer};
-use crate::protocol::resp::request::Arguments;
-use crate::types::WallTime;
+use crate::collections::refusal;
+use crate::error::CommandError;
+use crate::string::{float, parse_integer};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::WallTime;
 
 /// Parses the timeout of a blocking command, in seconds with a fraction. `None` means that it waits for ever.
 pub(crate) fn timeout(word: &[u8], now: WallTime) -> Result<Option<Duration>, CommandError> {

@@ -3,23 +3,23 @@
 //! Invariant: an absent key is an empty collection, and a collection that becomes empty is no key. A key keeps its
 //! expiry time while it exists.
 
-use crate::collection::{Collection, CollectionError, Compaction, Damaged, Editor, Meter};
-use crate::command::error::CommandError;
-use crate::command::events::Events;
-use crate::command::program_error::ProgramError;
-use crate::config::VALUE_BYTES_MAX_BOUND;
-use crate::message::notification::KeyEvent;
-use crate::patch::{Draft, View};
-use crate::types::ValueType;
+use crate::error::CommandError;
+use crate::events::Events;
+use crate::program_error::ProgramError;
+use annulus_core::config::VALUE_BYTES_MAX_BOUND;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::patch::{Draft, View};
+use annulus_core::types::ValueType;
+use annulus_value::collection::{Collection, CollectionError, Compaction, Damaged, Editor, Meter};
 
 /// A change of a value, which returns whether it has changed anything.
-pub(crate) type Change<'c> = &'c mut dyn FnMut(Draft<'_>) -> Result<bool, CommandError>;
+pub type Change<'c> = &'c mut dyn FnMut(Draft<'_>) -> Result<bool, CommandError>;
 
 /// Computes a number from the type and the value of a key, if that exists.
-pub(crate) type Derive = fn(Option<(ValueType, View<'_>)>) -> Result<i64, CommandError>;
+pub type Derive = fn(Option<(ValueType, View<'_>)>) -> Result<i64, CommandError>;
 
 /// The cells of a program.
-pub(crate) trait CollectionCells {
+pub trait CollectionCells {
     /// The type and the value of a key, if it exists.
     fn open(&mut self, key: &[u8]) -> Option<(ValueType, View<'_>)>;
 
@@ -54,7 +54,7 @@ pub(crate) trait CollectionCells {
 }
 
 /// Compacts a changed collection if that is due. A damaged one stays as it is, and its next command says so.
-pub(crate) fn compact(draft: Draft<'_>, compaction: Compaction) {
+pub fn compact(draft: Draft<'_>, compaction: Compaction) {
     _ = Editor::new(draft).map(|editor| editor.finish_with(compaction));
 }
 
@@ -83,11 +83,7 @@ const STEPS_PER_OPERAND: usize = 2000;
 const STEPS_PER_FURTHER_KEY: usize = 200;
 
 /// The keys of a command, the meter of the work on them, and their events.
-pub(crate) struct Keys<'a>(
-    pub(crate) &'a mut dyn CollectionCells,
-    pub(crate) &'a Meter,
-    pub(crate) &'a Events,
-);
+pub struct Keys<'a>(pub &'a mut dyn CollectionCells, pub &'a Meter, pub &'a Events);
 
 impl<'a> Keys<'a> {
     /// The meter, for work that no collection does.
@@ -96,17 +92,17 @@ impl<'a> Keys<'a> {
     }
 
     /// The events of the command, for those that [`edit_as`](Self::edit_as) cannot tell.
-    pub(crate) const fn events(&self) -> &'a Events {
+    pub const fn events(&self) -> &'a Events {
         self.2
     }
 
     /// Refuses an option that came with this version of the protocol, while some nodes may lack it.
-    pub(crate) fn check_protocol(&self, version: u8, option: &'static str) -> Result<(), CommandError> {
+    pub fn check_protocol(&self, version: u8, option: &'static str) -> Result<(), CommandError> {
         if self.0.speaks(version) { Ok(()) } else { Err(ProgramError::NotUpgraded(option).into()) }
     }
 
     /// The type of a key, if it exists.
-    pub(crate) fn type_of(&mut self, key: &[u8]) -> Option<ValueType> {
+    pub fn type_of(&mut self, key: &[u8]) -> Option<ValueType> {
         self.0.open(key).map(|(value_type, _)| value_type)
     }
 
@@ -128,7 +124,7 @@ impl<'a> Keys<'a> {
     }
 
     /// The string of a key, which must be absent or have that type.
-    pub(crate) fn string(&mut self, key: &[u8]) -> Result<Option<View<'_>>, CommandError> {
+    pub fn string(&mut self, key: &[u8]) -> Result<Option<View<'_>>, CommandError> {
         string(self.0.open(key))
     }
 
@@ -150,7 +146,7 @@ impl<'a> Keys<'a> {
     }
 
     /// The collection of a key, which must be absent or have this type.
-    pub(crate) fn read(&mut self, key: &[u8], wanted: ValueType) -> Result<Collection<'_>, CommandError> {
+    pub fn read(&mut self, key: &[u8], wanted: ValueType) -> Result<Collection<'_>, CommandError> {
         Ok(collection(self.0.open(key), &[wanted])?.1.metered(self.1))
     }
 
@@ -169,7 +165,7 @@ impl<'a> Keys<'a> {
 
     /// Changes the collection of a key, which must be absent or have this type. If `edit` changes nothing, the key
     /// counts as only read.
-    pub(crate) fn edit<R>(
+    pub fn edit<R>(
         &mut self,
         key: &[u8],
         wanted: ValueType,
@@ -202,13 +198,13 @@ impl<'a> Keys<'a> {
     }
 
     /// Removes a key of any type.
-    pub(crate) fn remove(&mut self, key: &[u8]) -> Result<(), CommandError> {
+    pub fn remove(&mut self, key: &[u8]) -> Result<(), CommandError> {
         self.0.remove(key)
     }
 }
 
 /// The value of a key that was found, which must be absent or a string.
-pub(crate) fn string(found: Option<(ValueType, View<'_>)>) -> Result<Option<View<'_>>, CommandError> {
+pub fn string(found: Option<(ValueType, View<'_>)>) -> Result<Option<View<'_>>, CommandError> {
     match found {
         Some((value_type, _)) if value_type.is_collection() => Err(CommandError::WrongType),
         found => Ok(found.map(|(_, view)| view)),

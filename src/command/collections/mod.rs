@@ -10,49 +10,49 @@ mod keys;
 pub(crate) mod partial_sort;
 pub(crate) mod random;
 mod replies;
-pub(crate) mod scan;
+pub mod scan;
 pub(crate) mod shape;
 
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::command::bounds::Bounds;
-use crate::command::error::CommandError;
-use crate::protocol::resp::request::Arguments;
-use crate::space::Space;
-use crate::types::WallTime;
+use crate::bounds::Bounds;
+use crate::error::CommandError;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
 
-pub(crate) use keys::{Change, CollectionCells, Derive, Keys, compact, string};
-pub(crate) use replies::Replies;
+pub use keys::{Change, CollectionCells, Derive, Keys, compact, string};
+pub use replies::Replies;
 
 /// The function of a command. The arity and the lengths of its keys were checked.
-pub(crate) type Run = fn(&mut Call<'_>) -> Result<(), CommandError>;
+pub type Run = fn(&mut Call<'_>) -> Result<(), CommandError>;
 
 /// One run of a command.
-pub(crate) struct Call<'a> {
+pub struct Call<'a> {
     /// Its words, beginning with its name. The keys among them are stored keys: [`name_of`] tells their names.
-    pub(crate) arguments: Arguments<'a>,
-    pub(crate) keys: Keys<'a>,
-    pub(crate) out: Replies<'a>,
+    pub arguments: Arguments<'a>,
+    pub keys: Keys<'a>,
+    pub out: Replies<'a>,
     /// The time of the program.
-    pub(crate) now: WallTime,
+    pub now: WallTime,
     /// The limits of keys and values, and the selected database.
-    pub(crate) bounds: &'a Bounds,
-    pub(crate) is_in_script: bool,
+    pub bounds: &'a Bounds,
+    pub is_in_script: bool,
     /// Its numbers are the same in each evaluation of the program.
-    pub(crate) random: &'a mut fastrand::Rng,
+    pub random: &'a mut fastrand::Rng,
     /// Set by a blocking command that has found nothing. It has then written the reply that it has after its timeout,
     /// which is also its reply inside a transaction or a script.
-    pub(crate) blocked: Option<Blocked>,
+    pub blocked: Option<Blocked>,
 }
 
 /// How a blocking command goes on.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Blocked {
+pub struct Blocked {
     /// `None` if it waits for ever.
-    pub(crate) timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
     /// Arguments that are replaced for its later tries, by their indexes, such as the `$` of XREAD.
-    pub(crate) replaced: Vec<(usize, Vec<u8>)>,
+    pub replaced: Vec<(usize, Vec<u8>)>,
 }
 
 /// The name of a stored key, as clients know it.
@@ -61,6 +61,6 @@ pub(crate) fn name_of(key: &[u8]) -> &[u8] {
 }
 
 /// An error with this text, which begins with its code.
-pub(crate) fn refusal(text: impl Into<Cow<'static, str>>) -> CommandError {
+pub fn refusal(text: impl Into<Cow<'static, str>>) -> CommandError {
     CommandError::Collection(text.into())
 }

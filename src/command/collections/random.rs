@@ -10,10 +10,10 @@ use fastrand::Rng;
 
 use super::shape::Shape;
 use super::{Replies, refusal};
-use crate::collection::{CollectionResult, Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
-use crate::command::argument::integer;
-use crate::command::error::CommandError;
-use crate::protocol::resp::request::Arguments;
+use crate::argument::integer;
+use crate::error::CommandError;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::collection::{CollectionResult, Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
 
 /// Length of the shortest element of a reply: the empty string.
 const ELEMENT_BYTES_MIN: usize = b"$0\r\n\r\n".len();

@@ -1,14 +1,14 @@
 //! Writes the replies of collections in RESP, element by element, because they may have millions.
 
-use crate::command::error::CommandError;
-use crate::protocol::resp::{RespVersion, reply};
+use crate::error::CommandError;
+use annulus_core::protocol::resp::{RespVersion, reply};
 
 /// The reply of one command.
-pub(crate) struct Replies<'a> {
-    pub(crate) bytes: &'a mut Vec<u8>,
-    pub(crate) version: RespVersion,
+pub struct Replies<'a> {
+    pub bytes: &'a mut Vec<u8>,
+    pub version: RespVersion,
     /// The length that `bytes` may reach.
-    pub(crate) bytes_max: usize,
+    pub bytes_max: usize,
 }
 
 impl Replies<'_> {
@@ -26,19 +26,19 @@ impl Replies<'_> {
         }
     }
 
-    pub(crate) fn ok(&mut self) {
+    pub fn ok(&mut self) {
         reply::ok(self.bytes);
     }
 
-    pub(crate) fn integer(&mut self, number: i64) {
+    pub fn integer(&mut self, number: i64) {
         reply::integer(self.bytes, number);
     }
 
-    pub(crate) fn count(&mut self, count: usize) {
+    pub fn count(&mut self, count: usize) {
         self.integer(count as i64);
     }
 
-    pub(crate) fn text(&mut self, text: impl AsRef<[u8]>) {
+    pub fn text(&mut self, text: impl AsRef<[u8]>) {
         reply::bulk(self.bytes, text.as_ref());
     }
 
@@ -51,7 +51,7 @@ impl Replies<'_> {
     }
 
     /// A floating-point number with these digits.
-    pub(crate) fn double(&mut self, digits: &[u8]) {
+    pub fn double(&mut self, digits: &[u8]) {
         reply::double(self.bytes, self.version, digits);
     }
 
@@ -65,15 +65,15 @@ impl Replies<'_> {
         self.bytes.extend_from_slice(if self.is_resp3() { b"_\r\n" } else { b"*-1\r\n" });
     }
 
-    pub(crate) fn array(&mut self, length: usize) {
+    pub fn array(&mut self, length: usize) {
         reply::array_head(self.bytes, length);
     }
 
-    pub(crate) fn set(&mut self, length: usize) {
+    pub fn set(&mut self, length: usize) {
         reply::set_head(self.bytes, self.version, length);
     }
 
-    pub(crate) fn map(&mut self, pairs: usize) {
+    pub fn map(&mut self, pairs: usize) {
         reply::map_head(self.bytes, self.version, pairs);
     }
 }

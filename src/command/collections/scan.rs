@@ -1,16 +1,16 @@
 //! The options and the replies of HSCAN, SSCAN and ZSCAN.
 //!
 //! Invariant: the pattern is applied to the elements of a page after they were chosen, so a page may be empty before
-//! the scan ends. Cursors and their guarantee belong to [`Collection::scan`](crate::collection::Collection::scan).
+//! the scan ends. Cursors and their guarantee belong to [`Collection::scan`](annulus_value::collection::Collection::scan).
 
 use super::{Replies, refusal};
-use crate::command::argument::{integer, word};
-use crate::command::error::CommandError;
-use crate::command::glob::Pattern;
-use crate::config::work::{PATTERN_BYTES_MAX, SCAN_KEYS};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::types::ValueType;
+use crate::argument::{integer, word};
+use crate::error::CommandError;
+use annulus_core::config::work::{PATTERN_BYTES_MAX, SCAN_KEYS};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::ValueType;
+use annulus_value::glob::Pattern;
 
 /// Parses the cursor of `key cursor [option ...]`.
 pub(crate) fn cursor(arguments: &Arguments<'_>) -> Result<u64, CommandError> {
@@ -20,9 +20,9 @@ pub(crate) fn cursor(arguments: &Arguments<'_>) -> Result<u64, CommandError> {
 
 /// The reply of a scan, while it is collected.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub struct Page {
     /// About so many elements are to be offered.
-    pub(crate) count: usize,
+    pub count: usize,
     pattern: Option<Pattern>,
     with_values: bool,
     /// The strings that were found, in RESP, and their number.
@@ -33,7 +33,7 @@ pub(crate) struct Page {
 impl Page {
     /// Parses `[MATCH pattern] [COUNT count] [NOVALUES | NOSCORES]`. Like Valkey, it ignores the options if the key
     /// does not exist.
-    pub(crate) fn parse(
+    pub fn parse(
         arguments: &Arguments<'_>,
         value_type: ValueType,
         exists: bool,
@@ -73,7 +73,7 @@ impl Page {
     }
 
     /// Adds an element if its name matches.
-    pub(crate) fn offer(&mut self, name: &[u8], value: &[u8]) {
+    pub fn offer(&mut self, name: &[u8], value: &[u8]) {
         if self.pattern.as_ref().is_none_or(|pattern| pattern.matches(name)) {
             self.push(name);
             if self.with_values {
@@ -88,7 +88,7 @@ impl Page {
     }
 
     /// Writes the reply, with the cursor of the next page.
-    pub(crate) fn write(self, next: u64, out: &mut Replies<'_>) {
+    pub fn write(self, next: u64, out: &mut Replies<'_>) {
         out.array(2);
         out.text(itoa::Buffer::new().format(next));
         out.array(self.strings);

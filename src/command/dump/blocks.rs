@@ -6,23 +6,23 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::command::collections::refusal;
-use crate::command::mutation::Current;
-use crate::command::parse::integer;
-use crate::command::{CommandError, Reply};
-use crate::patch::View;
-use crate::protocol::resp::request::Arguments;
+use crate::collections::refusal;
+use crate::parse::integer;
+use crate::{CommandError, Reply};
+use annulus_core::patch::View;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::mutation::Current;
 
 /// The length of each block of a value but the last.
-pub(crate) const BLOCK_BYTES: usize = 8 << 10;
+pub const BLOCK_BYTES: usize = 8 << 10;
 
 /// Maximum number of blocks in a reply.
-pub(crate) const BLOCKS_MAX: usize = 1024;
+pub const BLOCKS_MAX: usize = 1024;
 
 /// What stands for a block in a request.
-pub(crate) type Digest = [u8; 8];
+pub type Digest = [u8; 8];
 
-pub(crate) fn digest(block: &[u8]) -> Digest {
+pub fn digest(block: &[u8]) -> Digest {
     xxh3_64(block).to_le_bytes()
 }
 

@@ -2,15 +2,15 @@
 //!
 //! Invariant: it is the reply of the command that a client would send, so no tool knows the layout of a type.
 
-use crate::collection::{Collection, Meter};
-use crate::command::collections::{Call, Change, CollectionCells, Keys, Replies, Run};
-use crate::command::events::Events;
-use crate::command::parse::Bounds;
-use crate::command::{CommandError, hash, list, set, sorted_set, stream};
-use crate::patch::View;
-use crate::protocol::resp::RespVersion;
-use crate::protocol::resp::request::{Argument, Arguments};
-use crate::types::{ValueType, WallTime};
+use crate::collections::{Call, Change, CollectionCells, Keys, Replies, Run};
+use crate::events::Events;
+use crate::parse::Bounds;
+use crate::{CommandError, hash, list, set, sorted_set, stream};
+use annulus_core::patch::View;
+use annulus_core::protocol::resp::RespVersion;
+use annulus_core::protocol::resp::request::{Argument, Arguments};
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::{Collection, Meter};
 
 /// One value, which every key has.
 struct Only<'a>(ValueType, &'a [u8]);
@@ -34,7 +34,7 @@ impl CollectionCells for Only<'_> {
 }
 
 /// The reply in RESP2 that lists a whole collection.
-pub(crate) fn listing(value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, CommandError> {
+pub fn listing(value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, CommandError> {
     let (run, command): (Run, &str) = match value_type {
         ValueType::String => return Err(CommandError::WrongType),
         ValueType::Hash => (hash::hgetall, "HGETALL key"),
@@ -62,10 +62,7 @@ pub(crate) fn listing(value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, Co
 }
 
 /// The fields of a hash that have expiry times, from the soonest on. Other types have none.
-pub(crate) fn field_times(
-    value_type: ValueType,
-    value: &[u8],
-) -> Result<Vec<(Vec<u8>, WallTime)>, CommandError> {
+pub fn field_times(value_type: ValueType, value: &[u8]) -> Result<Vec<(Vec<u8>, WallTime)>, CommandError> {
     let mut all = Vec::new();
     if hash::times::are_in(value_type, value) {
         hash::times::visit_soonest(Collection::new(value.into())?, usize::MAX, |field, at| {

@@ -2,21 +2,20 @@
 //!
 //! Invariant: a key is read or written in one atomic step, and bytes from a client are checked before they are stored.
 
-pub(crate) mod blocks;
-#[cfg(feature = "cli")]
-pub(crate) mod contents;
-pub(crate) mod payload;
+pub mod blocks;
+pub mod contents;
+pub mod payload;
 mod restore;
 
-use crate::command::cells::Cells;
-use crate::command::multi_key::Dump;
-use crate::command::parse::{Bounds, Parsed, multi_key, word};
-use crate::command::{CommandError, MultiKey, Reply};
-use crate::config::work::STEPS_PER_PAYLOAD_BYTE;
-use crate::protocol::resp::request::Arguments;
+use crate::cells::Cells;
+use crate::multi_key::Dump;
+use crate::parse::{Bounds, Parsed, multi_key, word};
+use crate::{CommandError, MultiKey, Reply};
+use annulus_core::config::work::STEPS_PER_PAYLOAD_BYTE;
+use annulus_core::protocol::resp::request::Arguments;
 
 use restore::Restoring;
-pub(crate) use restore::TOO_LARGE;
+pub use restore::TOO_LARGE;
 
 impl Dump {
     fn parse<'a>(self, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
@@ -24,7 +23,7 @@ impl Dump {
     }
 
     /// Evaluates the command.
-    pub(crate) fn evaluate(
+    pub fn evaluate(
         self,
         arguments: &Arguments<'_>,
         cells: &mut impl Cells,
@@ -49,7 +48,7 @@ impl Dump {
 }
 
 /// DUMP key.
-pub(crate) fn dump<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+pub fn dump<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     Dump::Whole.parse(arguments, bounds)
 }
 

@@ -13,15 +13,15 @@ use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::TOO_LARGE;
-use crate::collection::Collection;
-use crate::command::collections::refusal;
-use crate::command::keyspace::held::with_true_times;
-use crate::command::parse::Bounds;
-use crate::command::rdb::{Decoder, RdbFormat, ValueError, crc64};
-use crate::command::{CommandError, Reply, hash, list, set, sorted_set, stream};
-use crate::config::Limits;
-use crate::patch::View;
-use crate::types::ValueType;
+use crate::collections::refusal;
+use crate::keyspace::held::with_true_times;
+use crate::parse::Bounds;
+use crate::rdb::{Decoder, RdbFormat, ValueError, crc64};
+use crate::{CommandError, Reply, hash, list, set, sorted_set, stream};
+use annulus_core::config::Limits;
+use annulus_core::patch::View;
+use annulus_core::types::ValueType;
+use annulus_value::collection::Collection;
 
 /// The number of this format, in little-endian order as the checksum is.
 const FORMAT: u16 = 0xA001;
@@ -36,14 +36,13 @@ const FORMAT_OF_ANNULUS_MIN: u16 = 0xA000;
 const FORMAT_OF_VALKEY_MIN: u16 = 80;
 
 /// Bytes by which a payload is longer than its value.
-pub(crate) const TRAILER_BYTES: usize = 1 + 2 + 8;
+pub const TRAILER_BYTES: usize = 1 + 2 + 8;
 
 const WRONG_TRAILER: &str = "ERR DUMP payload version or checksum are wrong";
 const WRONG_VALUE: &str = "ERR Bad data format";
 
 /// Turns a value into a payload in the format of Annulus.
-#[cfg(feature = "cli")]
-pub(crate) fn seal(value_type: ValueType, value: &mut Vec<u8>) {
+pub fn seal(value_type: ValueType, value: &mut Vec<u8>) {
     let format = if hash::times::are_in(value_type, value) { FORMAT_WITH_TIMES } else { FORMAT };
     value.reserve_exact(TRAILER_BYTES);
     value.push(value_type as u8);
@@ -52,14 +51,13 @@ pub(crate) fn seal(value_type: ValueType, value: &mut Vec<u8>) {
 }
 
 /// The value in a payload of Redis or Valkey, if it is a hash.
-#[cfg(feature = "cli")]
-pub(crate) fn foreign_hash(payload: &[u8]) -> Option<(ValueType, Vec<u8>)> {
+pub fn foreign_hash(payload: &[u8]) -> Option<(ValueType, Vec<u8>)> {
     let (body, format) = payload.split_last_chunk::<8>()?.0.split_last_chunk()?;
     let (kind, bytes) = body.split_first()?;
     let decoder =
         Decoder { is_valkey: u16::from_le_bytes(*format) >= FORMAT_OF_VALKEY_MIN, ..Decoder::default() };
     decoder.type_of(*kind).filter(|it| *it == ValueType::Hash)?;
-    decoder.decode(*kind, bytes, crate::config::VALUE_BYTES_MAX_BOUND).ok()
+    decoder.decode(*kind, bytes, annulus_core::config::VALUE_BYTES_MAX_BOUND).ok()
 }
 
 /// The longest request with the present limits.

@@ -4,23 +4,23 @@
 //! client may repeat the command after an unknown outcome.
 
 use super::payload::{self, TRAILER_BYTES};
-use crate::command::cells::Cells;
-use crate::command::collections::refusal;
-use crate::command::hash::times::{self, Outlook};
-use crate::command::multi_key::KEY_OF_PARTS;
-use crate::command::mutation::{Mutation, NewValue};
-use crate::command::parse::{Bounds, integer, moment, word};
-use crate::command::program_error::ProgramError;
-use crate::command::{CommandError, Reply};
-use crate::config::VALUE_BYTES_MAX_BOUND;
-use crate::config::work::STEPS_PER_PAYLOAD_BYTE;
-use crate::message::notification::KeyEvent;
-use crate::message::topology::ProtocolVersions;
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
+use crate::cells::Cells;
+use crate::collections::refusal;
+use crate::multi_key::KEY_OF_PARTS;
+use crate::parse::{Bounds, integer, moment, word};
+use crate::program_error::ProgramError;
+use crate::{CommandError, Reply};
+use annulus_core::config::VALUE_BYTES_MAX_BOUND;
+use annulus_core::config::work::STEPS_PER_PAYLOAD_BYTE;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::hash::times::{self, Outlook};
+use annulus_value::mutation::{Mutation, NewValue};
 
 /// The error for a value above the limit of its type.
-pub(crate) const TOO_LARGE: &str = "ERR the value in the payload exceeds --value-max or --collection-max";
+pub const TOO_LARGE: &str = "ERR the value in the payload exceeds --value-max or --collection-max";
 
 /// What a command asks for, apart from the value.
 pub(super) struct Restoring<'a> {

@@ -8,31 +8,33 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::error::FunctionError;
-use crate::config::script::{CATALOG_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
+use annulus_core::config::script::{
+    CATALOG_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX,
+};
 
 /// The flags with which a function was registered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct FunctionFlags(pub(crate) u8);
+pub struct FunctionFlags(pub u8);
 
 impl FunctionFlags {
     /// Their names, in the order of their bits.
     const NAMES: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
     /// These flags and the one with this name, in upper or lower case.
-    pub(crate) fn and(self, name: &[u8]) -> Option<Self> {
+    pub fn and(self, name: &[u8]) -> Option<Self> {
         let bit = Self::NAMES.iter().position(|known| name.eq_ignore_ascii_case(known.as_bytes()))?;
         Some(Self(self.0 | 1 << bit))
     }
 
-    pub(crate) const fn only_reads(self) -> bool {
+    pub const fn only_reads(self) -> bool {
         self.0 & 1 != 0
     }
 
-    pub(crate) const fn runs_when_full(self) -> bool {
+    pub const fn runs_when_full(self) -> bool {
         self.0 & 2 != 0
     }
 
-    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::NAMES
             .into_iter()
             .enumerate()
@@ -42,22 +44,22 @@ impl FunctionFlags {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Function {
-    pub(crate) name: String,
-    pub(crate) description: Option<Vec<u8>>,
-    pub(crate) flags: FunctionFlags,
+pub struct Function {
+    pub name: String,
+    pub description: Option<Vec<u8>>,
+    pub flags: FunctionFlags,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Library {
-    pub(crate) source_bytes: usize,
+pub struct Library {
+    pub source_bytes: usize,
     /// In the order of their registration.
-    pub(crate) functions: Vec<Function>,
+    pub functions: Vec<Function>,
 }
 
 impl Library {
     /// Checks the functions that a source has registered.
-    pub(crate) fn new(source_bytes: usize, functions: Vec<Function>) -> Result<Self, FunctionError> {
+    pub fn new(source_bytes: usize, functions: Vec<Function>) -> Result<Self, FunctionError> {
         let names: BTreeSet<_> =
             functions.iter().map(|function| function.name.to_ascii_lowercase()).collect();
         match names.len() {
@@ -70,15 +72,15 @@ impl Library {
 
 /// The libraries by their names, in which case matters.
 #[derive(Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Catalog(BTreeMap<String, Library>);
+pub struct Catalog(BTreeMap<String, Library>);
 
 impl Catalog {
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 
     /// The value of its cell; `None` if there is no library.
-    pub(crate) fn encode(&self) -> Result<Option<Vec<u8>>, FunctionError> {
+    pub fn encode(&self) -> Result<Option<Vec<u8>>, FunctionError> {
         let bytes = postcard::to_stdvec(self).expect("a vector takes all");
         let source_bytes: usize = self.0.values().map(|library| library.source_bytes).sum();
         let fits = self.function_count() <= FUNCTIONS_MAX
@@ -87,20 +89,20 @@ impl Catalog {
         fits.then(|| (!self.0.is_empty()).then_some(bytes)).ok_or(FunctionError::TooMany)
     }
 
-    pub(crate) const fn libraries(&self) -> &BTreeMap<String, Library> {
+    pub const fn libraries(&self) -> &BTreeMap<String, Library> {
         &self.0
     }
 
-    pub(crate) fn function_count(&self) -> usize {
+    pub fn function_count(&self) -> usize {
         self.0.values().map(|library| library.functions.len()).sum()
     }
 
-    pub(crate) fn remove(&mut self, name: &str) -> Option<(String, Library)> {
+    pub fn remove(&mut self, name: &str) -> Option<(String, Library)> {
         self.0.remove_entry(name)
     }
 
     /// Adds libraries whose names it does not have.
-    pub(crate) fn add<'l>(
+    pub fn add<'l>(
         &mut self,
         libraries: impl Iterator<Item = (&'l str, &'l Library)>,
     ) -> Result<(), FunctionError> {
@@ -119,7 +121,7 @@ impl Catalog {
 }
 
 /// The name of a library or a function, which an error calls `what`.
-pub(crate) fn checked_name(what: &'static str, name: &[u8]) -> Result<String, FunctionError> {
+pub fn checked_name(what: &'static str, name: &[u8]) -> Result<String, FunctionError> {
     if name.is_empty() || !name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_') {
         return Err(FunctionError::Name(what));
     }

@@ -1,11 +1,11 @@
 //! Errors of FUNCTION and FCALL. After any of them no library has changed.
 
-use crate::command::CommandError;
-use crate::command::collections::refusal;
-use crate::config::script::{
+use crate::CommandError;
+use crate::collections::refusal;
+use annulus_core::config::script::{
     CATALOG_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, SOURCE_BYTES_MAX,
 };
-use crate::config::work::QUOTED_OPTION_BYTES_MAX;
+use annulus_core::config::work::QUOTED_OPTION_BYTES_MAX;
 
 /// Why a command about functions failed. The texts that Valkey has too are the same as there.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -93,6 +93,6 @@ impl From<FunctionError> for CommandError {
 }
 
 /// The beginning of a client's or a library's bytes, as the text of an error.
-pub(crate) fn quote(bytes: &[u8]) -> String {
+pub fn quote(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&bytes[..bytes.len().min(QUOTED_OPTION_BYTES_MAX)]).into_owned()
 }

@@ -15,37 +15,37 @@ mod error;
 mod header;
 mod subcommands;
 
-use crate::config::script::FUNCTION_NAME_BYTES_MAX;
-use crate::space::Space;
+use annulus_core::config::script::FUNCTION_NAME_BYTES_MAX;
+use annulus_core::space::Space;
 
 pub use super::rdb::libraries::{open_libraries, seal_libraries};
-pub(crate) use catalog::{Catalog, Function, FunctionFlags, Library, checked_name};
+pub use catalog::{Catalog, Function, FunctionFlags, Library, checked_name};
 pub use error::FunctionError;
-pub(crate) use error::quote;
+pub use error::quote;
 pub use header::LibraryHeader;
-pub(crate) use subcommands::{FUNCTION, FunctionCommand, changes_libraries, concerns_libraries};
+pub use subcommands::{FUNCTION, FunctionCommand, changes_libraries, concerns_libraries};
 
-pub(crate) fn catalog_key() -> Vec<u8> {
+pub fn catalog_key() -> Vec<u8> {
     Space::FUNCTIONS.key(b"c")
 }
 
-pub(crate) fn source_key(library: &[u8]) -> Vec<u8> {
+pub fn source_key(library: &[u8]) -> Vec<u8> {
     Space::FUNCTIONS.key(&[b"l", library].concat())
 }
 
-pub(crate) fn is_source_key(key: &[u8]) -> bool {
+pub fn is_source_key(key: &[u8]) -> bool {
     matches!(Space::of(key), (Space::FUNCTIONS, [b'l', ..]))
 }
 
 /// Replaces the bytes of `key` by the key of a function. A name that is too long gets a short key that none has.
-pub(crate) fn put_function_key(name: &[u8], key: &mut Vec<u8>) {
+pub fn put_function_key(name: &[u8], key: &mut Vec<u8>) {
     key.clear();
     Space::FUNCTIONS.put_prefix(key);
     key.push(b'f');
     key.extend(name.iter().take(FUNCTION_NAME_BYTES_MAX + 1).map(u8::to_ascii_lowercase));
 }
 
-pub(crate) fn function_key(name: &[u8]) -> Vec<u8> {
+pub fn function_key(name: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(64);
     put_function_key(name, &mut key);
     key

@@ -1,11 +1,11 @@
 //! The subcommands of FUNCTION, and what each of them concerns.
 
-use crate::command::subcommand::{ANY, Subcommands};
-use crate::protocol::resp::request::Arguments;
+use crate::subcommand::{ANY, Subcommands};
+use annulus_core::protocol::resp::request::Arguments;
 
 /// The subcommands of FUNCTION.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FunctionCommand {
+pub enum FunctionCommand {
     Delete,
     Dump,
     Flush,
@@ -17,7 +17,7 @@ pub(crate) enum FunctionCommand {
     Stats,
 }
 
-pub(crate) const FUNCTION: Subcommands<FunctionCommand> = Subcommands::new(
+pub const FUNCTION: Subcommands<FunctionCommand> = Subcommands::new(
     "function",
     &[
         ("delete", 3..=3, FunctionCommand::Delete),
@@ -33,12 +33,12 @@ pub(crate) const FUNCTION: Subcommands<FunctionCommand> = Subcommands::new(
 );
 
 /// Whether this FUNCTION command reads or writes the cells of libraries, and so is a program.
-pub(crate) fn concerns_libraries(arguments: &Arguments<'_>) -> bool {
+pub fn concerns_libraries(arguments: &Arguments<'_>) -> bool {
     FUNCTION.choose(arguments).is_ok_and(|it| !matches!(it, FunctionCommand::Help | FunctionCommand::Kill))
 }
 
 /// Whether this FUNCTION command may change libraries.
-pub(crate) fn changes_libraries(arguments: &Arguments<'_>) -> bool {
+pub fn changes_libraries(arguments: &Arguments<'_>) -> bool {
     use FunctionCommand::{Delete, Flush, Load, Restore};
     matches!(FUNCTION.choose(arguments), Ok(Delete | Flush | Load | Restore))
 }

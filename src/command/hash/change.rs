@@ -5,14 +5,14 @@
 
 use rustc_apfloat::Float;
 
-use super::layout::FIELDS;
 use super::live::{self, Named};
 use super::options;
-use crate::command::argument::integer;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::CommandError;
-use crate::command::string::{float, parse_integer};
-use crate::message::notification::KeyEvent;
+use crate::argument::integer;
+use crate::collections::{Call, refusal};
+use crate::error::CommandError;
+use crate::string::{float, parse_integer};
+use annulus_core::message::notification::KeyEvent;
+use annulus_value::hash::FIELDS;
 
 /// The fields behind the key, each followed by a value or an increment.
 const PAIRS: Named = Named { first: 2, step: 2 };

@@ -3,17 +3,18 @@
 //! Invariant: a field that gets a time which has passed is removed at once.
 
 use super::change::add_event;
-use super::layout::FIELDS;
+use super::live;
 use super::options::{self, Lifetime, Options, Scale};
-use super::{live, times};
-use crate::collection::{Collection, CollectionResult, Editor};
-use crate::command::collections::Call;
-use crate::command::error::CommandError;
-use crate::command::events::Events;
-use crate::command::keyspace::rule::expiry_rule;
-use crate::message::ExpiryChange;
-use crate::message::notification::KeyEvent;
-use crate::types::{ValueType, WallTime};
+use crate::collections::Call;
+use crate::error::CommandError;
+use crate::events::Events;
+use crate::keyspace::rule::expiry_rule;
+use annulus_core::message::ExpiryChange;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::{Collection, CollectionResult, Editor};
+use annulus_value::hash::FIELDS;
+use annulus_value::hash::times;
 
 /// The replies for a field.
 const ABSENT: i64 = -2;

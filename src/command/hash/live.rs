@@ -7,18 +7,16 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::layout::FIELDS;
-use super::times;
-use crate::collection::{Collection, CollectionResult, Editor, require};
-use crate::command::collections::Keys;
-use crate::command::error::CommandError;
-use crate::command::events::Events;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
-
-/// A change removes at most so many expired fields beside those that it names, which keeps it on its worker.
-pub(crate) const REMOVED_AT_ONCE_MAX: usize = 256;
+use crate::collections::Keys;
+use crate::error::CommandError;
+use crate::events::Events;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::{Collection, CollectionResult, Editor, require};
+use annulus_value::hash::FIELDS;
+use annulus_value::hash::REMOVED_AT_ONCE_MAX;
+use annulus_value::hash::times;
 
 /// The value of a field, unless it has expired.
 #[inline]

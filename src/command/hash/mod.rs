@@ -1,26 +1,25 @@
 //! Hashes: fields with values.
 //!
-//! A hash is a [collection](crate::collection) whose sequence 0, in any order, has one entry for each field. The key
+//! A hash is a [collection](annulus_value::collection) whose sequence 0, in any order, has one entry for each field. The key
 //! of the entry is the field, and its value is the field's value. Sequence 1 has the [expiry times](times) of fields,
 //! and is empty if none has one. These bytes are stored.
 
 mod change;
 mod expire;
-mod layout;
 mod live;
 mod options;
 mod read;
-pub mod times;
 
-use crate::collection::{Collection, Entry};
+use annulus_value::collection::{Collection, Entry};
+pub use annulus_value::hash::times;
 
+pub(crate) use annulus_value::hash::FIELDS;
 pub(crate) use change::{hdel, hgetdel, hincrby, hincrbyfloat, hmset, hset, hsetnx};
 pub(crate) use expire::{
     hexpire, hexpireat, hexpiretime, hgetex, hpersist, hpexpire, hpexpireat, hpexpiretime, hpttl, hsetex,
     httl,
 };
-pub(crate) use layout::FIELDS;
-pub(crate) use live::{REMOVED_AT_ONCE_MAX, value};
+pub(crate) use live::value;
 pub(crate) use read::{hexists, hget, hgetall, hkeys, hlen, hmget, hrandfield, hscan, hstrlen, hvals};
 
 /// Valkey keeps a hash in a listpack up to so many fields, and up to this length of a field or value.

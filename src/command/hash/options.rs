@@ -5,11 +5,11 @@
 use std::ops::Range;
 
 use super::live::Named;
-use crate::command::argument::integer;
-use crate::command::collections::refusal;
-use crate::command::error::CommandError;
-use crate::protocol::resp::request::Arguments;
-use crate::types::WallTime;
+use crate::argument::integer;
+use crate::collections::refusal;
+use crate::error::CommandError;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::WallTime;
 
 const MISCOUNTED: &str = "ERR numfields should be greater than 0 and match the provided number of fields";
 

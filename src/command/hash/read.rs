@@ -2,15 +2,15 @@
 
 use std::ops::Range;
 
-use super::layout::FIELDS;
 use super::live::{self, Positions};
-use crate::collection::{Collection, CollectionResult};
-use crate::command::collections::random::Sample;
-use crate::command::collections::scan::{self, Page};
-use crate::command::collections::shape::Shape;
-use crate::command::collections::{Call, Replies};
-use crate::command::error::CommandError;
-use crate::types::ValueType::Hash;
+use crate::collections::random::Sample;
+use crate::collections::scan::{self, Page};
+use crate::collections::shape::Shape;
+use crate::collections::{Call, Replies};
+use crate::error::CommandError;
+use annulus_core::types::ValueType::Hash;
+use annulus_value::collection::{Collection, CollectionResult};
+use annulus_value::hash::FIELDS;
 
 /// HGET key field
 pub(crate) fn hget(call: &mut Call<'_>) -> Result<(), CommandError> {

@@ -8,12 +8,12 @@ use super::estimate::Histogram;
 use super::observation::Observation;
 use super::registers::{REGISTERS, Registers};
 use super::sketch::{HEAD_BYTES, OUTDATED, OUTDATED_AT, Sketch, SketchError, is_dense};
-use crate::command::argument::word;
-use crate::command::collections::{Call, refusal, string};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::patch::{Draft, View};
-use crate::types::ValueType;
+use crate::argument::word;
+use crate::collections::{Call, refusal, string};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::patch::{Draft, View};
+use annulus_core::types::ValueType;
 
 /// Cost of reading all registers of a sketch, in steps.
 const STEPS_PER_SKETCH: usize = REGISTERS / 2;

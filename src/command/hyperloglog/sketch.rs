@@ -10,7 +10,7 @@ use super::observation::Observation;
 use super::registers::{REGISTERS, Registers};
 use super::sparse::Split;
 use super::{dense, sparse};
-use crate::patch::View;
+use annulus_core::patch::View;
 
 const MAGIC: &[u8] = b"HYLL";
 const ENCODING_AT: usize = 4;

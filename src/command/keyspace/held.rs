@@ -5,34 +5,32 @@
 
 use std::borrow::Cow;
 
-use crate::collection::{Collection, CollectionResult, Editor};
-use crate::command::hash::times;
-use crate::patch::{Draft, Edits};
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
+use annulus_core::patch::{Draft, Edits};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::IMPORT_KEY;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::{Collection, CollectionResult, Editor};
+use annulus_value::hash::times;
 
 /// The keys in database 0 with the positions of an import. The number of a shard follows.
-pub(crate) const KEY_PREFIX: &str = "annulus:follow:";
-
-/// The key that every import has. It gets an expiry time when the import is finished.
-pub(crate) const FIRST_KEY: &[u8] = b"annulus:follow:0";
+pub const KEY_PREFIX: &str = "annulus:follow:";
 
 /// The beginning of a position in format 2. Format 1, of release 0.6.4, has no number, and holds times in a way that
 /// only `annulus import` knows.
-pub(crate) const FORMAT: &str = "2 ";
+pub const FORMAT: &str = "2 ";
 
 /// Whether a stored key has a position in format 2.
-pub(crate) fn is_position(key: &[u8], value: &[u8]) -> bool {
+pub fn is_position(key: &[u8], value: &[u8]) -> bool {
     key.starts_with(KEY_PREFIX.as_bytes()) && value.starts_with(FORMAT.as_bytes())
 }
 
 /// Whether a stored key shows an unfinished import in format 1, whose times cannot be told from true ones.
-pub(crate) fn hides_times(key: &[u8], value: &[u8], expires_at: Option<WallTime>) -> bool {
-    key == FIRST_KEY && expires_at.is_none() && !is_position(key, value)
+pub fn hides_times(key: &[u8], value: &[u8], expires_at: Option<WallTime>) -> bool {
+    key == IMPORT_KEY && expires_at.is_none() && !is_position(key, value)
 }
 
 /// The value with the true times of its fields.
-pub(crate) fn with_true_times(value_type: ValueType, value: &[u8]) -> Cow<'_, [u8]> {
+pub fn with_true_times(value_type: ValueType, value: &[u8]) -> Cow<'_, [u8]> {
     // This rules out most hashes without a walk through their times.
     let may_hold = times::Outlook::of(value_type, value, WallTime(WallTime::HELD_MS - 1)).next.is_some();
     may_hold
@@ -42,12 +40,12 @@ pub(crate) fn with_true_times(value_type: ValueType, value: &[u8]) -> Cow<'_, [u
 }
 
 /// Whether a transaction that begins with this command is one of an import, which takes effect whole or not at all.
-pub(crate) fn begins_import(first: &Arguments<'_>) -> bool {
+pub fn begins_import(first: &Arguments<'_>) -> bool {
     first.len() == 3 && first[0] == *b"SET" && is_position(&first[1], &first[2])
 }
 
 /// The value with other expiry times for its fields, or `None` if that changes nothing.
-pub(crate) fn with_field_times(
+pub fn with_field_times(
     value_type: ValueType,
     value: &[u8],
     change: impl Fn(WallTime) -> WallTime,

@@ -1,17 +1,17 @@
 //! Parses the commands about given keys of any type.
 
-use crate::command::error::{CommandError, capitals};
-use crate::command::keyspace::MemoryTask;
-use crate::command::keyspace::rule::expiry_rule;
-use crate::command::multi_key::same_name_in;
-use crate::command::parse::{Bounds, Parsed, database, each, integer, moment, multi_key, read, update, word};
-use crate::command::subcommand::Subcommands;
-use crate::command::update::ExpiryRule;
-use crate::command::{Command, MultiKey, PerKey, Read, Update};
-use crate::message::ExpiryChange;
-use crate::protocol::resp::request::Arguments;
-use crate::space::Space;
-use crate::types::WallTime;
+use crate::error::{CommandError, capitals};
+use crate::keyspace::MemoryTask;
+use crate::keyspace::rule::expiry_rule;
+use crate::multi_key::same_name_in;
+use crate::parse::{Bounds, Parsed, database, each, integer, moment, multi_key, read, update, word};
+use crate::subcommand::Subcommands;
+use crate::update::ExpiryRule;
+use crate::{Command, MultiKey, PerKey, Read, Update};
+use annulus_core::message::ExpiryChange;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
 
 /// EXISTS key [key …], TOUCH key [key …]
 pub(crate) fn exists<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
@@ -177,7 +177,7 @@ pub(crate) fn object<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
 }
 
 /// Whether a command is MEMORY with a subcommand about the node.
-pub(crate) fn is_memory_task(name: &str, arguments: &Arguments<'_>) -> bool {
+pub fn is_memory_task(name: &str, arguments: &Arguments<'_>) -> bool {
     name == "memory" && matches!(MEMORY.choose(arguments), Ok(Asked::Node(_)))
 }
 

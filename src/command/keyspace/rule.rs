@@ -1,7 +1,7 @@
 //! The options that say when a key or a field takes a new expiry time.
 
-use crate::command::error::{CommandError, WrongWord, capitals};
-use crate::command::update::ExpiryRule;
+use crate::error::{CommandError, WrongWord, capitals};
+use crate::update::ExpiryRule;
 
 /// Parses NX, XX, GT and LT.
 pub(crate) fn expiry_rule<'w>(options: impl Iterator<Item = &'w [u8]>) -> Result<ExpiryRule, CommandError> {

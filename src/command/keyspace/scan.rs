@@ -4,22 +4,22 @@
 //! turn. A pattern is compiled when its first key is matched. This file reads no keys: a standalone node passes those
 //! of its store, a coordinator those of all nodes.
 
-use crate::command::Command;
-use crate::command::budget::{Budget, Progress};
-use crate::command::error::{CommandError, capitals};
-use crate::command::glob::{Pattern, Search};
-use crate::command::parse::{Bounds, Parsed, integer};
-use crate::command::render::Dialect;
-use crate::config::{KEY_BYTES_MAX, turn, work};
-use crate::protocol::client::{encode_page_head, encode_page_key};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::space::{Space, Spaces};
-use crate::types::ValueType;
+use crate::Command;
+use crate::error::{CommandError, capitals};
+use crate::parse::{Bounds, Parsed, integer};
+use crate::render::Dialect;
+use annulus_core::config::{KEY_BYTES_MAX, turn, work};
+use annulus_core::protocol::client::{encode_page_head, encode_page_key};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::ValueType;
+use annulus_value::budget::{Budget, Progress};
+use annulus_value::glob::{Pattern, Search};
 
 /// The commands about all keys.
 #[derive(Debug)]
-pub(crate) enum Scan {
+pub enum Scan {
     /// Returns a page of matching keys: about `count` keys from the cursor on are matched.
     Page { space: Space, filter: KeyFilter, count: usize, cursor: u64 },
     /// Returns all matching keys.
@@ -34,7 +34,7 @@ pub(crate) enum Scan {
 
 impl Scan {
     /// Bytes that differ between scans that ask for different things.
-    pub(crate) fn name(&self) -> Vec<u8> {
+    pub fn name(&self) -> Vec<u8> {
         let filtered = |kind: String, filter: &KeyFilter| {
             let head = format!("{kind} {:?} {} ", filter.only, filter.pattern.is_some());
             [head.as_bytes(), self.pattern()].concat()
@@ -49,7 +49,7 @@ impl Scan {
     }
 
     /// The pattern of the requested keys; empty for all keys.
-    pub(crate) fn pattern(&self) -> &[u8] {
+    pub fn pattern(&self) -> &[u8] {
         match self {
             Self::Page { filter, .. } | Self::Keys(_, filter) => {
                 filter.pattern.as_deref().unwrap_or_default()
@@ -65,7 +65,7 @@ fn about_all<'a>(scan: Scan) -> Parsed<'a> {
 }
 
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type] \[HELD\]
-pub(crate) fn scan<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+pub fn scan<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let cursor = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse().ok());
     let cursor = cursor.ok_or(CommandError::Cursor)?;
     let (mut filter, mut count) = (KeyFilter::default(), work::SCAN_KEYS);
@@ -184,7 +184,7 @@ impl FoundKeys {
 
 /// The filter of a command.
 #[derive(Default, Debug)]
-pub(crate) struct KeyFilter {
+pub struct KeyFilter {
     /// The pattern; `None` accepts every key.
     pattern: Option<Box<[u8]>>,
     compiled: Option<Pattern>,
@@ -212,21 +212,21 @@ impl KeyFilter {
         Ok(())
     }
 
-    pub(crate) fn pattern(&self) -> Option<&[u8]> {
+    pub fn pattern(&self) -> Option<&[u8]> {
         self.pattern.as_deref()
     }
 
     /// A filter for the same keys that has matched none yet.
-    pub(crate) fn unused(&self) -> Self {
+    pub fn unused(&self) -> Self {
         Self { pattern: self.pattern.clone(), only: self.only, ..Self::default() }
     }
 
     /// Whether another one accepts the same keys.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    pub fn is_like(&self, other: &Self) -> bool {
         (&self.pattern, self.only) == (&other.pattern, other.only)
     }
 
-    pub(crate) fn wants(&self, value_type: ValueType) -> bool {
+    pub fn wants(&self, value_type: ValueType) -> bool {
         self.only.is_none_or(|only| only == Some(value_type))
     }
 
@@ -266,7 +266,7 @@ impl KeyFilter {
 
 /// A list of keys in progress.
 #[derive(Debug)]
-pub(crate) struct Listing {
+pub struct Listing {
     filter: KeyFilter,
     page: KeyPage,
     found: FoundKeys,
@@ -280,7 +280,7 @@ pub(crate) struct Listing {
 
 /// What a list needs to continue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Needs {
+pub enum Needs {
     /// Another turn: the budget is spent.
     Turn,
     /// The keys from this cursor on.
@@ -291,12 +291,12 @@ pub(crate) enum Needs {
 
 impl Listing {
     /// Begins a page: about `count` keys from `cursor` on are matched.
-    pub(crate) fn of_page(dialect: Dialect, filter: KeyFilter, cursor: u64, count: usize) -> Self {
+    pub fn of_page(dialect: Dialect, filter: KeyFilter, cursor: u64, count: usize) -> Self {
         Self::new(dialect, filter, cursor, Some(count), turn::PAGE_KEY_BYTES)
     }
 
     /// Begins a list of all keys, with at most `bytes_max` bytes.
-    pub(crate) fn of_all(dialect: Dialect, filter: KeyFilter, bytes_max: usize) -> Self {
+    pub fn of_all(dialect: Dialect, filter: KeyFilter, bytes_max: usize) -> Self {
         Self::new(dialect, filter, 0, None, bytes_max)
     }
 
@@ -311,17 +311,17 @@ impl Listing {
         Self { filter, page: KeyPage::default(), found, next: Some(cursor), missing, bytes_max }
     }
 
-    pub(crate) const fn needs_only_held(&self) -> bool {
+    pub const fn needs_only_held(&self) -> bool {
         self.filter.needs_only_held
     }
 
     /// Approximate number of keys to add next, if it matters.
-    pub(crate) const fn missing(&self) -> Option<usize> {
+    pub const fn missing(&self) -> Option<usize> {
         self.missing
     }
 
     /// Adds the name of a stored key; returns whether more should be added before matching.
-    pub(crate) fn add(&mut self, key: &[u8], value_type: ValueType) -> bool {
+    pub fn add(&mut self, key: &[u8], value_type: ValueType) -> bool {
         if self.filter.wants(value_type) {
             self.page.push(Space::of(key).1);
         }
@@ -329,7 +329,7 @@ impl Listing {
     }
 
     /// Records that all keys up to `next` were added, `keys` in number; `next` is 0 at the end.
-    pub(crate) fn end_page(&mut self, next: u64, keys: usize) {
+    pub fn end_page(&mut self, next: u64, keys: usize) {
         self.next = (next != 0).then_some(next);
         // If the page was not truncated, it has as many keys as requested. One with only dead cells is not returned.
         let left =
@@ -341,7 +341,7 @@ impl Listing {
     ///
     /// # Errors
     /// The keys exceed the maximum length of a reply.
-    pub(crate) fn resume(&mut self, budget: &mut Budget) -> Result<Needs, CommandError> {
+    pub fn resume(&mut self, budget: &mut Budget) -> Result<Needs, CommandError> {
         if self.filter.sift(&mut self.page, budget, &mut self.found) == Progress::Unfinished {
             return Ok(Needs::Turn);
         }
@@ -357,7 +357,7 @@ impl Listing {
     }
 
     /// Returns the reply in two parts: the header and the keys.
-    pub(crate) fn into_answer(self) -> (Vec<u8>, Vec<u8>) {
+    pub fn into_answer(self) -> (Vec<u8>, Vec<u8>) {
         let FoundKeys { dialect, bytes, count } = self.found;
         let (mut head, cursor) = (Vec::new(), self.next.unwrap_or(0));
         match dialect {
@@ -374,7 +374,7 @@ impl Listing {
     }
 
     /// Bytes of allocated memory.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         self.found.bytes.capacity() + self.page.held_bytes() + self.filter.held_bytes()
     }
 }
@@ -382,7 +382,7 @@ impl Listing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::resp::RespVersion;
+    use annulus_core::protocol::resp::RespVersion;
 
     const RESP: Dialect = Dialect::Resp(RespVersion::Two);
 

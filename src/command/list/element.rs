@@ -10,9 +10,9 @@
 
 use std::borrow::Cow;
 
-use crate::collection::Damaged;
-use crate::command::collections::Replies;
-use crate::command::string::parse_integer;
+use crate::collections::Replies;
+use crate::string::parse_integer;
+use annulus_value::collection::Damaged;
 
 const NUMBER: u8 = 0xFE;
 const ESCAPED: u8 = 0xFF;
@@ -57,7 +57,7 @@ pub(super) fn reply(stored: &[u8], out: &mut Replies<'_>) -> Result<usize, Damag
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::resp::RespVersion;
+    use annulus_core::protocol::resp::RespVersion;
 
     /// Users have these forms stored, so they must never change.
     #[test]

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use super::element;
 use super::layout::{STORED, insert, length};
-use crate::collection::{Collection, Editor};
-use crate::command::collections::arguments::{MultiPop, at_least, timeout};
-use crate::command::collections::{Blocked, Call, Replies, name_of};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::reply::END;
-use crate::types::ValueType::List;
+use crate::collections::arguments::{MultiPop, at_least, timeout};
+use crate::collections::{Blocked, Call, Replies, name_of};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::reply::END;
+use annulus_core::types::ValueType::List;
+use annulus_value::collection::{Collection, Editor};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum End {

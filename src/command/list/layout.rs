@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use super::element;
-use crate::collection::{Collection, CollectionResult, Editor, Order, SEQUENCES, Sequence};
+use annulus_value::collection::{Collection, CollectionResult, Editor, Order, SEQUENCES, Sequence};
 
 /// The order of each sequence of a list.
 pub(crate) const ORDERS: [Order; SEQUENCES] = [Order::Position; SEQUENCES];

@@ -4,13 +4,13 @@
 
 use super::element::{self, Room};
 use super::layout::{STORED, length};
-use crate::collection::Collection;
-use crate::command::argument::integer;
-use crate::command::collections::arguments::positions;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::types::ValueType::List;
+use crate::argument::integer;
+use crate::collections::arguments::positions;
+use crate::collections::{Call, refusal};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::ValueType::List;
+use annulus_value::collection::Collection;
 
 /// The position of an index, if the list has it. A negative index counts from the end.
 fn position(list: Collection<'_>, index: &[u8]) -> Result<Option<usize>, CommandError> {

@@ -6,13 +6,13 @@ use std::ops::Range;
 
 use super::element::{Room, encode};
 use super::layout::{STORED, insert, length};
-use crate::collection::{Collection, CollectionResult, Damaged};
-use crate::command::argument::integer;
-use crate::command::collections::arguments::at_least;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::types::ValueType::List;
+use crate::argument::integer;
+use crate::collections::arguments::at_least;
+use crate::collections::{Call, refusal};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::ValueType::List;
+use annulus_value::collection::{Collection, CollectionResult, Damaged};
 
 /// The positions at which the stored form `wanted` stands, among the first or the last `compared_max` elements.
 fn matches(

@@ -4,10 +4,10 @@
 
 /// A buffer that is longer gets all the room that it may need at once. Pages that it never uses cost no memory, whereas
 /// the allocator keeps the earlier copies of a buffer that doubles.
-pub(crate) const DOUBLED_BYTES_MAX: usize = 4 << 20;
+pub const DOUBLED_BYTES_MAX: usize = 4 << 20;
 
 /// Makes room for `bytes_max` bytes in a buffer that has become long. If the system refuses that, it goes on doubling.
-pub(crate) fn reserve_if_long(buffer: &mut Vec<u8>, bytes_max: usize) {
+pub fn reserve_if_long(buffer: &mut Vec<u8>, bytes_max: usize) {
     if buffer.len() > DOUBLED_BYTES_MAX {
         _ = buffer.try_reserve_exact(bytes_max.saturating_sub(buffer.len()));
     }

@@ -24,7 +24,7 @@ const fn table(bits: u32) -> [u64; 256] {
 }
 
 /// The checksum of `bytes` after bytes with the checksum `before`. That of no bytes is 0.
-pub(crate) fn crc64(before: u64, bytes: &[u8]) -> u64 {
+pub fn crc64(before: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
     let checksum = words.iter().fold(before, |checksum, word| {
         let bytes = (checksum ^ u64::from_le_bytes(*word)).to_be_bytes();

@@ -6,14 +6,15 @@
 use super::buffer::DOUBLED_BYTES_MAX;
 use super::format::{HAS_FIELDS_OF_NODE, RdbFormat, WITH_ACTIVITY, WITH_COUNTS, WITH_GIVEN_BACK};
 use super::listpack::{DISPUTED_TEXT_BYTES, Listpack};
-use crate::collection::{Collection, CollectionResult, require};
-use crate::command::collections::algebra::Members;
-use crate::command::hash::{self, times};
-use crate::command::list;
-use crate::command::set::Set;
-use crate::command::sorted_set::SortedSet;
-use crate::command::stream::{Group, Id, Parts, WholeEntry};
-use crate::types::ValueType;
+use crate::collections::algebra::Members;
+use crate::hash;
+use crate::list;
+use crate::set::Set;
+use crate::sorted_set::SortedSet;
+use crate::stream::{Group, Id, Parts, WholeEntry};
+use annulus_core::types::ValueType;
+use annulus_value::collection::{Collection, CollectionResult, require};
+use annulus_value::hash::times;
 
 /// A node of a stream gets no further entry when it has so many, or so many bytes of values.
 const NODE_ENTRIES_MAX: usize = 100;
@@ -34,7 +35,7 @@ pub(super) fn put_string(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Whether a value is a stream with a [disputed](super::listpack) element.
-pub(crate) fn is_disputed(value_type: ValueType, value: &[u8]) -> bool {
+pub fn is_disputed(value_type: ValueType, value: &[u8]) -> bool {
     let has_one = |stream: Parts<'_>| {
         let mut words =
             stream.entries(DISPUTED_TEXT_BYTES[0]).map_while(Result::ok).flat_map(|(_, words)| words);

@@ -7,14 +7,14 @@ use std::mem;
 use super::crc64::crc64;
 use super::encode::{is_disputed, put_number, put_string, put_value};
 use super::format::{RdbFormat, Unfit};
-use crate::command::CommandError;
-use crate::command::keyspace::held::{hides_times, is_position, with_true_times};
-use crate::space::Space;
-use crate::types::{ValueType, WallTime};
+use crate::CommandError;
+use crate::keyspace::held::{hides_times, is_position, with_true_times};
+use annulus_core::space::Space;
+use annulus_core::types::{ValueType, WallTime};
 
 impl RdbFormat {
     /// The payload of a value, with the lowest version that has its kind, so that most servers restore it.
-    pub(crate) fn payload(self, value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, CommandError> {
+    pub fn payload(self, value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, CommandError> {
         let mut payload = vec![0];
         payload[0] = put_value(&mut payload, value_type, value, self)?;
         let version: u16 = match payload[0] {
@@ -34,28 +34,28 @@ impl RdbFormat {
 }
 
 /// A file that is being put together.
-pub(crate) struct RdbFile {
-    pub(crate) format: RdbFormat,
+pub struct RdbFile {
+    pub format: RdbFormat,
     buffer: Vec<u8>,
     /// The checksum of the bytes that were taken.
     checksum: u64,
     database: Option<Space>,
     /// Whether it has a [disputed](super::listpack) element, so that it suits only the servers of its format.
-    pub(crate) is_disputed: bool,
+    pub is_disputed: bool,
 }
 
 impl RdbFile {
-    pub(crate) fn new(format: RdbFormat) -> Self {
+    pub fn new(format: RdbFormat) -> Self {
         Self { format, buffer: format.signature().into(), checksum: 0, database: None, is_disputed: false }
     }
 
-    pub(crate) fn add_library(&mut self, source: &[u8]) {
+    pub fn add_library(&mut self, source: &[u8]) {
         self.buffer.push(245);
         put_string(&mut self.buffer, source);
     }
 
     /// Adds a stored key. After an error the file is of no use.
-    pub(crate) fn add(
+    pub fn add(
         &mut self,
         key: &[u8],
         (value_type, value): (ValueType, &[u8]),
@@ -85,18 +85,17 @@ impl RdbFile {
     }
 
     /// The number of bytes that were not taken yet.
-    #[cfg(feature = "cli")]
-    pub(crate) const fn waiting_bytes(&self) -> usize {
+    pub const fn waiting_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    pub(crate) fn take(&mut self) -> Vec<u8> {
+    pub fn take(&mut self) -> Vec<u8> {
         self.checksum = crc64(self.checksum, &self.buffer);
         mem::take(&mut self.buffer)
     }
 
     /// Takes the last bytes.
-    pub(crate) fn end(&mut self) -> Vec<u8> {
+    pub fn end(&mut self) -> Vec<u8> {
         self.buffer.push(255);
         let mut last = self.take();
         last.extend(self.checksum.to_le_bytes());

@@ -2,10 +2,10 @@
 //!
 //! Invariant: servers share a format only if they read all of its bytes alike.
 
-use crate::collection::Collection;
-use crate::command::hash;
-use crate::command::hash::times::{self, Outlook};
-use crate::types::{ValueType, WallTime};
+use crate::hash;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::Collection;
+use annulus_value::hash::times::{self, Outlook};
 
 /// The flags of a stream's entry.
 pub(super) const DELETED: i64 = 1;
@@ -29,8 +29,7 @@ const FIELD_TIME_OF_VALKEY_MAX: WallTime = WallTime(times::LATEST.0 - 8192);
 /// The server that reads a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
-#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only `annulus export` writes them all"))]
-pub(crate) enum RdbFormat {
+pub enum RdbFormat {
     /// Redis 6.2. Fields cannot expire, there are no functions, and streams lose their counters.
     Redis6,
     /// Redis 7.0 to 8.6. Fields cannot expire, and consumers lose the time at which they were last active.
@@ -51,7 +50,7 @@ pub(crate) enum RdbFormat {
 
 /// Why a key cannot be written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Unfit {
+pub enum Unfit {
     #[error("has fields that expire, which need Redis 7.4 or Valkey 9: remove their times with HPERSIST")]
     ExpiringFields,
     #[error("has a field that expires later than the server can store: remove its time with HPERSIST")]
@@ -89,7 +88,7 @@ impl RdbFormat {
     }
 
     /// Refuses a value that the server cannot load, or that would lose something in this format.
-    pub(crate) fn check(self, value_type: ValueType, value: &[u8]) -> Result<(), Unfit> {
+    pub fn check(self, value_type: ValueType, value: &[u8]) -> Result<(), Unfit> {
         let has_later = |time| Outlook::of(value_type, value, time).next.is_some();
         let is_sorted =
             || Collection::new(value.into()).is_ok_and(|it| hash::length(it) > UNSORTED_FIELDS_MAX);
@@ -102,10 +101,9 @@ impl RdbFormat {
     }
 }
 
-#[cfg(feature = "cli")]
 impl RdbFormat {
     /// The format of a server, given the numbers of `valkey_version` and `redis_version` in its INFO.
-    pub(crate) fn of_server(valkey: Option<&[u32]>, redis: Option<&[u32]>) -> Self {
+    pub fn of_server(valkey: Option<&[u32]>, redis: Option<&[u32]>) -> Self {
         match (valkey, redis) {
             (Some(release), _) if release >= &[9, 1][..] => Self::Valkey9,
             (Some([9, ..]), _) => Self::Valkey9_0,
@@ -119,7 +117,7 @@ impl RdbFormat {
 
     /// Says why the server cannot load a library of functions, as far as its source shows that without being run. A
     /// server does not start on a file with such a library.
-    pub(crate) fn check_library(self, source: &[u8]) -> Result<(), &'static str> {
+    pub fn check_library(self, source: &[u8]) -> Result<(), &'static str> {
         let text: String = String::from_utf8_lossy(source).split_whitespace().collect();
         let needs_valkey = text.contains("server.register_function")
             && !["redis.register_function", "localserver="].iter().any(|words| text.contains(words));
@@ -133,7 +131,7 @@ impl RdbFormat {
     }
 
     /// The warning for a file with a disputed element.
-    pub(crate) const fn warning_if_disputed(self) -> &'static str {
+    pub const fn warning_if_disputed(self) -> &'static str {
         if self.pads_disputed() {
             "warning: a stream in this file crashes Redis from 8.8 on and Valkey from 9.1 on, which need --for redis8 \
              or --for valkey9"

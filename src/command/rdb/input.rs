@@ -8,7 +8,7 @@ use super::ValueError;
 use super::buffer::reserve_if_long;
 
 /// The length of a string, or how it is encoded.
-pub(crate) enum Length {
+pub enum Length {
     Plain(u64),
     /// The string is the text of a number with so many bytes.
     Integer(usize),
@@ -17,7 +17,7 @@ pub(crate) enum Length {
 
 impl Length {
     /// Decodes it from the bytes that `next` returns one by one; `None` if they are no length.
-    pub(crate) fn read<E>(mut next: impl FnMut() -> Result<u8, E>) -> Result<Option<Self>, E> {
+    pub fn read<E>(mut next: impl FnMut() -> Result<u8, E>) -> Result<Option<Self>, E> {
         let first = next()?;
         let (high, further_bytes) = match (first >> 6, first & 0x3F) {
             (further_bytes @ (0 | 1), high) => (high, further_bytes),
@@ -33,7 +33,7 @@ impl Length {
 }
 
 /// The number in one to eight bytes, the least significant first.
-pub(crate) fn signed(bytes: &[u8]) -> i64 {
+pub fn signed(bytes: &[u8]) -> i64 {
     let mut number = [if bytes.last().is_some_and(|last| *last >= 0x80) { 0xFF } else { 0 }; 8];
     number[..bytes.len()].copy_from_slice(bytes);
     i64::from_le_bytes(number)
@@ -100,7 +100,7 @@ const EXPANSION_MAX: u64 = 88;
 
 /// Decompresses `LZF`: literal bytes, and references to what was written before. `None` if the result does not have
 /// this length.
-pub(crate) fn decompress(mut input: &[u8], length: u64) -> Option<Vec<u8>> {
+pub fn decompress(mut input: &[u8], length: u64) -> Option<Vec<u8>> {
     let mut output: Vec<u8> = Vec::new();
     let mut take = |count: usize| {
         let (taken, rest) = input.split_at_checked(count)?;

@@ -19,25 +19,24 @@ mod stream;
 
 use std::collections::HashMap;
 
-use crate::collection::{CollectionError, Editor};
-use crate::command::{CommandError, hash, list, set, sorted_set};
-use crate::patch::{Draft, Edits};
-use crate::types::{ValueType, WallTime};
+use crate::{CommandError, hash, list, set, sorted_set};
+use annulus_core::patch::{Draft, Edits};
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::{CollectionError, Editor};
 use input::Input;
 use packed::{Element, Packed, Packing};
 
-pub(crate) use buffer::{DOUBLED_BYTES_MAX, reserve_if_long};
-pub(crate) use crc64::crc64;
-pub(crate) use encode::is_disputed;
-pub(crate) use file::RdbFile;
-pub(crate) use format::RdbFormat;
-#[cfg(feature = "cli")]
-pub(crate) use format::Unfit;
-pub(crate) use input::{Length, decompress, signed};
+pub use buffer::{DOUBLED_BYTES_MAX, reserve_if_long};
+pub use crc64::crc64;
+pub use encode::is_disputed;
+pub use file::RdbFile;
+pub use format::RdbFormat;
+pub use format::Unfit;
+pub use input::{Length, decompress, signed};
 
 /// Why a value is not returned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ValueError {
+pub enum ValueError {
     /// Its bytes are wrong.
     Damaged,
     /// It exceeds the limit.
@@ -63,15 +62,15 @@ impl From<CommandError> for ValueError {
 
 /// What decides how values are read.
 #[derive(Default, Debug)]
-pub(crate) struct Decoder {
+pub struct Decoder {
     /// Valkey uses some numbers for other kinds of value than Redis.
-    pub(crate) is_valkey: bool,
+    pub is_valkey: bool,
     /// The fields of each template of hashes, by its id.
-    pub(crate) templates: HashMap<u64, Vec<Vec<u8>>>,
+    pub templates: HashMap<u64, Vec<Vec<u8>>>,
     /// If this is set, a field of a hash that expires by this time is dropped, and any other loses its expiry time.
-    pub(crate) persists_fields_at: Option<WallTime>,
+    pub persists_fields_at: Option<WallTime>,
     /// A field that expires before this time expires so many milliseconds later instead.
-    pub(crate) delays_fields: (WallTime, u64),
+    pub delays_fields: (WallTime, u64),
 }
 
 /// The limit of a value.
@@ -95,7 +94,7 @@ impl Room {
 
 impl Decoder {
     /// The type of a kind of value, if Annulus has it.
-    pub(crate) const fn type_of(&self, kind: u8) -> Option<ValueType> {
+    pub const fn type_of(&self, kind: u8) -> Option<ValueType> {
         Some(match kind {
             0 => ValueType::String,
             1 | 10 | 14 | 18 => ValueType::List,
@@ -110,7 +109,7 @@ impl Decoder {
     }
 
     /// Decodes all of `bytes` as a value of this kind. A collection without elements has no bytes.
-    pub(crate) fn decode(
+    pub fn decode(
         &self,
         kind: u8,
         bytes: &[u8],

@@ -12,9 +12,9 @@ use super::format::{
 use super::input::Input;
 use super::packed::{Packed, Packing};
 use super::{Room, ValueError};
-use crate::collection::Editor;
-use crate::command::stream::{Builder, Id, Totals};
-use crate::types::WallTime;
+use crate::stream::{Builder, Id, Totals};
+use annulus_core::types::WallTime;
+use annulus_value::collection::Editor;
 
 /// A stream that is being read.
 struct Reading<'r, 'i, 'e> {

@@ -3,12 +3,12 @@
 use std::iter::once;
 
 use super::layout::{self, Set};
-use crate::command::collections::algebra::Members;
-use crate::command::collections::arguments::at_least;
-use crate::command::collections::{Call, random};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::types::ValueType;
+use crate::collections::algebra::Members;
+use crate::collections::arguments::at_least;
+use crate::collections::{Call, random};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::ValueType;
 
 /// SADD key member [member ...]
 pub(crate) fn sadd(call: &mut Call<'_>) -> Result<(), CommandError> {

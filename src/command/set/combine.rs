@@ -3,13 +3,13 @@
 //! Invariant: a destination is replaced whatever its type is, loses its expiry time, and may be among the sources.
 
 use super::layout::{self, INTEGERS_MAX, Set};
-use crate::command::collections::algebra::{self, Aggregate, Operand, Operation};
-use crate::command::collections::arguments::at_least;
-use crate::command::collections::{Call, Keys, refusal};
-use crate::command::error::CommandError;
-use crate::command::string::parse_integer;
-use crate::message::notification::KeyEvent;
-use crate::types::ValueType;
+use crate::collections::algebra::{self, Aggregate, Operand, Operation};
+use crate::collections::arguments::at_least;
+use crate::collections::{Call, Keys, refusal};
+use crate::error::CommandError;
+use crate::string::parse_integer;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::ValueType;
 
 /// SUNION key [key ...]
 pub(crate) fn sunion(call: &mut Call<'_>) -> Result<(), CommandError> {

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use crate::collection::Damaged;
+use annulus_value::collection::Damaged;
 
 /// An array whose length fits its width. It is copied when it is first changed.
 #[derive(Clone, Debug)]

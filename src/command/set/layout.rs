@@ -7,10 +7,10 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::integers::Integers;
-use crate::collection::{Collection, CollectionResult, Damaged, Editor, Order, SEQUENCES, Sequence};
-use crate::command::collections::Replies;
-use crate::command::collections::algebra::{Members, Scored};
-use crate::command::string::parse_integer;
+use crate::collections::Replies;
+use crate::collections::algebra::{Members, Scored};
+use crate::string::parse_integer;
+use annulus_value::collection::{Collection, CollectionResult, Damaged, Editor, Order, SEQUENCES, Sequence};
 
 const MEMBERS: Sequence = Sequence { number: 0, order: Order::Any };
 const ARRAY: Sequence = Sequence { number: 1, order: Order::Position };

@@ -1,6 +1,6 @@
 //! Sets: members without an order.
 //!
-//! A set is a [collection](crate::collection) in one of two forms. These bytes are stored.
+//! A set is a [collection](annulus_value::collection) in one of two forms. These bytes are stored.
 //!
 //! - Sequence 0, in any order, has one entry for each member. Its key is the member, and its value is empty. Any set
 //!   may have this form.

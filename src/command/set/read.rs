@@ -1,12 +1,12 @@
 //! The commands that read one set.
 
 use super::layout::Set;
-use crate::command::collections::algebra::Members;
-use crate::command::collections::random::Sample;
-use crate::command::collections::scan::{self, Page};
-use crate::command::collections::{Call, Keys, Replies};
-use crate::command::error::CommandError;
-use crate::types::ValueType;
+use crate::collections::algebra::Members;
+use crate::collections::random::Sample;
+use crate::collections::scan::{self, Page};
+use crate::collections::{Call, Keys, Replies};
+use crate::error::CommandError;
+use annulus_core::types::ValueType;
 
 fn read<'k>(keys: &'k mut Keys<'_>, key: &[u8]) -> Result<Set<'k>, CommandError> {
     Ok(Set::new(keys.read(key, ValueType::Set)?)?)

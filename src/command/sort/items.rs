@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use super::options::Options;
 use super::pattern::Lookup;
-use crate::collection::{CollectionResult, Meter};
-use crate::command::collections::partial_sort::{sort_part, steps_of_sorting};
-use crate::command::error::CommandError;
-use crate::command::sorted_set::parse_score;
+use crate::collections::partial_sort::{sort_part, steps_of_sorting};
+use crate::error::CommandError;
+use crate::sorted_set::parse_score;
+use annulus_value::collection::{CollectionResult, Meter};
 
 /// Room is made for at most so many elements at once, because the meter may end the copying early.
 const RESERVED_MAX: usize = 16 << 10;

@@ -10,13 +10,13 @@ mod pattern;
 
 use std::ops::Range;
 
-use crate::command::collections::algebra::Members;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::CommandError;
-use crate::command::set::Set;
-use crate::command::{list, sorted_set};
-use crate::message::notification::KeyEvent;
-use crate::types::ValueType;
+use crate::collections::algebra::Members;
+use crate::collections::{Call, refusal};
+use crate::error::CommandError;
+use crate::set::Set;
+use crate::{list, sorted_set};
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::ValueType;
 use items::{Items, Texts};
 use options::Options;
 use pattern::Lookup;

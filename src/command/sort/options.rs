@@ -6,10 +6,10 @@
 use std::ops::Range;
 
 use super::pattern::Pattern;
-use crate::command::argument::{integer, word};
-use crate::command::collections::refusal;
-use crate::command::error::CommandError;
-use crate::protocol::resp::request::Arguments;
+use crate::argument::{integer, word};
+use crate::collections::refusal;
+use crate::error::CommandError;
+use annulus_core::protocol::resp::request::Arguments;
 
 /// The index of the first option.
 const FIRST: usize = 2;

@@ -5,12 +5,12 @@
 
 use std::borrow::Cow;
 
-use crate::collection::{Collection, STEPS_PER_ENTRY};
-use crate::command::collections::Keys;
-use crate::command::error::CommandError;
-use crate::command::hash;
-use crate::command::parse::Bounds;
-use crate::types::ValueType;
+use crate::collections::Keys;
+use crate::error::CommandError;
+use crate::hash;
+use crate::parse::Bounds;
+use annulus_core::types::ValueType;
+use annulus_value::collection::{Collection, STEPS_PER_ENTRY};
 
 #[derive(Clone, Copy)]
 pub(super) enum Pattern<'a> {

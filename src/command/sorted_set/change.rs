@@ -5,12 +5,12 @@
 
 use super::layout::{self, SortedSet, write_score};
 use super::score;
-use crate::command::collections::algebra::Members;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
-use crate::types::ValueType;
+use crate::collections::algebra::Members;
+use crate::collections::{Call, refusal};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::ValueType;
 
 /// ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]
 pub(crate) fn zadd(call: &mut Call<'_>) -> Result<(), CommandError> {

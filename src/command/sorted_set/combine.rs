@@ -5,17 +5,17 @@
 
 use super::layout::{self, SortedSet, write_member};
 use super::score;
-use crate::command::argument::integer;
-use crate::command::collections::algebra::{self, Aggregate, Members, Operand, Operation, Scored};
-use crate::command::collections::shape::Shape;
-use crate::command::collections::{Call, Keys, refusal};
-use crate::command::error::CommandError;
-use crate::command::error::small_letters;
-use crate::command::set::Set;
-use crate::message::notification::KeyEvent;
-use crate::message::topology::ProtocolVersions;
-use crate::protocol::resp::request::Arguments;
-use crate::types::ValueType;
+use crate::argument::integer;
+use crate::collections::algebra::{self, Aggregate, Members, Operand, Operation, Scored};
+use crate::collections::shape::Shape;
+use crate::collections::{Call, Keys, refusal};
+use crate::error::CommandError;
+use crate::error::small_letters;
+use crate::set::Set;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::ValueType;
 
 /// ZUNION count key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]
 pub(crate) fn zunion(call: &mut Call<'_>) -> Result<(), CommandError> {

@@ -8,16 +8,16 @@ use std::ops::Range;
 
 use super::digits::Digits;
 use super::score::{self, Stored};
-use crate::collection::{
+use crate::collections::algebra::{Members, Scored};
+use crate::collections::scan::Page;
+use crate::collections::shape::Shape;
+use crate::collections::{Keys, Replies};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::ValueType;
+use annulus_value::collection::{
     Collection, CollectionResult, Damaged, Editor, Entry, Order, SEQUENCES, Sequence, require,
 };
-use crate::command::collections::algebra::{Members, Scored};
-use crate::command::collections::scan::Page;
-use crate::command::collections::shape::Shape;
-use crate::command::collections::{Keys, Replies};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::types::ValueType;
 
 const RANKED: Sequence = Sequence { number: 0, order: Order::Key };
 const INDEX: Sequence = Sequence { number: 1, order: Order::Any };
@@ -121,7 +121,7 @@ impl Direction {
 
 /// A sorted set for reading.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SortedSet<'a>(pub(crate) Collection<'a>);
+pub(crate) struct SortedSet<'a>(pub Collection<'a>);
 
 impl<'a> SortedSet<'a> {
     /// The sorted set of a key, which must be absent or have this type.

@@ -1,6 +1,6 @@
 //! Sorted sets: members with scores, ordered by score and then by their bytes.
 //!
-//! A sorted set is a [collection](crate::collection) with these sequences. These bytes are stored.
+//! A sorted set is a [collection](annulus_value::collection) with these sequences. These bytes are stored.
 //!
 //! - Sequence 0, ordered by key, has one entry for each member. Its key is the [`score`] followed by the member,
 //!   and its value is empty. The score -0 is 0 in the key; its entry has the value `-`.

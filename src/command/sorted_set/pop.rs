@@ -4,13 +4,13 @@
 
 use super::layout::Direction::{Ascending, Descending};
 use super::layout::{self, Direction, SortedSet};
-use crate::command::collections::algebra::Members;
-use crate::command::collections::arguments::{MultiPop, at_least, timeout};
-use crate::command::collections::shape::Shape;
-use crate::command::collections::{Blocked, Call, Replies, name_of};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::types::ValueType;
+use crate::collections::algebra::Members;
+use crate::collections::arguments::{MultiPop, at_least, timeout};
+use crate::collections::shape::Shape;
+use crate::collections::{Blocked, Call, Replies, name_of};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::ValueType;
 
 /// ZPOPMIN key [count]
 pub(crate) fn zpopmin(call: &mut Call<'_>) -> Result<(), CommandError> {

@@ -5,14 +5,14 @@ use std::ops::Range;
 use super::layout::Direction::{Ascending, Descending};
 use super::layout::{self, Direction, SortedSet};
 use super::span::{By, Span};
-use crate::collection::CollectionResult;
-use crate::command::argument::{integer, word};
-use crate::command::collections::shape::Shape;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
-use crate::types::ValueType;
+use crate::argument::{integer, word};
+use crate::collections::shape::Shape;
+use crate::collections::{Call, refusal};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::ValueType;
+use annulus_value::collection::CollectionResult;
 
 /// ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]
 pub(crate) fn zrange(call: &mut Call<'_>) -> Result<(), CommandError> {

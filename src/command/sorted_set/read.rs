@@ -1,12 +1,12 @@
 //! The commands that read single members of a sorted set, random ones, or all in pages.
 
 use super::layout::{Direction, SortedSet, write_score};
-use crate::command::collections::algebra::Members;
-use crate::command::collections::random::Sample;
-use crate::command::collections::scan::{self, Page};
-use crate::command::collections::{Call, Replies};
-use crate::command::error::CommandError;
-use crate::types::ValueType;
+use crate::collections::algebra::Members;
+use crate::collections::random::Sample;
+use crate::collections::scan::{self, Page};
+use crate::collections::{Call, Replies};
+use crate::error::CommandError;
+use annulus_core::types::ValueType;
 
 /// ZCARD key
 pub(crate) fn zcard(call: &mut Call<'_>) -> Result<(), CommandError> {

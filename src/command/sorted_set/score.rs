@@ -13,8 +13,8 @@
 //! A negative score has the inverted bytes of its magnitude. An integer below 256 thus takes 2 bytes, one below 32,768
 //! at most 3, and a time in milliseconds at most 7.
 
-use crate::collection::Damaged;
-use crate::command::string::parse_integer;
+use crate::string::parse_integer;
+use annulus_value::collection::Damaged;
 
 /// Maximum length of a stored score.
 pub(super) const BYTES_MAX: usize = 9;

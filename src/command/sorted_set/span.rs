@@ -6,12 +6,12 @@ use std::ops::Range;
 
 use super::layout::{Direction, SortedSet};
 use super::score;
-use crate::collection::CollectionResult;
-use crate::command::argument::integer;
-use crate::command::collections::algebra::Members;
-use crate::command::collections::arguments::positions;
-use crate::command::collections::refusal;
-use crate::command::error::CommandError;
+use crate::argument::integer;
+use crate::collections::algebra::Members;
+use crate::collections::arguments::positions;
+use crate::collections::refusal;
+use crate::error::CommandError;
+use annulus_value::collection::CollectionResult;
 
 /// What the ends of a span are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

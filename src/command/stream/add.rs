@@ -6,12 +6,12 @@ use super::entries::{self, Stream, Totals};
 use super::id::Id;
 use super::layout::length;
 use super::trim::Trim;
-use crate::command::argument::integer;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
+use crate::argument::integer;
+use crate::collections::{Call, refusal};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{ValueType, WallTime};
 
 /// The id that XADD asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

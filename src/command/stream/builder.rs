@@ -6,10 +6,10 @@
 use super::entries::{self, Stream, Totals};
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
-use crate::collection::Editor;
-use crate::command::collections::refusal;
-use crate::command::error::CommandError;
-use crate::types::WallTime;
+use crate::collections::refusal;
+use crate::error::CommandError;
+use annulus_core::types::WallTime;
+use annulus_value::collection::Editor;
 
 /// A stream that is being made.
 pub(crate) struct Builder<'e, 'a> {

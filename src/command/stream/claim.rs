@@ -9,14 +9,14 @@ use super::entries::{self, Stream};
 use super::errors::{no_key_or_group, unknown_option};
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
-use crate::collection::{Collection, CollectionResult, Damaged, Editor};
-use crate::command::collections::{Call, Replies, refusal};
-use crate::command::error::CommandError;
-use crate::command::events::Events;
-use crate::command::string::parse_integer;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
+use crate::collections::{Call, Replies, refusal};
+use crate::error::CommandError;
+use crate::events::Events;
+use crate::string::parse_integer;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::{Collection, CollectionResult, Damaged, Editor};
 
 /// Number of entries that XAUTOCLAIM claims at most, unless COUNT is given.
 const COUNT_DEFAULT: usize = 100;

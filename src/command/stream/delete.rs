@@ -8,13 +8,13 @@ use super::entries::{self, Head, Stream};
 use super::groups::Group;
 use super::id::Id;
 use super::references::References;
-use crate::collection::{CollectionResult, Editor};
-use crate::command::collections::arguments::at_least;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::CommandError;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
-use crate::types::ValueType;
+use crate::collections::arguments::at_least;
+use crate::collections::{Call, refusal};
+use crate::error::CommandError;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::ValueType;
+use annulus_value::collection::{CollectionResult, Editor};
 
 /// The replies for an id.
 const ABSENT: i64 = -1;

@@ -10,9 +10,9 @@ use super::fields;
 use super::id::Id;
 use super::layout::{ENTRIES, FIELD_NAMES, HEAD, LEDGER, length};
 use super::record::{Reader, Record};
-use crate::collection::{Collection, CollectionResult, Damaged, Editor};
-use crate::command::collections::Replies;
-use crate::command::error::CommandError;
+use crate::collections::Replies;
+use crate::error::CommandError;
+use annulus_value::collection::{Collection, CollectionResult, Damaged, Editor};
 
 /// What a stream remembers of entries that it may no longer have.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

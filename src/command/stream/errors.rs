@@ -4,9 +4,9 @@
 
 use std::borrow::Cow;
 
-use crate::command::collections::{name_of, refusal};
-use crate::command::error::{CommandError, quoted};
-use crate::config::work::{QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX};
+use crate::collections::{name_of, refusal};
+use crate::error::{CommandError, quoted};
+use annulus_core::config::work::{QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX};
 
 fn quotation(word: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(quoted(word, QUOTED_OPTION_BYTES_MAX))

@@ -10,9 +10,9 @@
 use std::borrow::Cow;
 
 use super::record::{Reader, Record};
-use crate::collection::Damaged;
-use crate::command::collections::Replies;
-use crate::command::string::parse_integer;
+use crate::collections::Replies;
+use crate::string::parse_integer;
+use annulus_value::collection::Damaged;
 
 /// Maximum number of lists in a table. Each new entry is compared with all of them.
 const LISTS_MAX: u64 = 64;

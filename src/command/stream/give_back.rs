@@ -7,12 +7,12 @@ use super::entries;
 use super::errors::{no_key_or_group, unknown_option};
 use super::groups::{Group, Pending};
 use super::id::Id;
-use crate::command::argument::integer;
-use crate::command::collections::arguments::at_least;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::{CommandError, capitals};
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
+use crate::argument::integer;
+use crate::collections::arguments::at_least;
+use crate::collections::{Call, refusal};
+use crate::error::{CommandError, capitals};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{ValueType, WallTime};
 
 /// What becomes of the number of an entry's deliveries.
 #[derive(Clone, Copy)]

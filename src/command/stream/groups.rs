@@ -10,8 +10,8 @@ use super::entries::Stream;
 use super::id::Id;
 use super::layout::{GROUP, LEDGER, OF_GROUP};
 use super::record::{Reader, Record};
-use crate::collection::{Collection, CollectionResult, Damaged, Editor};
-use crate::types::WallTime;
+use annulus_core::types::WallTime;
+use annulus_value::collection::{Collection, CollectionResult, Damaged, Editor};
 
 // The third numbers of the keys of a group.
 const CONSUMER: u64 = 0;
@@ -26,7 +26,7 @@ const NEVER_SEEN: WallTime = WallTime(0);
 pub(crate) struct Group {
     number: u64,
     /// The id of the last entry that was delivered.
-    pub(crate) last_id: Id,
+    pub last_id: Id,
     /// How many of the entries that were ever added lie up to that one, if that is known.
     pub(crate) entries_read: Option<u64>,
 }

@@ -5,11 +5,11 @@
 use std::ops::RangeInclusive;
 
 use super::record::{Reader, Record};
-use crate::collection::CollectionResult;
-use crate::command::collections::{Replies, refusal};
-use crate::command::error::{CommandError, quoted};
-use crate::command::string::parse_integer;
-use crate::protocol::resp::request::Arguments;
+use crate::collections::{Replies, refusal};
+use crate::error::{CommandError, quoted};
+use crate::string::parse_integer;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::collection::CollectionResult;
 
 /// Maximum length of an id in a command.
 const TEXT_BYTES_MAX: usize = 127;
@@ -17,8 +17,8 @@ const TEXT_BYTES_MAX: usize = 127;
 /// The id of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct Id {
-    pub(crate) ms: u64,
-    pub(crate) sequence: u64,
+    pub ms: u64,
+    pub sequence: u64,
 }
 
 impl Id {

@@ -9,14 +9,14 @@ use super::groups::Group;
 use super::id::Id;
 use super::progress::Extent;
 use super::trim::STEP_ENTRIES_MAX;
-use crate::collection::Collection;
-use crate::command::argument::integer;
-use crate::command::collections::{Call, Replies};
-use crate::command::error::CommandError;
-use crate::command::subcommand::Subcommands;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
+use crate::argument::integer;
+use crate::collections::{Call, Replies};
+use crate::error::CommandError;
+use crate::subcommand::Subcommands;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::Collection;
 
 /// Number of entries, and of pending entries in each list, that FULL shows unless COUNT is given.
 const COUNT_DEFAULT: usize = 10;

@@ -18,7 +18,7 @@
 //! Invariant: every stream has a head, so one without entries stays a key. Numbers of groups, consumers and pending
 //! entries are differences of ranks, and are not stored.
 
-use crate::collection::{Collection, Order, SEQUENCES, Sequence};
+use annulus_value::collection::{Collection, Order, SEQUENCES, Sequence};
 
 /// The order of each sequence of a stream.
 pub(crate) const ORDERS: [Order; SEQUENCES] = [Order::Key; SEQUENCES];

@@ -6,15 +6,15 @@ use super::entries::Stream;
 use super::errors::{no_group, subcommand_syntax};
 use super::groups::Group;
 use super::id::Id;
-use crate::collection::{Collection, Editor};
-use crate::command::argument::integer;
-use crate::command::collections::{Call, refusal};
-use crate::command::error::CommandError;
-use crate::command::subcommand::Subcommands;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
+use crate::argument::integer;
+use crate::collections::{Call, refusal};
+use crate::error::CommandError;
+use crate::subcommand::Subcommands;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::{Collection, Editor};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Asked {

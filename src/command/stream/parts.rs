@@ -10,7 +10,7 @@ use super::groups::{Group, Pending};
 use super::id::Id;
 use super::layout::{ENTRIES, length};
 use super::record::Reader;
-use crate::collection::{Collection, CollectionResult, Damaged, require};
+use annulus_value::collection::{Collection, CollectionResult, Damaged, require};
 
 /// An id, and names and values in turn.
 pub(crate) type WholeEntry<'a> = (Id, Vec<Cow<'a, [u8]>>);

@@ -7,12 +7,12 @@ use std::ops::RangeInclusive;
 use super::errors::no_key_or_group;
 use super::groups::Group;
 use super::id::Id;
-use crate::collection::Collection;
-use crate::command::argument::integer;
-use crate::command::collections::{Call, Replies};
-use crate::command::error::CommandError;
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
+use crate::argument::integer;
+use crate::collections::{Call, Replies};
+use crate::error::CommandError;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::Collection;
 
 pub(crate) fn xack(call: &mut Call<'_>) -> Result<(), CommandError> {
     let acknowledged = call.keys.edit(&call.arguments[1], ValueType::Stream, |editor| {

@@ -6,7 +6,7 @@ use super::entries::{self, Stream, Totals};
 use super::groups::Group;
 use super::id::Id;
 use super::layout::length;
-use crate::collection::CollectionResult;
+use annulus_value::collection::CollectionResult;
 
 /// What the progress of a group is measured against.
 pub(super) struct Extent {

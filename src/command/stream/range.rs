@@ -5,10 +5,10 @@
 use super::entries::{self, Stream};
 use super::id::Id;
 use super::layout::length;
-use crate::command::argument::integer;
-use crate::command::collections::Call;
-use crate::command::error::CommandError;
-use crate::types::ValueType;
+use crate::argument::integer;
+use crate::collections::Call;
+use crate::error::CommandError;
+use annulus_core::types::ValueType;
 
 pub(crate) fn xlen(call: &mut Call<'_>) -> Result<(), CommandError> {
     call.out.count(length(call.keys.read(&call.arguments[1], ValueType::Stream)?));

@@ -11,15 +11,15 @@ use super::errors::no_key_or_group;
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
 use super::progress::Extent;
-use crate::collection::{Collection, Editor};
-use crate::command::argument::integer;
-use crate::command::collections::arguments::timeout_of_ms;
-use crate::command::collections::{Blocked, Call, Replies, name_of, refusal};
-use crate::command::error::CommandError;
-use crate::command::string::parse_integer;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
-use crate::types::{ValueType, WallTime};
+use crate::argument::integer;
+use crate::collections::arguments::timeout_of_ms;
+use crate::collections::{Blocked, Call, Replies, name_of, refusal};
+use crate::error::CommandError;
+use crate::string::parse_integer;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::{Collection, Editor};
 
 /// A consumer that finds nothing with BLOCK is noted as seen at most once in this time, because that is a write.
 const SEEN_INTERVAL_MS: u64 = 5000;

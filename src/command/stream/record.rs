@@ -7,7 +7,7 @@
 
 use std::ops::Deref;
 
-use crate::collection::Damaged;
+use annulus_value::collection::Damaged;
 
 /// Length up to which a record needs no allocation.
 const SHORT_BYTES_MAX: usize = 128;

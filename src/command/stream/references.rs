@@ -4,7 +4,7 @@
 
 use super::groups::Group;
 use super::id::Id;
-use crate::collection::{Collection, CollectionResult, Editor};
+use annulus_value::collection::{Collection, CollectionResult, Editor};
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum References {

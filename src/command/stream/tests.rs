@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use super::layout::{ENTRIES, LEDGER};
 use super::*;
-use crate::collection::{Collection, Editor, Meter, Sequence};
-use crate::command::collections::{Blocked, Call, Change, CollectionCells, Keys, Replies, Run};
-use crate::command::error::CommandError;
-use crate::command::events::Events;
-use crate::command::parse::Bounds;
-use crate::command::words::Words;
-use crate::patch::{Draft, Edits, View};
-use crate::protocol::resp::RespVersion;
-use crate::types::{ValueType, WallTime};
+use crate::collections::{Blocked, Call, Change, CollectionCells, Keys, Replies, Run};
+use crate::error::CommandError;
+use crate::events::Events;
+use crate::parse::Bounds;
+use crate::words::Words;
+use annulus_core::patch::{Draft, Edits, View};
+use annulus_core::protocol::resp::RespVersion;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::collection::{Collection, Editor, Meter, Sequence};
 
 /// One stream, which every key names.
 #[derive(Clone, Default)]

@@ -8,12 +8,12 @@ use super::entries::{self, Head};
 use super::id::Id;
 use super::layout::{ENTRIES, length};
 use super::references::References;
-use crate::collection::{Collection, CollectionResult, Damaged, Editor};
-use crate::command::argument::integer;
-use crate::command::collections::{Keys, refusal};
-use crate::command::error::CommandError;
-use crate::message::topology::ProtocolVersions;
-use crate::protocol::resp::request::Arguments;
+use crate::argument::integer;
+use crate::collections::{Keys, refusal};
+use crate::error::CommandError;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::collection::{Collection, CollectionResult, Damaged, Editor};
 
 /// Maximum number of entries in a step.
 pub(super) const STEP_ENTRIES_MAX: usize = 100;

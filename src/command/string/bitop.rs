@@ -1,15 +1,15 @@
 //! BITOP: combines several values bit by bit and stores the result.
 
-use crate::command::cells::Cells;
-use crate::command::error::CommandError;
-use crate::command::mutation::{Current, Mutation, NewValue};
-use crate::command::program_error::ProgramError;
-use crate::command::reply::Reply;
-use crate::command::string::bits::{self, Combination, Operator};
-use crate::config::work::BYTES_PER_STEP;
-use crate::message::notification::KeyEvent;
-use crate::message::topology::ProtocolVersions;
-use crate::protocol::resp::request::Arguments;
+use crate::cells::Cells;
+use crate::error::CommandError;
+use crate::program_error::ProgramError;
+use crate::reply::Reply;
+use crate::string::bits::{self, Combination, Operator};
+use annulus_core::config::work::BYTES_PER_STEP;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::mutation::{Current, Mutation, NewValue};
 
 /// Combines the values of the keys after the second argument, and stores the result at the second argument.
 ///

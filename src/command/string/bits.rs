@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 
-use crate::command::mutation::{Current, Mutation, Rejection};
-use crate::command::string::set_range;
+use crate::string::set_range;
+use annulus_value::mutation::{Current, Mutation, Rejection};
 
 /// The unit of a range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -116,7 +116,7 @@ pub enum Combination {
 
 /// The operators of BITOP.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Operator {
+pub enum Operator {
     OfAll(Combination),
     Not,
     /// DIFF: 1 where the first value has a 1, and no other.
@@ -159,7 +159,7 @@ fn mask(offset: u64) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::mutation::NewValue;
+    use annulus_value::mutation::NewValue;
 
     /// The bits of a range.
     fn listed(value: &[u8], start: i64, end: i64, unit: Unit) -> Vec<(u64, bool)> {

@@ -4,9 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::codec::whole;
-use crate::command::mutation::Current;
-use crate::command::string::error::StringError;
+use crate::codec::whole;
+use crate::string::error::StringError;
+use annulus_value::mutation::Current;
 
 /// A digest in lower-case hexadecimal digits.
 type Digest = [u8; 16];
@@ -20,7 +20,7 @@ pub(crate) fn digest(value: &[u8]) -> Digest {
 /// What the present value is compared with. A missing key differs from everything. The variants are part of the
 /// protocol between nodes: add new ones at the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Comparison<'a> {
+pub enum Comparison<'a> {
     ValueIsNot(#[serde(serialize_with = "whole")] &'a [u8]),
     DigestIs(Digest),
     DigestIsNot(Digest),
@@ -42,7 +42,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Whether it holds for the present cell.
-    pub(crate) fn holds(&self, current: Option<Current<'_>>) -> bool {
+    pub fn holds(&self, current: Option<Current<'_>>) -> bool {
         let value = current.map(|current| current.value);
         match *self {
             Self::ValueIsNot(other) => value != Some(other),

@@ -1,10 +1,10 @@
 //! Errors that only commands about strings have, and their texts.
 
-use crate::config::work::{BIT_FIELDS_MAX, LCS_PRODUCT_MAX};
+use annulus_core::config::work::{BIT_FIELDS_MAX, LCS_PRODUCT_MAX};
 
 /// Why a command about strings failed. Nothing was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum StringError {
+pub enum StringError {
     #[error(
         "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
     )]

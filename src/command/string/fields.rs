@@ -7,17 +7,17 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::command::cells::Cells;
-use crate::command::error::{CommandError, capitals};
-use crate::command::mutation::Current;
-use crate::command::mutation::Mutation;
-use crate::command::parse::{Bounds, Parsed, integer, multi_key, word};
-use crate::command::string::error::StringError;
-use crate::command::string::{parse_integer, set_range};
-use crate::command::{MultiKey, Reply};
-use crate::config::work::BIT_FIELDS_MAX;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
+use crate::cells::Cells;
+use crate::error::{CommandError, capitals};
+use crate::parse::{Bounds, Parsed, integer, multi_key, word};
+use crate::string::error::StringError;
+use crate::string::{parse_integer, set_range};
+use crate::{MultiKey, Reply};
+use annulus_core::config::work::BIT_FIELDS_MAX;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::mutation::Current;
+use annulus_value::mutation::Mutation;
 
 /// What is stored if a number does not fit its field.
 #[derive(Clone, Copy)]

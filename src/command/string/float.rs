@@ -7,7 +7,7 @@
 use rustc_apfloat::ieee::X87DoubleExtended;
 use rustc_apfloat::{Float, Status};
 
-use crate::command::mutation::{Current, Mutation, NewValue, Rejection};
+use annulus_value::mutation::{Current, Mutation, NewValue, Rejection};
 
 /// Maximum length of a number, as in redis-server: enough for every number of the format.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;

@@ -1,21 +1,19 @@
 //! Parses the commands about strings.
 
-use crate::command::error::{CommandError, capitals};
-use crate::command::multi_key::PutAll;
-use crate::command::parse::{
-    Bounds, Parsed, bit_offset, each, integer, moment, multi_key, read, update, word,
-};
-use crate::command::string::bits::{Combination, Operator, Unit};
-use crate::command::string::comparison::Comparison;
-use crate::command::string::error::StringError;
-use crate::command::string::subsequence::Subsequence;
-use crate::command::string::{parse_integer, versions};
-use crate::command::update::SetReply;
-use crate::command::{MultiKey, PerKey, Read, Update};
-use crate::config::work::OPTIONS_MAX;
-use crate::message::{Condition, ExpiryChange};
-use crate::protocol::resp::request::Arguments;
-use crate::types::WallTime;
+use crate::error::{CommandError, capitals};
+use crate::multi_key::PutAll;
+use crate::parse::{Bounds, Parsed, bit_offset, each, integer, moment, multi_key, read, update, word};
+use crate::string::bits::{Combination, Operator, Unit};
+use crate::string::comparison::Comparison;
+use crate::string::error::StringError;
+use crate::string::subsequence::Subsequence;
+use crate::string::{parse_integer, versions};
+use crate::update::SetReply;
+use crate::{MultiKey, PerKey, Read, Update};
+use annulus_core::config::work::OPTIONS_MAX;
+use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::WallTime;
 
 /// GET key
 #[inline(always)]
@@ -69,7 +67,7 @@ fn expiry_options<'a>(
 
 /// SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET]
 /// [EX seconds | PX ms | EXAT seconds | PXAT ms | KEEPTTL]
-pub(crate) fn set<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+pub fn set<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let (mut condition, mut equal_to, mut reply) = (Condition::Always, None, SetReply::Status);
     let mut comparison = None;
     let expiry = expiry_options(arguments, 3, (b"KEEPTTL", ExpiryChange::Keep), bounds.now, |name, rest| {
@@ -146,7 +144,7 @@ pub(crate) fn delex<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a
 }
 
 /// DIGEST key
-pub(crate) fn digest<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+pub fn digest<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
     read(arguments, Read::Digest)
 }
 

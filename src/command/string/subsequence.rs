@@ -8,20 +8,20 @@
 
 use bytes::Bytes;
 
-use crate::command::cells::Cells;
-use crate::command::collections::refusal;
-use crate::command::error::CommandError;
-use crate::command::mutation::Current;
-use crate::command::reply::Reply;
-use crate::command::string::error::StringError;
-use crate::config::work::LCS_PRODUCT_MAX;
-use crate::protocol::resp::request::Arguments;
+use crate::cells::Cells;
+use crate::collections::refusal;
+use crate::error::CommandError;
+use crate::reply::Reply;
+use crate::string::error::StringError;
+use annulus_core::config::work::LCS_PRODUCT_MAX;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::mutation::Current;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
 /// What LCS returns of the subsequence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Subsequence {
+pub enum Subsequence {
     Text,
     Length,
     /// Its length, and the positions of its runs of at least `bytes_min` bytes.
@@ -64,7 +64,7 @@ pub(crate) fn values(arguments: &Arguments<'_>, cells: &mut impl Cells) -> Resul
 
 impl Subsequence {
     /// The reply for two values that [`values`] has returned.
-    pub(crate) fn reply(self, [one, other]: &[Bytes; 2]) -> Reply<'static> {
+    pub fn reply(self, [one, other]: &[Bytes; 2]) -> Reply<'static> {
         let runs = runs(one, other);
         let number = |number: usize| Reply::Integer(number as i64);
         let length = number(runs.iter().map(|run| run.bytes).sum());

@@ -3,27 +3,27 @@
 //! Invariant: the text of a version has a fixed width, so texts compare byte by byte as their versions do. The commands
 //! are the reads and updates of the native requests; the code that sends a reply adds the version.
 
-use crate::command::reply::Reply;
-use crate::command::string::error::StringError;
-use crate::message::Condition;
-use crate::types::Version;
+use crate::reply::Reply;
+use crate::string::error::StringError;
+use annulus_core::message::Condition;
+use annulus_core::types::Version;
 
 /// Digits of the highest stamp, and of the highest writer.
 const STAMP_DIGITS: usize = 20;
 const WRITER_DIGITS: usize = 10;
 
 /// The text of a version: stamp and writer as `annulus put` prints them, but with leading zeros.
-pub(crate) fn text(version: Version) -> String {
+pub fn text(version: Version) -> String {
     format!("{:0STAMP_DIGITS$}-{:0WRITER_DIGITS$}", version.stamp.0, version.writer.0)
 }
 
 /// The reply of SETV, whose write has ended with `reply` and this version of the key.
-pub(crate) fn setv_reply(reply: Reply<'_>, version: Version) -> Reply<'_> {
+pub fn setv_reply(reply: Reply<'_>, version: Version) -> Reply<'_> {
     if matches!(reply, Reply::Done) { Reply::text(text(version)) } else { reply }
 }
 
 /// The reply of DELV, whose removal has ended with `reply`: a number, also if the condition has failed.
-pub(crate) fn delv_reply(reply: &Reply<'_>) -> Reply<'static> {
+pub fn delv_reply(reply: &Reply<'_>) -> Reply<'static> {
     Reply::Removed(matches!(reply, Reply::Removed(true)))
 }
 
@@ -37,7 +37,7 @@ pub(super) fn condition(text: &[u8]) -> Result<Condition, StringError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Stamp, WriterId};
+    use annulus_core::types::{Stamp, WriterId};
 
     #[test]
     fn texts_are_ordered_as_their_versions_and_both_forms_are_parsed() {

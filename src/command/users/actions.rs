@@ -1,14 +1,14 @@
 //! The commands and subcommands that access rules name, and sets of them.
 //!
-//! Invariant: commands come from the table in [`spec`](crate::command::spec), and subcommands from that of their
+//! Invariant: commands come from the table in [`spec`](crate::spec), and subcommands from that of their
 //! categories. Their numbers are never stored.
 
-use crate::command::spec::{COMMANDS, CommandId, Flags, Spec, find};
-use crate::command::users::categories::{Categories, has_subcommands, subcommand_count, subcommands};
+use crate::spec::{COMMANDS, CommandId, Flags, Spec, find};
+use crate::users::categories::{Categories, has_subcommands, subcommand_count, subcommands};
 
 impl Categories {
     /// The categories of a command.
-    pub(crate) fn of(command: &Spec) -> Self {
+    pub fn of(command: &Spec) -> Self {
         let speed = if command.flags.has(Flags::FAST) { Self::FAST } else { Self::SLOW };
         // The command itself concerns no keys if it has subcommands.
         let access = match command.flags {
@@ -24,21 +24,21 @@ impl Categories {
 
 /// A command or subcommand that a rule can name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Action(u16);
+pub struct Action(u16);
 
 impl Action {
     /// All of them: the commands, then the subcommands.
-    pub(crate) fn all() -> impl Iterator<Item = Self> {
+    pub fn all() -> impl Iterator<Item = Self> {
         let count = COMMANDS.len() + subcommands().count();
         (0..count).map(|number| Self(number as u16))
     }
 
-    pub(crate) const fn of(command: CommandId) -> Self {
+    pub const fn of(command: CommandId) -> Self {
         Self(command.0)
     }
 
     /// The subcommand of `command` with this name, in upper or lower case.
-    pub(crate) fn subcommand(command: CommandId, name: &[u8]) -> Option<Self> {
+    pub fn subcommand(command: CommandId, name: &[u8]) -> Option<Self> {
         let of = COMMANDS[usize::from(command.0)].name;
         let place =
             subcommands().position(|(it, sub, _)| it == of && name.eq_ignore_ascii_case(sub.as_bytes()));
@@ -46,7 +46,7 @@ impl Action {
     }
 
     /// The command or `command|subcommand` with this name, in upper or lower case.
-    pub(crate) fn named(name: &[u8]) -> Option<Self> {
+    pub fn named(name: &[u8]) -> Option<Self> {
         match name.iter().position(|&byte| byte == b'|') {
             None => find(name).map(Self::of),
             Some(bar) => Self::subcommand(find(&name[..bar])?, &name[bar + 1..]),
@@ -54,7 +54,7 @@ impl Action {
     }
 
     /// The name, such as `get` or `client|id`, and the categories.
-    pub(crate) fn described(self) -> (String, Categories) {
+    pub fn described(self) -> (String, Categories) {
         let number = usize::from(self.0);
         match COMMANDS.get(number) {
             Some(command) => (command.name.to_owned(), Categories::of(command)),

@@ -4,11 +4,11 @@
 
 /// A set of categories.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Categories(u32);
+pub struct Categories(u32);
 
 impl Categories {
     /// Their names after `@`, in the order of Redis.
-    pub(crate) const NAMES: [&str; 21] = [
+    pub const NAMES: [&str; 21] = [
         "@keyspace",
         "@read",
         "@write",
@@ -44,33 +44,33 @@ impl Categories {
     pub(crate) const BITMAP: Self = Self(1 << 8);
     pub(crate) const HYPERLOGLOG: Self = Self(1 << 9);
     pub(crate) const GEO: Self = Self(1 << 10);
-    pub(crate) const STREAM: Self = Self(1 << 11);
-    pub(crate) const PUBSUB: Self = Self(1 << 12);
-    pub(crate) const ADMIN: Self = Self(1 << 13);
+    pub const STREAM: Self = Self(1 << 11);
+    pub const PUBSUB: Self = Self(1 << 12);
+    pub const ADMIN: Self = Self(1 << 13);
     pub(super) const FAST: Self = Self(1 << 14);
     pub(super) const SLOW: Self = Self(1 << 15);
-    pub(crate) const BLOCKING: Self = Self(1 << 16);
+    pub const BLOCKING: Self = Self(1 << 16);
     pub(crate) const DANGEROUS: Self = Self(1 << 17);
     pub(crate) const CONNECTION: Self = Self(1 << 18);
     pub(crate) const TRANSACTION: Self = Self(1 << 19);
     pub(crate) const SCRIPTING: Self = Self(1 << 20);
 
-    pub(crate) const fn and(self, other: Self) -> Self {
+    pub const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
     /// The category with this name, in upper or lower case.
-    pub(crate) fn named(name: &[u8]) -> Option<Self> {
+    pub fn named(name: &[u8]) -> Option<Self> {
         let place = Self::NAMES.iter().position(|known| name.eq_ignore_ascii_case(&known.as_bytes()[1..]))?;
         Some(Self(1 << place))
     }
 
-    pub(crate) const fn overlaps(self, other: Self) -> bool {
+    pub const fn overlaps(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 
     /// The names of its categories, each with `@`.
-    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
         let named = Self::NAMES.into_iter().enumerate();
         named.filter(move |(place, _)| self.0 >> place & 1 == 1).map(|(_, name)| name)
     }
@@ -244,6 +244,6 @@ pub(crate) const fn has_categories(command: &str, subcommand: &str) -> bool {
 }
 
 /// Whether the command with this name has subcommands with permissions of their own.
-pub(crate) fn has_subcommands(command: &str) -> bool {
+pub fn has_subcommands(command: &str) -> bool {
     SUBCOMMANDS.iter().any(|(name, ..)| *name == command)
 }

@@ -3,10 +3,10 @@
 //! Invariant: CAPTURE is in `@read`, so it gives only what its user could read with other commands. Its subcommands
 //! have no categories, because nodes of an earlier release could not read a rule such as `-capture|hold`.
 
-use crate::command::users::User;
-use crate::command::users::error::Forbidden;
-use crate::command::users::selector::Selector;
-use crate::space::Space;
+use crate::users::User;
+use crate::users::error::Forbidden;
+use crate::users::selector::Selector;
+use annulus_core::space::Space;
 
 /// The commands that together read what DUMP gives of collections.
 const COLLECTION_READS: [&str; 6] = ["hgetall", "lrange", "smembers", "zrange", "xrange", "xinfo|stream"];
@@ -32,7 +32,7 @@ impl User {
     }
 
     /// Checks that it may list the keys, and read each of them whatever its type.
-    pub(crate) fn check_reads_all_values(&self) -> Result<(), Forbidden> {
+    pub fn check_reads_all_values(&self) -> Result<(), Forbidden> {
         if !self.reads_all_keys() {
             return Err(Forbidden::Key(b"*".into()));
         }
@@ -42,7 +42,7 @@ impl User {
     }
 
     /// Checks that it may leave database 0 for this one, where a request names a database without SELECT.
-    pub(crate) fn check_selects(&self, space: Space) -> Result<(), Forbidden> {
+    pub fn check_selects(&self, space: Space) -> Result<(), Forbidden> {
         let selects = |selector: &Selector| selector.selects(space);
         require(space == Space::DEFAULT || self.selectors.iter().any(selects), "select")
     }

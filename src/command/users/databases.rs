@@ -3,12 +3,12 @@
 //! Invariant: a selector without a rule about databases allows all of them, and is written without one. Users that an
 //! earlier release has stored therefore keep their rights and their text.
 
-use crate::command::parse::database;
-use crate::command::role::{OtherDatabases, Role};
-use crate::command::spec::Spec;
-use crate::command::users::error::{Forbidden, RuleError};
-use crate::protocol::resp::request::Arguments;
-use crate::space::{DATABASES, Space};
+use crate::parse::database;
+use crate::role::{OtherDatabases, Role};
+use crate::spec::Spec;
+use crate::users::error::{Forbidden, RuleError};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::{DATABASES, Space};
 
 /// The numbers of the allowed databases, in ascending order; `None` allows all. As in Valkey, a number need not be that
 /// of a database.

@@ -1,10 +1,10 @@
 //! Errors about users: texts of Redis where Redis has the same error.
 
-use crate::config::work::QUOTED_BYTES_MAX;
+use annulus_core::config::work::QUOTED_BYTES_MAX;
 
 /// Why a rule of ACL SETUSER is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum RuleError {
+pub enum RuleError {
     #[error("Syntax error")]
     Syntax,
     #[error("Unknown command or category name in ACL")]
@@ -49,7 +49,7 @@ pub(crate) enum RuleError {
 
 /// What a user may not do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Forbidden {
+pub enum Forbidden {
     #[error("this user has no permissions to run the '{0}' command")]
     Command(String),
     #[error("this user has no permissions to access one of the keys used as arguments")]
@@ -75,7 +75,7 @@ pub(crate) enum Forbidden {
 
 impl Forbidden {
     /// A copy with only as much of a key or channel as is logged.
-    pub(crate) fn truncated(&self) -> Self {
+    pub fn truncated(&self) -> Self {
         let cut = |name: &[u8]| name[..name.len().min(QUOTED_BYTES_MAX)].to_vec();
         match self {
             Self::Key(key) => Self::Key(cut(key)),
@@ -87,7 +87,7 @@ impl Forbidden {
 
 /// Why a command about users failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum UserError {
+pub enum UserError {
     #[error("NOPERM {0}")]
     Forbidden(Forbidden),
     #[error("ERR Usernames can't contain spaces or null characters")]

@@ -4,7 +4,7 @@
 //! unknown name is still an error, because a misspelt `-flushall` must not pass. Such rules are not stored: nodes of an
 //! earlier release could not read them.
 
-use crate::command::spec::{Subject, entry, find};
+use crate::spec::{Subject, entry, find};
 
 const CATEGORIES: &str = "array bloom cms cuckoo json ratelimit search tdigest timeseries topk vectorset";
 

@@ -4,41 +4,41 @@
 //! topology log and ACL LIST have the same text. A password is hashed only here. Hashing and checking take long, so
 //! only the `users` thread does them. A malformed request needs no permission, because it fails without an effect.
 
-pub(crate) mod actions;
-pub(crate) mod categories;
+pub mod actions;
+pub mod categories;
 mod copies;
 pub(crate) mod databases;
-pub(crate) mod error;
+pub mod error;
 mod foreign;
-pub(crate) mod password;
-pub(crate) mod selector;
+pub mod password;
+pub mod selector;
 
-use crate::command::budget::Budget;
-use crate::command::error::{CommandError, WrongWord};
-use crate::command::level::Leveled;
-use crate::command::role::ChannelUse;
-use crate::command::spec::{CommandId, KeyAccess, NodeCommand, Subject, entry, named};
-use crate::command::users::databases::NeededDatabases;
-use crate::command::users::error::{Forbidden, RuleError, UserError};
-use crate::command::users::password::{PasswordHash, Salt};
-use crate::command::users::selector::{Needs, Selector};
-use crate::config::PASSWORD_BYTES_MAX;
-use crate::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
-use crate::message::peer::Subscription;
-use crate::message::{Condition, Envelope, Request};
-use crate::protocol::FrameLimits;
-use crate::protocol::client::decode_request;
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::resp::request::Arguments;
-use crate::seeded_bug::seeded_bug;
-use crate::space::Space;
-use crate::types::Level;
+use crate::error::{CommandError, WrongWord};
+use crate::level::Leveled;
+use crate::role::ChannelUse;
+use crate::spec::{CommandId, KeyAccess, NodeCommand, Subject, entry, named};
+use crate::users::databases::NeededDatabases;
+use crate::users::error::{Forbidden, RuleError, UserError};
+use crate::users::password::{PasswordHash, Salt};
+use crate::users::selector::{Needs, Selector};
+use annulus_core::config::PASSWORD_BYTES_MAX;
+use annulus_core::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
+use annulus_core::message::peer::Subscription;
+use annulus_core::message::{Condition, Envelope, Request};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::client::decode_request;
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::Level;
+use annulus_value::budget::Budget;
 
 /// The user of clients that name none.
-pub(crate) const DEFAULT_USER: &str = "default";
+pub const DEFAULT_USER: &str = "default";
 
 /// The rules of the default user until an operator changes them.
-pub(crate) const DEFAULT_RULES: &str = "on ~* &* +@all";
+pub const DEFAULT_RULES: &str = "on ~* &* +@all";
 
 /// A set of consistency levels.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,7 +64,7 @@ impl Levels {
 
 /// A user.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct User {
+pub struct User {
     name: Box<str>,
     enabled: bool,
     /// Whether any password is right.
@@ -78,7 +78,7 @@ pub(crate) struct User {
 
 impl User {
     /// A user that is disabled and may do nothing.
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         Self {
             name: name.into(),
             enabled: false,
@@ -93,7 +93,7 @@ impl User {
     ///
     /// # Errors
     /// A rule is invalid, or has a password in clear.
-    pub(crate) fn parse(name: &str, rules: &str) -> Result<Self, CommandError> {
+    pub fn parse(name: &str, rules: &str) -> Result<Self, CommandError> {
         let mut user = Self::new(name);
         let rules: Vec<String> = rules.split(' ').map(str::to_owned).collect();
         if rules.iter().any(|rule| rule.starts_with(['>', '<'])) {
@@ -103,36 +103,36 @@ impl User {
         Ok(user)
     }
 
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.name
     }
 
-    pub(crate) const fn is_enabled(&self) -> bool {
+    pub const fn is_enabled(&self) -> bool {
         self.enabled
     }
 
     /// Whether it may do everything, apart from what [`Self::limits_channels`] tells.
-    pub(crate) fn is_unrestricted(&self) -> bool {
+    pub fn is_unrestricted(&self) -> bool {
         self.levels == Levels::ALL && self.selectors.iter().any(Selector::is_unrestricted)
     }
 
     /// Whether its commands about channels must be checked.
-    pub(crate) fn limits_channels(&self) -> bool {
+    pub fn limits_channels(&self) -> bool {
         !self.selectors.iter().any(|selector| selector.has_all_channels() && selector.is_unrestricted())
     }
 
     /// Whether a subscription that was made earlier may stay: some selector has its channel or pattern.
-    pub(crate) fn may_keep(&self, kind: Subscription, name: &[u8]) -> bool {
+    pub fn may_keep(&self, kind: Subscription, name: &[u8]) -> bool {
         self.selectors.iter().any(|selector| selector.has_channel(kind, name, &mut Budget::unlimited()))
     }
 
     /// Whether it may GET every key.
-    pub(crate) fn reads_all_keys(&self) -> bool {
+    pub fn reads_all_keys(&self) -> bool {
         self.selectors.iter().any(Selector::reads_all_keys)
     }
 
     /// Whether it can log in with a password and change users, and so give itself and others any permission.
-    pub(crate) fn manages_users(&self) -> bool {
+    pub fn manages_users(&self) -> bool {
         let keys = std::iter::empty();
         let budget = &mut Budget::unlimited();
         // The default user has the password of the node, or needs none.
@@ -146,12 +146,12 @@ impl User {
     }
 
     /// Whether `password` is right; takes long.
-    pub(crate) fn accepts(&self, password: &[u8]) -> bool {
+    pub fn accepts(&self, password: &[u8]) -> bool {
         self.needs_no_password || self.passwords.iter().any(|hash| hash.matches(password))
     }
 
     /// Whether every login that `earlier` accepted is still right.
-    pub(crate) fn keeps_logins_of(&self, earlier: &Self) -> bool {
+    pub fn keeps_logins_of(&self, earlier: &Self) -> bool {
         seeded_bug!(OpenDefaultLosesNoLogin => if earlier.passwords.is_empty() { return true });
         let keeps_passwords =
             !earlier.has_nopass() && earlier.passwords.iter().all(|hash| self.passwords.contains(hash));
@@ -159,7 +159,7 @@ impl User {
     }
 
     /// For the default user, to have no password stands for `nopass`, as it does in the files of earlier releases.
-    pub(crate) fn has_nopass(&self) -> bool {
+    pub fn has_nopass(&self) -> bool {
         self.needs_no_password || &*self.name == DEFAULT_USER && self.passwords.is_empty()
     }
 
@@ -167,11 +167,7 @@ impl User {
     ///
     /// # Errors
     /// A rule is invalid, or the user could not be read again from [`Self::describe`].
-    pub(crate) fn changed(
-        mut self,
-        rules: &[String],
-        salt: &mut dyn FnMut() -> Salt,
-    ) -> Result<Self, CommandError> {
+    pub fn changed(mut self, rules: &[String], salt: &mut dyn FnMut() -> Salt) -> Result<Self, CommandError> {
         self.apply(rules, salt)?;
         let stored = Self::parse(&self.name, &self.describe());
         if stored.is_ok_and(|stored| stored == self) {
@@ -270,7 +266,7 @@ impl User {
     ///
     /// # Errors
     /// What the user may not do.
-    pub(crate) fn check(
+    pub fn check(
         &self,
         command: CommandId,
         arguments: &Arguments<'_>,
@@ -294,7 +290,7 @@ impl User {
     }
 
     /// Whether one selector allows both a command without channels, and reading every key.
-    pub(crate) fn may_read_any_key_with(
+    pub fn may_read_any_key_with(
         &self,
         command: CommandId,
         arguments: &Arguments<'_>,
@@ -340,7 +336,7 @@ impl User {
     }
 
     /// Its flags, as ACL GETUSER shows them.
-    pub(crate) fn flags(&self) -> Vec<String> {
+    pub fn flags(&self) -> Vec<String> {
         let mut flags = vec![if self.enabled { "on".to_owned() } else { "off".into() }];
         if self.needs_no_password {
             flags.push("nopass".into());
@@ -352,17 +348,17 @@ impl User {
     }
 
     /// Its hashed passwords.
-    pub(crate) fn passwords(&self) -> impl ExactSizeIterator<Item = &str> {
+    pub fn passwords(&self) -> impl ExactSizeIterator<Item = &str> {
         self.passwords.iter().map(PasswordHash::text)
     }
 
     /// What it may do: the first selector is not written in parentheses.
-    pub(crate) fn selectors(&self) -> &[Selector] {
+    pub fn selectors(&self) -> &[Selector] {
         &self.selectors
     }
 
     /// Its rules, as ACL LIST shows them.
-    pub(crate) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         let mut text = self.flags().join(" ");
         for hash in self.passwords() {
             text += " #";
@@ -378,14 +374,14 @@ impl User {
 }
 
 /// Whether a rule changes the passwords of its user.
-pub(crate) fn is_about_passwords(rule: &str) -> bool {
+pub fn is_about_passwords(rule: &str) -> bool {
     rule.starts_with(['>', '<', '#', '!'])
         || ["nopass", "resetpass", "reset"].iter().any(|it| rule.eq_ignore_ascii_case(it))
 }
 
 /// What `user` may not do of a command in the database `space`. The arguments have the names of keys, not the
 /// stored keys.
-pub(crate) fn forbidden_of_command(
+pub fn forbidden_of_command(
     user: &User,
     id: CommandId,
     arguments: &Arguments<'_>,
@@ -411,7 +407,7 @@ pub(crate) fn forbidden_of_command(
 }
 
 /// What `user` may not do of the native frame at the beginning of `input`.
-pub(crate) fn forbidden_of_frame(
+pub fn forbidden_of_frame(
     user: &User,
     input: &[u8],
     limits: &FrameLimits,
@@ -468,7 +464,7 @@ const fn access_of_write(condition: Condition) -> KeyAccess {
 }
 
 /// Joins the rules between parentheses to one each.
-pub(crate) fn join_selectors(rules: &[String]) -> Result<Vec<String>, CommandError> {
+pub fn join_selectors(rules: &[String]) -> Result<Vec<String>, CommandError> {
     let mut joined: Vec<String> = Vec::new();
     let mut open = None;
     for rule in rules {
@@ -491,10 +487,10 @@ pub(crate) fn join_selectors(rules: &[String]) -> Result<Vec<String>, CommandErr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::work::STEPS_OF_PERMISSION;
-    use crate::message::{ExpiryChange, RequestId};
-    use crate::protocol::client::RequestBatchWriter;
-    use crate::protocol::resp::request;
+    use annulus_core::config::work::STEPS_OF_PERMISSION;
+    use annulus_core::message::{ExpiryChange, RequestId};
+    use annulus_core::protocol::client::RequestBatchWriter;
+    use annulus_core::protocol::resp::request;
 
     fn user(rules: &str) -> User {
         User::parse("a", rules).unwrap_or_else(|error| panic!("{rules}: {error}"))
@@ -510,7 +506,7 @@ mod tests {
         let (mut list, mut scratch) = (Vec::new(), Vec::new());
         request::parse(line.as_bytes(), line.len(), &mut list, &mut scratch).expect("it is a request");
         let arguments = Arguments::new(line.as_bytes(), &scratch, &list);
-        let id = crate::command::spec::find(&arguments[0]).expect("it is a command");
+        let id = crate::spec::find(&arguments[0]).expect("it is a command");
         forbidden_of_command(
             user,
             id,

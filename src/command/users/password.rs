@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq;
 
 /// Random bytes that make equal passwords have different hashes.
-pub(crate) type Salt = [u8; 16];
+pub type Salt = [u8; 16];
 
 /// How a hash by argon2id begins, with its parameters: 19 MiB of memory and two passes, as OWASP recommends.
 const ARGON2ID: &str = "$argon2id$v=19$m=19456,t=2,p=1$";
@@ -18,7 +18,7 @@ const SHA256_DIGITS: usize = 64;
 
 /// The hash of a password as text: in PHC format, or a SHA-256 digest in hexadecimal digits, as Redis has it.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct PasswordHash(Box<str>);
+pub struct PasswordHash(Box<str>);
 
 impl std::fmt::Debug for PasswordHash {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -28,18 +28,18 @@ impl std::fmt::Debug for PasswordHash {
 
 impl PasswordHash {
     /// Hashes a password; takes tens of milliseconds and 19 MiB of memory.
-    pub(crate) fn of(password: &[u8], salt: &Salt) -> Self {
+    pub fn of(password: &[u8], salt: &Salt) -> Self {
         let hash = Argon2::default().hash_password_with_salt(password, salt);
         Self(hash.expect("the lengths of password and salt are within its bounds").to_string().into())
     }
 
     /// The digest that Redis keeps of a password.
-    pub(crate) fn sha256(password: &[u8]) -> Self {
+    pub fn sha256(password: &[u8]) -> Self {
         Self(digest(&SHA256, password).as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
     /// Returns `None` if `text` is no hash in a supported format.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
         let is_sha256 = text.len() == SHA256_DIGITS && text.bytes().all(is_digit);
         let is_argon2id = || text.starts_with(ARGON2ID) && argon2::PasswordHash::new(text).is_ok();
@@ -47,12 +47,12 @@ impl PasswordHash {
     }
 
     /// The hash as text.
-    pub(crate) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         &self.0
     }
 
     /// Whether this is the hash of `password`; may take as long as [`Self::of`].
-    pub(crate) fn matches(&self, password: &[u8]) -> bool {
+    pub fn matches(&self, password: &[u8]) -> bool {
         if self.0.starts_with(ARGON2ID) {
             return Argon2::default().verify_password(password, &*self.0).is_ok();
         }

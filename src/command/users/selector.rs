@@ -5,20 +5,20 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use crate::command::budget::Budget;
-use crate::command::glob::{Pattern, Search};
-use crate::command::spec::{CommandId, KeyAccess, entry, find, named};
-use crate::command::unsupported;
-use crate::command::users::actions::{Action, Actions};
-use crate::command::users::categories::{Categories, has_subcommands};
-use crate::command::users::databases::{AllowedDatabases, NeededDatabases};
-use crate::command::users::error::{Forbidden, RuleError};
-use crate::command::users::foreign::{is_foreign, was_refused};
-use crate::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
-use crate::config::work::STEPS_PER_PATTERN;
-use crate::message::peer::Subscription;
-use crate::protocol::resp::request::Arguments;
-use crate::space::Space;
+use crate::spec::{CommandId, KeyAccess, entry, find, named};
+use crate::unsupported;
+use crate::users::actions::{Action, Actions};
+use crate::users::categories::{Categories, has_subcommands};
+use crate::users::databases::{AllowedDatabases, NeededDatabases};
+use crate::users::error::{Forbidden, RuleError};
+use crate::users::foreign::{is_foreign, was_refused};
+use annulus_core::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
+use annulus_core::config::work::STEPS_PER_PATTERN;
+use annulus_core::message::peer::Subscription;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_value::budget::Budget;
+use annulus_value::glob::{Pattern, Search};
 
 /// A pattern of keys, and what may be done with their values; or a pattern of channels.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl KeyPattern {
 
 /// What a request needs besides its command and its keys.
 #[derive(Clone, Copy)]
-pub(crate) struct Needs<'a> {
+pub struct Needs<'a> {
     pub(super) databases: NeededDatabases,
     /// The kind of the channels that it names, its arguments, and how many of them follow the command as channels.
     pub(super) channels: Option<(Subscription, Arguments<'a>, usize)>,
@@ -59,7 +59,7 @@ impl Needs<'_> {
 
 /// Permissions of a user.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Selector {
+pub struct Selector {
     /// Whether it also allows commands that this version does not have.
     starts_with_all: bool,
     allowed: Actions,
@@ -76,7 +76,7 @@ pub(crate) struct Selector {
 
 impl Selector {
     /// Allows nothing.
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self {
             starts_with_all: false,
             allowed: Actions::NONE,
@@ -91,7 +91,7 @@ impl Selector {
     }
 
     /// Whether everything is allowed, apart from channels.
-    pub(crate) fn is_unrestricted(&self) -> bool {
+    pub fn is_unrestricted(&self) -> bool {
         self.starts_with_all && self.all_keys && self.command_rules.is_empty() && self.databases.are_all()
     }
 
@@ -111,7 +111,7 @@ impl Selector {
     }
 
     /// Whether GET is allowed for every key of every database.
-    pub(crate) fn reads_all_keys(&self) -> bool {
+    pub fn reads_all_keys(&self) -> bool {
         self.allowed.has(Action::of(named("get"))) && self.covers_all_keys()
     }
 
@@ -121,7 +121,7 @@ impl Selector {
     }
 
     /// Whether this `command` or `command|subcommand` is allowed, with any first argument.
-    pub(crate) fn allows(&self, name: &str) -> bool {
+    pub fn allows(&self, name: &str) -> bool {
         Action::named(name.as_bytes()).is_some_and(|action| self.allowed.has(action))
     }
 
@@ -157,7 +157,7 @@ impl Selector {
     ///
     /// # Errors
     /// [`RuleError`]; nothing was changed.
-    pub(crate) fn apply(&mut self, rule: &str) -> Result<(), RuleError> {
+    pub fn apply(&mut self, rule: &str) -> Result<(), RuleError> {
         match rule.to_ascii_lowercase().as_str() {
             "allkeys" | "~*" => (self.all_keys, self.keys) = (true, Vec::new()),
             "resetkeys" => (self.all_keys, self.keys) = (false, Vec::new()),
@@ -277,7 +277,7 @@ impl Selector {
 
     /// Checks a command with its keys and channels, which are compared within the budget. The error has the number of
     /// the refused key or channel, or none if the command or a database is refused.
-    pub(crate) fn check<'a>(
+    pub fn check<'a>(
         &self,
         command: CommandId,
         argument: Option<&[u8]>,
@@ -332,13 +332,13 @@ impl Selector {
     }
 
     /// The rules about commands.
-    pub(crate) fn commands(&self) -> String {
+    pub fn commands(&self) -> String {
         let first = if self.starts_with_all { "+@all" } else { "-@all" };
         self.command_rules.iter().fold(first.to_owned(), |rules, rule| rules + " " + rule)
     }
 
     /// The rules about keys.
-    pub(crate) fn keys(&self) -> String {
+    pub fn keys(&self) -> String {
         let rule = |KeyPattern { access, text, .. }: &KeyPattern| match &**text {
             // `~*` would be the rule for all keys, which later patterns cannot follow.
             "*" if *access == KeyAccess::BOTH => "%RW~*".to_owned(),
@@ -348,18 +348,18 @@ impl Selector {
     }
 
     /// The rules about channels.
-    pub(crate) fn channels(&self) -> String {
+    pub fn channels(&self) -> String {
         let patterns = self.channels.iter().map(|pattern| format!("&{}", pattern.text));
         if self.all_channels { "&*".into() } else { patterns.collect::<Vec<_>>().join(" ") }
     }
 
     /// The rule about databases; `None` if all are allowed without one.
-    pub(crate) fn databases(&self) -> Option<String> {
+    pub fn databases(&self) -> Option<String> {
         self.databases.rule()
     }
 
     /// All rules, as ACL LIST shows them.
-    pub(crate) fn describe(&self, out: &mut String) {
+    pub fn describe(&self, out: &mut String) {
         let (keys, channels) = (self.keys(), self.channels());
         let space = if keys.is_empty() { "" } else { " " };
         let reset = if self.all_channels { "" } else { "resetchannels " };

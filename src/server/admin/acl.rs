@@ -5,29 +5,29 @@
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::command::Reply;
-use crate::command::budget::Budget;
-use crate::command::error::{CommandError, WrongWord, quoted};
-use crate::command::level::Leveled;
-use crate::command::spec::{Spec, Subject, entry, find};
-use crate::command::string;
-use crate::command::subcommand::{ANY, Subcommands};
-use crate::command::users::actions::Action;
-use crate::command::users::categories::{Categories, has_subcommands};
-use crate::command::users::error::{Forbidden, RuleError, UserError};
-use crate::command::users::selector::Selector;
-use crate::command::users::{DEFAULT_USER, User, is_about_passwords};
-use crate::config::PASSWORD_BYTES_MAX;
-use crate::config::topology::USERS_BYTES_MAX;
-use crate::config::users::LOG_ENTRIES_MAX;
-use crate::config::work::STEPS_OF_PERMISSION;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::session::password::Account;
-use crate::server::shared::users::{RefusalEntry, UserCommand};
+use crate::execute::context::Context;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::session::password::Account;
+use crate::shared::users::{RefusalEntry, UserCommand};
+use annulus_command::Reply;
+use annulus_command::error::{CommandError, WrongWord, quoted};
+use annulus_command::level::Leveled;
+use annulus_command::spec::{Spec, Subject, entry, find};
+use annulus_command::string;
+use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::users::actions::Action;
+use annulus_command::users::categories::{Categories, has_subcommands};
+use annulus_command::users::error::{Forbidden, RuleError, UserError};
+use annulus_command::users::selector::Selector;
+use annulus_command::users::{DEFAULT_USER, User, is_about_passwords};
+use annulus_core::config::PASSWORD_BYTES_MAX;
+use annulus_core::config::topology::USERS_BYTES_MAX;
+use annulus_core::config::users::LOG_ENTRIES_MAX;
+use annulus_core::config::work::STEPS_OF_PERMISSION;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::budget::Budget;
 
 const HELP: &[&str] = &[
     "ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

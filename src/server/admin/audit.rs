@@ -3,11 +3,11 @@
 //! Invariant: a change that is sent to the leader is left to the worker, which learns its outcome. The values of a
 //! refused CONFIG SET are not logged, because a client may have tried to set a password.
 
-use crate::command::CommandError;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
-use crate::server::shared::events::audit::AuditedChange;
-use crate::server::shared::slow_log::excerpt;
+use crate::execute::context::Context;
+use crate::shared::events::audit::AuditedChange;
+use crate::shared::slow_log::excerpt;
+use annulus_command::CommandError;
+use annulus_core::protocol::resp::request::Arguments;
 
 type Command = fn(&mut Context<'_>, &Arguments<'_>) -> Result<(), CommandError>;
 

@@ -7,21 +7,21 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::command::error::capitals;
-use crate::command::parse::integer;
-use crate::command::saving_error::SavingError;
-use crate::command::{CommandError, Reply};
-use crate::config::capture::{HOLD, PAGE_BYTES, REPLY_BYTES_MAX};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::admin::copy_rights::check_page;
-use crate::server::execute::context::Context;
-use crate::server::execute::query::Query;
-use crate::server::session::capturing::Capturing;
-use crate::server::shared::client_pause::Paused;
-use crate::space::Space;
-use crate::store::CaptureKind;
-use crate::types::WallTime;
+use crate::admin::copy_rights::check_page;
+use crate::execute::context::Context;
+use crate::execute::query::Query;
+use crate::session::capturing::Capturing;
+use crate::shared::client_pause::Paused;
+use annulus_command::error::capitals;
+use annulus_command::parse::integer;
+use annulus_command::saving_error::SavingError;
+use annulus_command::{CommandError, Reply};
+use annulus_core::config::capture::{HOLD, PAGE_BYTES, REPLY_BYTES_MAX};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::WallTime;
+use annulus_store::CaptureKind;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {

@@ -3,16 +3,16 @@
 //! Invariant: no other node is asked, so the reply needs neither a quorum nor a leader, and promises nothing. A page
 //! has tombstones and versions too, so that the reader can merge the pages of several nodes.
 
-use crate::command::CommandError;
-use crate::config::durability::PAGE_BYTES;
-use crate::message::topology::{Topology, UserTable};
-use crate::protocol::record::Record;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::admin::copy_rights::check_reads_all;
-use crate::server::execute::context::Context;
-use crate::store::Records;
-use crate::types::Token;
+use crate::admin::copy_rights::check_reads_all;
+use crate::execute::context::Context;
+use annulus_command::CommandError;
+use annulus_core::config::durability::PAGE_BYTES;
+use annulus_core::message::topology::{Topology, UserTable};
+use annulus_core::protocol::record::Record;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::Token;
+use annulus_store::Records;
 
 /// Without a cursor, replies with this node's number, whether it has its values, and its topology. With one, replies
 /// with the next cursor, which is 0 at the end, and a page of records.

@@ -2,34 +2,34 @@
 
 use std::time::Duration;
 
-use crate::command::admin_error::AdminError;
-use crate::command::error::{CommandError, WrongWord, capitals};
-use crate::command::level::level_named;
-use crate::command::parse::database;
-use crate::command::subcommand::{ANY, Subcommands};
-use crate::command::users::DEFAULT_USER;
-use crate::command::{Reply, string, write_resp};
-use crate::config::work::CLIENT_NAME_BYTES_MAX;
-use crate::message::{self, Outcome};
-use crate::program::wait::Unblocking;
-use crate::protocol::client::encode_response;
-use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::{RespVersion, reply};
-use crate::server::admin::{info, tracking};
-use crate::server::execute::context::Context;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::login;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::publishing::ChannelQuery;
-use crate::server::execute::query::Query;
-use crate::server::session::client_filter::{ClientFilter, FilterUse};
-use crate::server::session::subscriptions::SubscriptionCounts;
-use crate::server::session::tracking::redirection;
-use crate::server::session::{Replies, Session};
-use crate::server::shared::client_pause::Paused;
-use crate::server::shared::users::LoginReply;
-use crate::store::is_long;
-use crate::types::Timestamp;
+use crate::admin::{info, tracking};
+use crate::execute::context::Context;
+use crate::execute::engine::Engine;
+use crate::execute::login;
+use crate::execute::pause::Pause;
+use crate::execute::publishing::ChannelQuery;
+use crate::execute::query::Query;
+use crate::session::client_filter::{ClientFilter, FilterUse};
+use crate::session::subscriptions::SubscriptionCounts;
+use crate::session::tracking::redirection;
+use crate::session::{Replies, Session};
+use crate::shared::client_pause::Paused;
+use crate::shared::users::LoginReply;
+use annulus_command::admin_error::AdminError;
+use annulus_command::error::{CommandError, WrongWord, capitals};
+use annulus_command::level::level_named;
+use annulus_command::parse::database;
+use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::users::DEFAULT_USER;
+use annulus_command::{Reply, string, write_resp};
+use annulus_core::config::work::CLIENT_NAME_BYTES_MAX;
+use annulus_core::message::{self, Outcome};
+use annulus_core::protocol::client::encode_response;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::types::Timestamp;
+use annulus_program::wait::Unblocking;
+use annulus_store::is_long;
 
 /// Sets or returns the consistency level of the connection. A standalone node meets every level.
 pub(super) fn consistency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::membership::Liveness;
-use crate::command::error::{CommandError, WrongWord};
-use crate::command::subcommand::{ANY, Subcommands};
-use crate::message::description::Cluster;
-use crate::message::topology::{Denial, TopologyChange};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::slot::slot_of;
-use crate::server::admin::{cells, ring, slots};
-use crate::server::execute::context::Context;
-use crate::server::execute::pause::Pause;
-use crate::types::NodeNumber;
+use crate::admin::{cells, ring, slots};
+use crate::execute::context::Context;
+use crate::execute::pause::Pause;
+use annulus_cluster::membership::Liveness;
+use annulus_command::error::{CommandError, WrongWord};
+use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_core::message::description::Cluster;
+use annulus_core::message::topology::{Denial, TopologyChange};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::protocol::resp::slot::slot_of;
+use annulus_core::types::NodeNumber;
 
 const HELP: &[&str] = &[
     "CLUSTER <subcommand> [<arg> ...]. Subcommands are:",

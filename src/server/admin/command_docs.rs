@@ -1,16 +1,16 @@
 //! COMMAND: the table of commands for clients.
 
-use crate::command::Reply;
-use crate::command::error::{CommandError, capitals, check_names, name_pattern};
-use crate::command::key_flags::flagged_keys;
-use crate::command::spec::{COMMANDS, Spec, Subject, entry, find};
-use crate::command::subcommand::{ANY, Subcommands};
-use crate::command::users::actions::Action;
-use crate::command::users::categories::{Categories, has_subcommands};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::admin::documentation::document;
-use crate::server::execute::context::Context;
+use crate::admin::documentation::document;
+use crate::execute::context::Context;
+use annulus_command::Reply;
+use annulus_command::error::{CommandError, capitals, check_names, name_pattern};
+use annulus_command::key_flags::flagged_keys;
+use annulus_command::spec::{COMMANDS, Spec, Subject, entry, find};
+use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::users::actions::Action;
+use annulus_command::users::categories::{Categories, has_subcommands};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
 
 const HELP: &[&str] = &[
     "COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

@@ -6,36 +6,36 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::command::admin_error::AdminError;
-use crate::command::error::{
+use crate::admin::redis_settings::{self, NO_OR_YES};
+use crate::execute::context::Context;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::execute::query::Query;
+use crate::machine::log_level::{log_level, set_log_level};
+use crate::machine::{memory, process};
+use crate::shared::Shared;
+use crate::shared::census::Forget;
+use crate::shared::description::settings_in_effect;
+use crate::shared::saving::Saving;
+use annulus_command::admin_error::AdminError;
+use annulus_command::error::{
     CommandError, SettingError, WrongWord, check_names, name_pattern, small_letters,
 };
-use crate::command::glob::Pattern;
-use crate::command::string;
-use crate::command::subcommand::Subcommands;
-use crate::config::process::other_descriptors;
-use crate::config::settings::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
-use crate::config::{
+use annulus_command::string;
+use annulus_command::subcommand::Subcommands;
+use annulus_core::config::process::other_descriptors;
+use annulus_core::config::settings::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
+use annulus_core::config::{
     DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, parse_duration, parse_size,
 };
-use crate::message::notification::EventClasses;
-use crate::message::settings::row::Unit;
-use crate::message::settings::{CLUSTER_ROWS, DURABILITIES, NOTIFY_KEYSPACE_EVENTS};
-use crate::message::topology::{Setting, TopologyChange};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::admin::redis_settings::{self, NO_OR_YES};
-use crate::server::execute::context::Context;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::query::Query;
-use crate::server::machine::log_level::{log_level, set_log_level};
-use crate::server::machine::{memory, process};
-use crate::server::shared::Shared;
-use crate::server::shared::census::Forget;
-use crate::server::shared::description::settings_in_effect;
-use crate::server::shared::saving::Saving;
-use crate::space::DATABASES;
+use annulus_core::message::notification::EventClasses;
+use annulus_core::message::settings::row::Unit;
+use annulus_core::message::settings::{CLUSTER_ROWS, DURABILITIES, NOTIFY_KEYSPACE_EVENTS};
+use annulus_core::message::topology::{Setting, TopologyChange};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::DATABASES;
+use annulus_value::glob::Pattern;
 
 fn help() -> String {
     let names = |nodes| {

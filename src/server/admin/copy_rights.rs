@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 
-use crate::command::CommandError;
-use crate::command::users::User;
-use crate::command::users::error::{Forbidden, UserError};
-use crate::protocol::record::Record;
-use crate::server::session::Session;
-use crate::space::{Space, Spaces};
+use crate::session::Session;
+use annulus_command::CommandError;
+use annulus_command::users::User;
+use annulus_command::users::error::{Forbidden, UserError};
+use annulus_core::protocol::record::Record;
+use annulus_core::space::{Space, Spaces};
 
 fn check(session: &Session, check: impl Fn(&User) -> Result<(), Forbidden>) -> Result<(), CommandError> {
     session.restricted_user().map_or(Ok(()), check).map_err(|it| CommandError::User(UserError::Forbidden(it)))

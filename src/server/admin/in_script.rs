@@ -3,14 +3,14 @@
 //! Invariant: they change nothing and wait for nobody, because the evaluation may hold the locks of shards, and may be
 //! dropped. So INFO lacks the counters that only the workers have.
 
-use crate::command::CommandError;
-use crate::command::program_error::ProgramError;
-use crate::command::spec::NodeCommand;
-use crate::program::evaluate::Question;
-use crate::protocol::resp::reply;
-use crate::server::admin::{info, messages, saving};
-use crate::server::machine::clock::Clock;
-use crate::server::shared::Shared;
+use crate::admin::{info, messages, saving};
+use crate::machine::clock::Clock;
+use crate::shared::Shared;
+use annulus_command::CommandError;
+use annulus_command::program_error::ProgramError;
+use annulus_command::spec::NodeCommand;
+use annulus_core::protocol::resp::reply;
+use annulus_program::evaluate::Question;
 
 /// Appends the reply, and returns how many things were looked at for it.
 pub(crate) fn answer_script(

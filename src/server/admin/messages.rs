@@ -7,26 +7,26 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::cluster::link::Backlog;
-use crate::command::CommandError;
-use crate::command::budget::Budget;
-use crate::command::channels::{ChannelError, check_name, subscription_bytes};
-use crate::command::glob::Pattern;
-use crate::command::role::ChannelUse;
-use crate::command::spec::entry;
-use crate::command::subcommand::{ANY, Subcommands};
-use crate::command::users::forbidden_of_command;
-use crate::config::channels::{CONNECTION_BYTES_MAX, NAME_BYTES_MAX};
-use crate::config::work::{STEPS_OF_PERMISSION, STEPS_PER_KEY};
-use crate::message::peer::Subscription;
-use crate::message::topology::RedisMode;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::publishing::ChannelQuery;
-use crate::server::shared::Shared;
-use crate::server::shared::channels::Counted;
+use crate::execute::context::Context;
+use crate::execute::pause::Pause;
+use crate::execute::publishing::ChannelQuery;
+use crate::shared::Shared;
+use crate::shared::channels::Counted;
+use annulus_cluster::link::Backlog;
+use annulus_command::CommandError;
+use annulus_command::channels::{ChannelError, check_name, subscription_bytes};
+use annulus_command::role::ChannelUse;
+use annulus_command::spec::entry;
+use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::users::forbidden_of_command;
+use annulus_core::config::channels::{CONNECTION_BYTES_MAX, NAME_BYTES_MAX};
+use annulus_core::config::work::{STEPS_OF_PERMISSION, STEPS_PER_KEY};
+use annulus_core::message::peer::Subscription;
+use annulus_core::message::topology::RedisMode;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_value::budget::Budget;
+use annulus_value::glob::Pattern;
 
 pub(super) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let Some(channel_use) = entry(context.id).channel_use() else { return describe(context, arguments) };

@@ -27,14 +27,14 @@ mod slow_commands;
 mod tracking;
 pub(crate) mod unknown;
 
-use crate::command::CommandError;
-use crate::command::spec::NodeCommand;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
+use crate::execute::context::Context;
+use annulus_command::CommandError;
+use annulus_command::spec::NodeCommand;
+use annulus_core::protocol::resp::request::Arguments;
 
 pub(crate) use capture::capture_needs_primary;
 pub(crate) use clients::{HelloOptions, answer_login, checked_name, concerns_all_clients, ends_pause};
-pub(crate) use redis_settings::is_tuning;
+pub use redis_settings::is_tuning;
 
 /// Runs a command.
 pub(crate) fn run(

@@ -2,14 +2,14 @@
 
 use std::num::NonZeroU32;
 
-use crate::command::CommandError;
-use crate::command::channels::ChannelError;
-use crate::command::string::parse_integer;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::publishing::ChannelQuery;
-use crate::server::session::transaction::Stage;
+use crate::execute::context::Context;
+use crate::execute::pause::Pause;
+use crate::execute::publishing::ChannelQuery;
+use crate::session::transaction::Stage;
+use annulus_command::CommandError;
+use annulus_command::channels::ChannelError;
+use annulus_command::string::parse_integer;
+use annulus_core::protocol::resp::request::Arguments;
 
 pub(super) fn monitor(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let sample = match arguments.len() {

@@ -2,19 +2,19 @@
 
 use std::sync::PoisonError;
 
-use crate::command::error::{CommandError, check_names};
-use crate::command::parse::integer;
-use crate::command::spec::find;
-use crate::command::subcommand::{ANY, Subcommands};
-use crate::command::{Reply, string};
-use crate::config::trace::READERS_MAX;
-use crate::message::trace::Head;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
-use crate::server::execute::query::Query;
-use crate::server::shared::mirror::MirrorHandle;
-use crate::types::Level;
+use crate::execute::context::Context;
+use crate::execute::query::Query;
+use crate::shared::mirror::MirrorHandle;
+use annulus_command::error::{CommandError, check_names};
+use annulus_command::parse::integer;
+use annulus_command::spec::find;
+use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::{Reply, string};
+use annulus_core::config::trace::READERS_MAX;
+use annulus_core::message::trace::Head;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::Level;
 
 const LATENCY_HELP: &[&str] = &[
     "LATENCY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

@@ -3,19 +3,19 @@
 //! Invariant: a replica of Redis is refused, because no changes would follow its file. Only a client that has asked
 //! for the file alone gets one, and its connection is closed afterwards.
 
-use crate::command::CommandError;
-use crate::command::error::capitals;
-use crate::command::functions::is_source_key;
-use crate::command::saving_error::SavingError;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::admin::copy_rights::check_reads_all;
-use crate::server::execute::context::Context;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::rdb_copy::RdbCopy;
-use crate::server::session::transaction::Stage;
-use crate::space::Space;
-use crate::store::CaptureKind;
+use crate::admin::copy_rights::check_reads_all;
+use crate::execute::context::Context;
+use crate::execute::pause::Pause;
+use crate::execute::rdb_copy::RdbCopy;
+use crate::session::transaction::Stage;
+use annulus_command::CommandError;
+use annulus_command::error::capitals;
+use annulus_command::functions::is_source_key;
+use annulus_command::saving_error::SavingError;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_store::CaptureKind;
 
 pub(super) fn replconf(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match (arguments.get(1).map(capitals).as_deref(), arguments.get(2), arguments.len()) {

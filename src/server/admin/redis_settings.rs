@@ -6,10 +6,10 @@
 
 use std::ops::RangeInclusive;
 
-use crate::config::process::CLIENT_KEEPALIVE_AFTER;
-use crate::config::users::LOG_ENTRIES_MAX;
-use crate::message::settings::row::Unit;
-use crate::server::shared::Shared;
+use crate::shared::Shared;
+use annulus_core::config::process::CLIENT_KEEPALIVE_AFTER;
+use annulus_core::config::users::LOG_ENTRIES_MAX;
+use annulus_core::message::settings::row::Unit;
 
 /// A setting that has no effect.
 pub(super) struct Tuning {
@@ -203,7 +203,7 @@ pub(super) fn tuning(name: &str) -> Option<&'static Tuning> {
 }
 
 /// Whether a setting of Redis tunes something that Annulus lacks.
-pub(crate) fn is_tuning(name: &str) -> bool {
+pub fn is_tuning(name: &str) -> bool {
     tuning(name).is_some()
 }
 

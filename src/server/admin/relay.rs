@@ -2,15 +2,15 @@
 //!
 //! Invariant: the client gives a name, and the address comes from the topology log. So only a member is reached.
 
-use crate::command::CommandError;
-use crate::command::saving_error::SavingError;
-use crate::message::topology::ProtocolVersions;
-use crate::protocol::resp::reply;
-use crate::server::execute::context::Context;
-use crate::server::execute::pause::Pause;
-use crate::server::session::binding::Binding;
-use crate::server::session::transaction::Stage;
-use crate::server::shared::mirror::PrimaryAddress;
+use crate::execute::context::Context;
+use crate::execute::pause::Pause;
+use crate::session::binding::Binding;
+use crate::session::transaction::Stage;
+use crate::shared::mirror::PrimaryAddress;
+use annulus_command::CommandError;
+use annulus_command::saving_error::SavingError;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::resp::reply;
 
 /// After `OK`, the node with this name in the cluster with this id answers the connection.
 pub(super) fn via(context: &mut Context<'_>, cluster: &[u8], name: &[u8]) -> Result<(), CommandError> {

@@ -5,15 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::membership::Liveness;
-use crate::cluster::topology::rules::RingChange;
-use crate::command::error::CommandError;
-use crate::message::topology::{ClusterLayout, Denial, Topology, TopologyChange};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
-use crate::server::execute::pause::Pause;
-use crate::types::NodeNumber;
+use crate::execute::context::Context;
+use crate::execute::pause::Pause;
+use annulus_cluster::membership::Liveness;
+use annulus_command::error::CommandError;
+use annulus_core::message::topology::{ClusterLayout, Denial, Topology, TopologyChange};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::topology::rules::RingChange;
+use annulus_core::types::NodeNumber;
 
 /// Parses a change from the words `first..end`.
 fn parse(arguments: &Arguments<'_>, first: usize, end: usize) -> Result<RingChange, CommandError> {

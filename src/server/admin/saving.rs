@@ -5,21 +5,21 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::command::error::capitals;
-use crate::command::parse::integer;
-use crate::command::saving_error::SavingError;
-use crate::command::string::parse_integer;
-use crate::command::{CommandError, Reply};
-use crate::config::Durability;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
-use crate::server::execute::pause::Pause;
-use crate::server::machine::clock::Clock;
-use crate::server::session::last_write::LastWrite;
-use crate::server::session::transaction::Stage;
-use crate::server::shared::Shared;
-use crate::server::shared::description::survey::durability_in_effect;
+use crate::execute::context::Context;
+use crate::execute::pause::Pause;
+use crate::machine::clock::Clock;
+use crate::session::last_write::LastWrite;
+use crate::session::transaction::Stage;
+use crate::shared::Shared;
+use crate::shared::description::survey::durability_in_effect;
+use annulus_command::error::capitals;
+use annulus_command::parse::integer;
+use annulus_command::saving_error::SavingError;
+use annulus_command::string::parse_integer;
+use annulus_command::{CommandError, Reply};
+use annulus_core::config::Durability;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
 
 fn saves(shared: &Shared) -> bool {
     shared.saving.wanted() != Durability::None

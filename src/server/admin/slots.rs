@@ -8,10 +8,10 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use crate::command::Reply;
-use crate::message::description::{Cluster, ClusterNode};
-use crate::protocol::resp::slot::SLOTS;
-use crate::server::shared::slots::shares;
+use crate::shared::slots::shares;
+use annulus_command::Reply;
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::protocol::resp::slot::SLOTS;
 
 /// The id of a node, in forty hexadecimal digits.
 pub(super) fn id(cluster: &Cluster, node: &ClusterNode) -> String {

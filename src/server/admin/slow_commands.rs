@@ -5,15 +5,15 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::command::admin_error::AdminError;
-use crate::command::error::{CommandError, capitals};
-use crate::command::subcommand::Subcommands;
-use crate::command::{Reply, string};
-use crate::config::work::SLOW_ENTRIES_TOLD;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
-use crate::server::execute::query::Query;
-use crate::server::shared::census::Forget;
+use crate::execute::context::Context;
+use crate::execute::query::Query;
+use crate::shared::census::Forget;
+use annulus_command::admin_error::AdminError;
+use annulus_command::error::{CommandError, capitals};
+use annulus_command::subcommand::Subcommands;
+use annulus_command::{Reply, string};
+use annulus_core::config::work::SLOW_ENTRIES_TOLD;
+use annulus_core::protocol::resp::request::Arguments;
 
 const SLOWLOG_HELP: &[&str] = &[
     "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

@@ -5,18 +5,18 @@
 
 use bytes::Bytes;
 
-use crate::command::error::capitals;
-use crate::command::string::parse_integer;
-use crate::command::tracking_error::TrackingError;
-use crate::command::{CommandError, Reply};
-use crate::config::tracking::{CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::publishing::ChannelQuery;
-use crate::server::session::tracking::{Exception, Mode, Tracking, redirection};
-use crate::server::session::transaction::Stage;
+use crate::execute::context::Context;
+use crate::execute::pause::Pause;
+use crate::execute::publishing::ChannelQuery;
+use crate::session::tracking::{Exception, Mode, Tracking, redirection};
+use crate::session::transaction::Stage;
+use annulus_command::error::capitals;
+use annulus_command::string::parse_integer;
+use annulus_command::tracking_error::TrackingError;
+use annulus_command::{CommandError, Reply};
+use annulus_core::config::tracking::{CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
 
 /// The options of CLIENT TRACKING.
 #[derive(Default)]

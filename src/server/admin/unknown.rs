@@ -3,19 +3,19 @@
 //! Invariant: clients pipeline the rest of a transaction without waiting for the reply to MULTI. If that is refused, no
 //! command is carried out until EXEC or DISCARD, so a client that reports a failure has changed nothing.
 
-use crate::command::error::{WrongWord, quoted};
-use crate::command::program_error::ProgramError;
-use crate::command::spec::{CommandId, entry};
-use crate::command::users::actions::Action;
-use crate::command::users::categories::has_subcommands;
-use crate::command::{self, CommandError, Dialect, unsupported};
-use crate::config::work::QUOTED_BYTES_MAX;
-use crate::metrics::ErrorKind;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::engine::Engine;
-use crate::server::net::output::Output;
-use crate::server::session::Session;
-use crate::server::session::transaction::Stage;
+use crate::execute::engine::Engine;
+use crate::net::output::Output;
+use crate::session::Session;
+use crate::session::transaction::Stage;
+use annulus_command::error::{WrongWord, quoted};
+use annulus_command::program_error::ProgramError;
+use annulus_command::spec::{CommandId, entry};
+use annulus_command::users::actions::Action;
+use annulus_command::users::categories::has_subcommands;
+use annulus_command::{CommandError, Dialect, unsupported};
+use annulus_core::config::work::QUOTED_BYTES_MAX;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::request::Arguments;
 
 fn is(arguments: &Arguments<'_>, name: &str) -> bool {
     arguments.get(0).is_some_and(|given| given.eq_ignore_ascii_case(name.as_bytes()))
@@ -72,7 +72,7 @@ pub(crate) fn refuse_unknown(
 }
 
 fn refuse(session: &Session, out: &mut Output, error: &CommandError) {
-    command::refuse(Dialect::Resp(session.resp), "", error, out.bytes());
+    annulus_command::refuse(Dialect::Resp(session.resp), "", error, out.bytes());
 }
 
 /// Records whether a refused request begins or ends a transaction.

@@ -8,15 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::cluster::topology::rules::RingChange;
-use crate::config::control::{ABSENCE_CHECK_INTERVAL, ABSENCE_RETRY_PAUSE};
-use crate::config::mirror::MEMBERS_KEPT;
-use crate::message::topology::{MirrorChange, Node, Topology, TopologyChange};
-use crate::server::control::asking::Wanted;
-use crate::server::control::core::Core;
-use crate::server::shared::description::survey::Surveying;
-use crate::server::shared::events::audit::AuditedChange;
-use crate::types::{NodeNumber, Timestamp};
+use crate::control::asking::Wanted;
+use crate::control::core::Core;
+use crate::shared::description::survey::Surveying;
+use crate::shared::events::audit::AuditedChange;
+use annulus_core::config::control::{ABSENCE_CHECK_INTERVAL, ABSENCE_RETRY_PAUSE};
+use annulus_core::config::mirror::MEMBERS_KEPT;
+use annulus_core::message::topology::{MirrorChange, Node, Topology, TopologyChange};
+use annulus_core::topology::rules::RingChange;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// The dead nodes, and since when this node knows.
 #[derive(Default)]
@@ -105,8 +105,8 @@ impl Absences {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::topology::rules::tests::{join, join_request, topology};
-    use crate::message::topology::Mirror;
+    use annulus_core::message::topology::Mirror;
+    use annulus_core::topology::examples::{join, join_request, topology};
 
     const LIMIT: Duration = Duration::from_secs(60);
 

@@ -6,18 +6,18 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::kept_values::KeptValues;
-use crate::cluster::topology::ChangeStatus;
-use crate::config::control::{ASK_PAUSE, WAITING_LOGGED_MIN};
-use crate::message::control::ControlMessage;
-use crate::message::topology::{JoinRequest, TopologyChange};
-use crate::server::control::asking::Wanted;
-use crate::server::control::clock_bound::ClockBound;
-use crate::server::control::clocks::Clocks;
-use crate::server::control::core::Core;
-use crate::server::control::survivor::Stopped;
-use crate::server::control::waiting::WaitLog;
-use crate::types::Timestamp;
+use crate::control::asking::Wanted;
+use crate::control::clock_bound::ClockBound;
+use crate::control::clocks::Clocks;
+use crate::control::core::Core;
+use crate::control::survivor::Stopped;
+use crate::control::waiting::WaitLog;
+use annulus_cluster::kept_values::KeptValues;
+use annulus_cluster::topology::ChangeStatus;
+use annulus_core::config::control::{ASK_PAUSE, WAITING_LOGGED_MIN};
+use annulus_core::message::control::ControlMessage;
+use annulus_core::message::topology::{JoinRequest, TopologyChange};
+use annulus_core::types::Timestamp;
 
 /// The request of this process.
 pub(super) struct Admission {

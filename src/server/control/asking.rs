@@ -12,17 +12,19 @@ use std::mem::discriminant;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use crate::cluster::topology::ChangeStatus;
-use crate::command::error::{CommandError, NotAsked};
-use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQUESTERS_MAX, WANTED_MAX};
-use crate::message::control::ControlMessage;
-use crate::message::topology::{Denial, TopologyChange};
-use crate::seeded_bug::seeded_bug;
-use crate::server::control::between_terms::Arrival;
-use crate::server::control::core::Core;
-use crate::server::shared::Shared;
-use crate::server::shared::messages::{Requester, ToWorker};
-use crate::types::Timestamp;
+use crate::control::between_terms::Arrival;
+use crate::control::core::Core;
+use crate::shared::Shared;
+use crate::shared::messages::{Requester, ToWorker};
+use annulus_cluster::topology::ChangeStatus;
+use annulus_command::error::{CommandError, NotAsked};
+use annulus_core::config::control::{
+    ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQUESTERS_MAX, WANTED_MAX,
+};
+use annulus_core::message::control::ControlMessage;
+use annulus_core::message::topology::{Denial, TopologyChange};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// A requested change.
 struct Pending {
@@ -288,7 +290,7 @@ impl Wanted {
 #[test]
 fn a_denied_change_is_logged_in_words() {
     let (mut wanted, (log, writer)) = (Wanted::default(), io::pipe().expect("a descriptor is free"));
-    wanted.add_own(Timestamp(0), TopologyChange::Remove { node: crate::types::NodeNumber(3) });
+    wanted.add_own(Timestamp(0), TopologyChange::Remove { node: annulus_core::types::NodeNumber(3) });
     let logger = tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(writer)).finish();
     // With a single subscriber, the thread of another test could switch the line off by reaching it first.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());

@@ -6,11 +6,11 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use crate::cluster::topology::ChangeStatus;
-use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, MEMBERS_AWAITED_FOR, ORDER_TIMEOUT};
-use crate::message::topology::{Denial, Mirror, MirrorChange, Topology, TopologyChange};
-use crate::seeded_bug::seeded_bug;
-use crate::types::NodeNumber;
+use annulus_cluster::topology::ChangeStatus;
+use annulus_core::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, MEMBERS_AWAITED_FOR, ORDER_TIMEOUT};
+use annulus_core::message::topology::{Denial, Mirror, MirrorChange, Topology, TopologyChange};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::NodeNumber;
 
 /// How a request has found the mirror.
 pub(super) struct Arrival {

@@ -10,24 +10,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::kept_values::KeptValues;
-use crate::config::CLOCK_AHEAD_MAX;
-use crate::config::control::{
+use crate::control::core::Core;
+use crate::control::file::MetadataFile;
+use crate::machine::clock::Clock;
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::events::ClusterEvent;
+use crate::shared::saving::Doubt;
+use annulus_cluster::kept_values::KeptValues;
+use annulus_core::config::CLOCK_AHEAD_MAX;
+use annulus_core::config::control::{
     CLOCK_BOUND_AHEAD, CLOCK_BOUND_INTERVAL, CLOCK_BOUND_NEAR, PERSISTED_AHEAD_MAX, WAIT_LOG_INTERVAL,
     WAIT_LOGGED_MIN,
 };
-use crate::config::durability::VERSION_AHEAD_MIN;
-use crate::message::consensus::Metadata;
-use crate::message::topology::Denial;
-use crate::seeded_bug::seeded_bug;
-use crate::server::control::core::Core;
-use crate::server::control::file::MetadataFile;
-use crate::server::machine::clock::Clock;
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::events::ClusterEvent;
-use crate::server::shared::saving::Doubt;
-use crate::types::{NodeNumber, Stamp, Timestamp, WallTime};
+use annulus_core::config::durability::VERSION_AHEAD_MIN;
+use annulus_core::message::consensus::Metadata;
+use annulus_core::message::topology::Denial;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Stamp, Timestamp, WallTime};
 
 /// The state of the clock bound.
 pub(super) struct ClockBound {

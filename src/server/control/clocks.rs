@@ -1,25 +1,25 @@
 //! Exchanges clock readings with other nodes, so that this node uses the cluster's time.
 //!
 //! Invariant: a node serves only after it knows the clocks of most other nodes, and uses their time from the start. The
-//! time is computed in [`ClusterClock`](crate::cluster::clock::ClusterClock).
+//! time is computed in [`ClusterClock`](annulus_cluster::clock::ClusterClock).
 
 use std::collections::BTreeSet;
 use std::io;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use crate::cluster::clock::Comparison;
-use crate::cluster::topology::Leadership;
-use crate::config::control::{
+use crate::control::core::Core;
+use crate::control::lines::Source;
+use crate::control::positions::Positions;
+use crate::net::link::Link;
+use annulus_cluster::clock::Comparison;
+use annulus_cluster::topology::Leadership;
+use annulus_core::config::control::{
     CLOCK_CHECK_INTERVAL, CLOCK_INTERVAL, CLOCK_WAIT_MAX, WAIT_LOG_INTERVAL, WAIT_LOGGED_MIN,
 };
-use crate::message::control::{ClockMessage, ControlMessage};
-use crate::message::topology::{NodeState, TopologyChange};
-use crate::server::control::core::Core;
-use crate::server::control::lines::Source;
-use crate::server::control::positions::Positions;
-use crate::server::net::link::Link;
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::message::control::{ClockMessage, ControlMessage};
+use annulus_core::message::topology::{NodeState, TopologyChange};
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// The state of the exchange.
 #[derive(Default)]

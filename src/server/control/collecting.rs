@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
-use crate::config::anti_entropy::{
+use crate::control::asking::Wanted;
+use crate::control::core::Core;
+use crate::control::transfers::Transfers;
+use annulus_core::config::anti_entropy::{
     FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL, PATIENCE,
 };
-use crate::config::topology::LEAVE_LASTS_MIN;
-use crate::message::control::{ControlMessage, Needs};
-use crate::message::topology::NodeState;
-use crate::seeded_bug::seeded_bug;
-use crate::server::control::asking::Wanted;
-use crate::server::control::core::Core;
-use crate::server::control::transfers::Transfers;
-use crate::store::Store;
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::config::topology::LEAVE_LASTS_MIN;
+use annulus_core::message::control::{ControlMessage, Needs};
+use annulus_core::message::topology::NodeState;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_store::Store;
 
 /// What this node knows about its own need for room and that of others.
 #[derive(Default)]

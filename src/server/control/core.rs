@@ -10,24 +10,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::clock::ClusterClock;
-use crate::cluster::membership::Liveness;
-use crate::cluster::membership::connectivity::Apart;
-use crate::cluster::topology::{ChangeStatus, RaftEffect, RejectReason, TopologyLog};
-use crate::config::control::CLOCK_AGREED_FOR;
-use crate::config::durability::SPACE_INTERVAL;
-use crate::durability::is_full;
-use crate::message::consensus::{Metadata, PersistentState};
-use crate::message::control::{ChangeResponse, ClockReadings, ControlMessage};
-use crate::seeded_bug::seeded_bug;
-use crate::server::control::file::MetadataFile;
-use crate::server::control::lines::Lines;
-use crate::server::machine::clock::{Clock, pause};
-use crate::server::net::link::LimitedLog;
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::events::ClusterEvent;
-use crate::types::{NodeNumber, Timestamp, WallTime};
+use crate::control::file::MetadataFile;
+use crate::control::lines::Lines;
+use crate::machine::clock::{Clock, pause};
+use crate::net::link::LimitedLog;
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::events::ClusterEvent;
+use annulus_cluster::clock::ClusterClock;
+use annulus_cluster::membership::Liveness;
+use annulus_cluster::membership::connectivity::Apart;
+use annulus_cluster::topology::{ChangeStatus, RaftEffect, RejectReason, TopologyLog};
+use annulus_core::config::control::CLOCK_AGREED_FOR;
+use annulus_core::config::durability::SPACE_INTERVAL;
+use annulus_core::message::consensus::{Metadata, PersistentState};
+use annulus_core::message::control::{ChangeResponse, ClockReadings, ControlMessage};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp, WallTime};
+use annulus_store::durability::is_full;
 
 /// When changes of the topology log are written.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -16,15 +16,15 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
 
-use crate::cluster::topology::PersistentStateError;
-use crate::config::durability::RESERVE_BYTES_LEAST;
-use crate::message::consensus::Metadata;
-use crate::protocol::metadata::{MetadataError, decode_metadata, encode_metadata};
-use crate::server::machine::files::{
+use crate::machine::files::{
     DIRECTORY_MODE, VALUES, before_write, create_directory, is_permanent, open_if_there, open_private,
     sync_data, sync_path,
 };
-use crate::server::machine::reserve::{RESERVE, Reserve};
+use crate::machine::reserve::{RESERVE, Reserve};
+use annulus_cluster::topology::PersistentStateError;
+use annulus_core::config::durability::RESERVE_BYTES_LEAST;
+use annulus_core::message::consensus::Metadata;
+use annulus_core::protocol::metadata::{MetadataError, decode_metadata, encode_metadata};
 
 /// The names of the copies, in the order in which they are written.
 const COPIES: [&str; 2] = ["metadata", "metadata.copy"];
@@ -102,7 +102,7 @@ pub enum MetadataFileError {
 
 impl MetadataFileError {
     /// Whether the error recurs until an operator acts.
-    pub(crate) fn is_permanent(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         match self {
             Self::Directory { source, .. } => is_permanent(source),
             Self::InUse(_) => false,
@@ -223,7 +223,7 @@ pub(crate) fn is_in_use(directory: &Path) -> bool {
 ///
 /// # Errors
 /// [`MetadataFileError`].
-pub(crate) fn read_metadata(directory: &Path) -> Result<Option<Metadata>, MetadataFileError> {
+pub fn read_metadata(directory: &Path) -> Result<Option<Metadata>, MetadataFileError> {
     let failed = |source| MetadataFileError::Directory { path: directory.display().to_string(), source };
     let [first, second] = COPIES.map(|name| open_if_there(&directory.join(name)));
     let (first, second) = (first.map_err(failed)?, second.map_err(failed)?);
@@ -315,13 +315,13 @@ fn overwrite(file: &mut File, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::consensus::{PersistentState, Snapshot, VoterSet};
-    use crate::message::topology::Topology;
-    use crate::server::machine::files::FILE_MODE;
-    use crate::types::{ClusterId, NodeNumber, WallTime};
+    use crate::machine::files::FILE_MODE;
+    use annulus_core::message::consensus::{PersistentState, Snapshot, VoterSet};
+    use annulus_core::message::topology::Topology;
+    use annulus_core::types::{ClusterId, NodeNumber, WallTime};
 
     fn metadata(clock_bound: u64) -> Metadata {
-        let topology = Topology::new(ClusterId(7), 8, crate::config::settings(3, None));
+        let topology = Topology::new(ClusterId(7), 8, annulus_core::config::settings(3, None));
         let snapshot = Snapshot { index: 0, term: 0, voter_set: VoterSet::default(), topology };
         let persistent_state =
             PersistentState { term: 3, vote: None, commit: 0, snapshot, entries: Vec::new() };

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use crate::config::control::FLUSH_PAUSE;
-use crate::message::topology::TopologyChange;
-use crate::server::control::asking::Wanted;
-use crate::server::control::core::Core;
-use crate::space::{Space, Spaces};
-use crate::types::{Epoch, Timestamp, WallTime};
+use crate::control::asking::Wanted;
+use crate::control::core::Core;
+use annulus_core::config::control::FLUSH_PAUSE;
+use annulus_core::message::topology::TopologyChange;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{Epoch, Timestamp, WallTime};
 
 /// The progress.
 #[derive(Default)]

@@ -6,17 +6,17 @@
 
 use std::io;
 
-use crate::cluster::membership::connectivity::Connectivity;
-use crate::cluster::membership::{GossipEffect, Input, Liveness, Membership};
-use crate::config::MembershipConfig;
-use crate::config::gossip::REACH_INTERVAL;
-use crate::message::control::ControlMessage;
-use crate::message::gossip::Peer;
-use crate::protocol::gossip::GossipCodec;
-use crate::server::control::core::Core;
-use crate::server::net::link::LinkEvent;
-use crate::server::shared::events::ClusterEvent;
-use crate::types::{NodeNumber, Timestamp};
+use crate::control::core::Core;
+use crate::net::link::LinkEvent;
+use crate::shared::events::ClusterEvent;
+use annulus_cluster::membership::connectivity::Connectivity;
+use annulus_cluster::membership::{GossipEffect, Input, Liveness, Membership};
+use annulus_core::config::MembershipConfig;
+use annulus_core::config::gossip::REACH_INTERVAL;
+use annulus_core::message::control::ControlMessage;
+use annulus_core::message::gossip::Peer;
+use annulus_core::protocol::gossip::GossipCodec;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// The membership; `None` until the log has this process's incarnation.
 #[derive(Default)]

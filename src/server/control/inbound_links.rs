@@ -7,20 +7,20 @@ use std::cmp::Reverse;
 use mio::{Interest, Token};
 use slab::Slab;
 
-use crate::cluster::link::ReceivedMessage;
-use crate::config::control::{INBOUND_MAX, JOINER_FRAME_BYTES_MAX, JOINER_TIME_MAX, JOINERS_MAX};
-use crate::config::wire::CONTROL_BYTES_MAX;
-use crate::message::control::ControlMessage;
-use crate::protocol::FrameLimits;
-use crate::protocol::addresses::encode_layout;
-use crate::protocol::control::decode_control;
-use crate::protocol::handshake::{Handshake, Purpose, encode_extended};
-use crate::server::machine::sockets::{Event, Registry};
-use crate::server::net::link::{LimitedLog, LinkError, Wire};
-use crate::server::net::stream::Stream;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::events::ClusterEvent;
-use crate::types::{NodeNumber, Timestamp};
+use crate::machine::sockets::{Event, Registry};
+use crate::net::link::{LimitedLog, LinkError, Wire};
+use crate::net::stream::Stream;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::events::ClusterEvent;
+use annulus_cluster::link::ReceivedMessage;
+use annulus_core::config::control::{INBOUND_MAX, JOINER_FRAME_BYTES_MAX, JOINER_TIME_MAX, JOINERS_MAX};
+use annulus_core::config::wire::CONTROL_BYTES_MAX;
+use annulus_core::message::control::ControlMessage;
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::addresses::encode_layout;
+use annulus_core::protocol::control::decode_control;
+use annulus_core::protocol::handshake::{Handshake, Purpose, encode_extended};
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// The token of the inbound link in slot 0.
 const FIRST: usize = 1;

@@ -9,18 +9,18 @@ mod chronicle;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use crate::config::control::CLOCK_CHECK_INTERVAL;
-use crate::config::metrics::KEYS_SHOWN;
-use crate::message::control::ControlMessage;
-use crate::message::topology::{NodeState, ProtocolVersions};
-use crate::server::control::core::Core;
-use crate::server::control::lines::Source;
-use crate::server::shared::census::{Census, ClusterSearch, Sought, Wanted, copy_of};
-use crate::server::shared::description::culprits::own_culprits;
-use crate::server::shared::description::mirror::describe_member;
-use crate::server::shared::description::survey::own_report;
-use crate::server::shared::messages::ToWorker;
-use crate::types::{NodeNumber, Timestamp};
+use crate::control::core::Core;
+use crate::control::lines::Source;
+use crate::shared::census::{Census, ClusterSearch, Sought, Wanted, copy_of};
+use crate::shared::description::culprits::own_culprits;
+use crate::shared::description::mirror::describe_member;
+use crate::shared::description::survey::own_report;
+use crate::shared::messages::ToWorker;
+use annulus_core::config::control::CLOCK_CHECK_INTERVAL;
+use annulus_core::config::metrics::KEYS_SHOWN;
+use annulus_core::message::control::ControlMessage;
+use annulus_core::message::topology::{NodeState, ProtocolVersions};
+use annulus_core::types::{NodeNumber, Timestamp};
 
 use chronicle::Chronicle;
 

@@ -10,21 +10,21 @@ use std::collections::BTreeMap;
 use mio::Token;
 use slab::Slab;
 
-use crate::cluster::membership::Liveness;
-use crate::cluster::rate_limit::RateLimit;
-use crate::config::control::{
+use crate::control::clock_bound::judge_report;
+use crate::control::core::Core;
+use crate::control::lines::Source;
+use crate::machine::sockets::{Event, Registry};
+use crate::net::link::{Link, LinkEvent};
+use annulus_cluster::membership::Liveness;
+use annulus_cluster::rate_limit::RateLimit;
+use annulus_core::config::control::{
     ENTRIES_MAX, ENTRY_INTERVAL, JOINING_MAX, JOINING_SILENCE_MAX, RETURN_INTERVAL, RETURNS_MAX,
 };
-use crate::message::control::{ClockMessage, ControlMessage};
-use crate::message::topology::{Denial, JoinRequest, MirrorChange, Node, TopologyChange};
-use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, encode_handshake};
-use crate::server::control::clock_bound::judge_report;
-use crate::server::control::core::Core;
-use crate::server::control::lines::Source;
-use crate::server::machine::sockets::{Event, Registry};
-use crate::server::net::link::{Link, LinkEvent};
-use crate::tls::Principal;
-use crate::types::{NodeNumber, ProcessId, Timestamp, WallTime};
+use annulus_core::message::control::{ClockMessage, ControlMessage};
+use annulus_core::message::topology::{Denial, JoinRequest, MirrorChange, Node, TopologyChange};
+use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose, encode_handshake};
+use annulus_core::tls::Principal;
+use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 
 /// The first token of links to joining processes, above those of links to nodes.
 pub(super) const JOINING_LINKS: usize = 1 << 33;
@@ -240,7 +240,7 @@ mod tests {
     use std::num::NonZeroU64;
 
     use super::*;
-    use crate::message::topology::ProtocolVersions;
+    use annulus_core::message::topology::ProtocolVersions;
 
     fn join_request(process_id: u16) -> JoinRequest {
         let address = |port| ([127, 0, 0, 1], port).into();

@@ -7,19 +7,19 @@ use std::net::SocketAddr;
 
 use mio::Token;
 
-use crate::cluster::link::{ReceivedMessage, Staged};
-use crate::config::wire::CONTROL_BYTES_MAX;
-use crate::message::control::ControlMessage;
-use crate::protocol::FrameLimits;
-use crate::protocol::addresses::{NodeAddress, encode_address};
-use crate::protocol::control::{decode_control, encode_control};
-use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, encode_extended};
-use crate::server::control::inbound_links::InboundLinks;
-use crate::server::machine::sockets::{Event, Registry};
-use crate::server::net::link::{Link, LinkError, LinkEvent, Wire};
-use crate::server::shared::cluster::ClusterHandle;
-use crate::tls::Principal;
-use crate::types::{NodeNumber, Timestamp};
+use crate::control::inbound_links::InboundLinks;
+use crate::machine::sockets::{Event, Registry};
+use crate::net::link::{Link, LinkError, LinkEvent, Wire};
+use crate::shared::cluster::ClusterHandle;
+use annulus_cluster::link::{ReceivedMessage, Staged};
+use annulus_core::config::wire::CONTROL_BYTES_MAX;
+use annulus_core::message::control::ControlMessage;
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::addresses::{NodeAddress, encode_address};
+use annulus_core::protocol::control::{decode_control, encode_control};
+use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose, encode_extended};
+use annulus_core::tls::Principal;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// The first token of links to other nodes; lower ones belong to inbound links.
 const LINKS: usize = 1 << 32;

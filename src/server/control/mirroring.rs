@@ -7,14 +7,14 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::topology::ChangeStatus;
-use crate::config::control::TICK_INTERVAL;
-use crate::config::mirror::STOP_HAND_OVER_MAX;
-use crate::message::control::ControlMessage;
-use crate::message::topology::{MirrorChange, Setting, TopologyChange};
-use crate::server::control::core::Core;
-use crate::server::shared::mirror::MirrorHandle;
-use crate::types::{NodeNumber, Timestamp};
+use crate::control::core::Core;
+use crate::shared::mirror::MirrorHandle;
+use annulus_cluster::topology::ChangeStatus;
+use annulus_core::config::control::TICK_INTERVAL;
+use annulus_core::config::mirror::STOP_HAND_OVER_MAX;
+use annulus_core::message::control::ControlMessage;
+use annulus_core::message::topology::{MirrorChange, Setting, TopologyChange};
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// How often a primary tries to pass on the leadership of the topology log.
 const PASS_ON_PAUSE: Duration = Duration::from_secs(1);

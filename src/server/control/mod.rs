@@ -2,7 +2,7 @@
 //!
 //! Invariants: only this thread changes the node's view of the cluster, and publishes it to the workers. Effects are
 //! carried out in order, and state is on disk before any message that depends on it is sent. Decisions are made in
-//! [`TopologyLog`](crate::cluster::topology::TopologyLog). Clients' requests do not wait for this thread.
+//! [`TopologyLog`](annulus_cluster::topology::TopologyLog). Clients' requests do not wait for this thread.
 //!
 //! ```text
 //! other nodes' control threads ◄──► lines ──► core (TopologyLog) ──► metadata file
@@ -38,7 +38,7 @@ mod successors;
 mod survivor;
 mod transfers;
 mod unowned_cells;
-pub(super) mod waiting;
+pub(crate) mod waiting;
 
 use std::io;
 use std::sync::Arc;
@@ -47,25 +47,26 @@ use std::time::Duration;
 
 use mio::Token;
 
-use crate::cluster::membership::Input;
-use crate::cluster::topology::ChangeStatus;
-use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
-use crate::config::turn::{STOP_TIMEOUT, VISITORS_WAIT_MAX};
-use crate::message::control::{ChangeResponse, ControlMessage};
-use crate::message::topology::{NodeState, TopologyChange};
-use crate::protocol::handshake::Purpose;
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::sockets::{Event, Events, Poll};
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::messages::{ToControl, Whole};
-use crate::server::shared::placing::give_to_worker;
-use crate::types::Timestamp;
+use crate::machine::clock::Clock;
+use crate::machine::sockets::{Event, Events, Poll};
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::messages::{ToControl, Whole};
+use crate::shared::placing::give_to_worker;
+use annulus_cluster::membership::Input;
+use annulus_cluster::topology::ChangeStatus;
+use annulus_core::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
+use annulus_core::config::turn::{STOP_TIMEOUT, VISITORS_WAIT_MAX};
+use annulus_core::message::control::{ChangeResponse, ControlMessage};
+use annulus_core::message::topology::{NodeState, TopologyChange};
+use annulus_core::protocol::handshake::Purpose;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 pub(crate) use clock_bound::FinalBound;
 pub use file::MetadataFileError;
-pub(crate) use file::{is_in_use, read_metadata};
+pub(crate) use file::is_in_use;
+pub use file::read_metadata;
 pub use start::BeginError;
 pub(crate) use start::{Beginning, begin, check};
 pub use survivor::{NewClusterError, force_new_cluster};
@@ -86,7 +87,7 @@ use mirroring::MirrorWishes;
 use port_notices::PortNotices;
 use publish::Publisher;
 use removal::Removal;
-pub(crate) use reports::OldValues;
+pub use reports::OldValues;
 use reports::{Reports, note_revoked};
 use seeds::{SEEDS, Seeds};
 use successors::Successors;

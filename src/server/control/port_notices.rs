@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use crate::message::control::ControlMessage;
-use crate::message::topology::ProtocolVersions;
-use crate::server::control::core::Core;
-use crate::types::{NodeNumber, Timestamp};
+use crate::control::core::Core;
+use annulus_core::message::control::ControlMessage;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use crate::config::Durability;
-use crate::message::control::{ControlMessage, LogPosition};
-use crate::server::control::core::Core;
-use crate::server::control::lines::Source;
-use crate::types::NodeNumber;
+use crate::control::core::Core;
+use crate::control::lines::Source;
+use annulus_core::config::Durability;
+use annulus_core::message::control::{ControlMessage, LogPosition};
+use annulus_core::types::NodeNumber;
 
 /// The last positions of the other nodes.
 #[derive(Default)]

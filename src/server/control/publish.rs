@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::replica::ReplicaRole;
-use crate::cluster::ring::Ring;
-use crate::message::topology::{Loss, NodeState, Topology};
-use crate::seeded_bug::seeded_bug;
-use crate::server::control::core::Core;
-use crate::server::shared::cluster::ClusterSnapshot;
-use crate::server::shared::messages::ToWorker;
-use crate::server::shared::published_view::PublishedView;
-use crate::types::{Epoch, NodeNumber, WallTime};
+use crate::control::core::Core;
+use crate::shared::cluster::ClusterSnapshot;
+use crate::shared::messages::ToWorker;
+use crate::shared::published_view::PublishedView;
+use annulus_cluster::replica::ReplicaRole;
+use annulus_core::message::topology::{Loss, NodeState, Topology};
+use annulus_core::ring::Ring;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, NodeNumber, WallTime};
 
 /// What was published, and what is pending.
 #[derive(Default)]
@@ -176,12 +176,12 @@ fn unowned() -> Ring {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::ClusterId;
+    use annulus_core::types::ClusterId;
     use std::collections::BTreeSet;
 
     #[test]
     fn a_loss_is_news_unless_the_node_began_with_it() {
-        let mut topology = Topology::new(ClusterId(1), 1, crate::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(1), 1, annulus_core::config::settings(3, None));
         let mut lose = |publisher: &mut Publisher, losses, permille| {
             let loss = Loss { epoch: Epoch(u64::from(losses)), permille, reopened: BTreeSet::new() };
             (topology.losses, topology.greatest_loss) = (losses, (losses > 0).then_some(loss));

@@ -13,18 +13,18 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::cluster::membership::Liveness;
-use crate::config::control::{CLOCK_WAIT_MAX, REMOVAL_PAUSE};
-use crate::message::control::{ChangeResponse, ControlMessage};
-use crate::message::topology::Topology;
-use crate::protocol::addresses::NodeAddress;
-use crate::protocol::handshake::Handshake;
-use crate::server::control::core::Core;
-use crate::server::control::join::Member;
-use crate::server::control::lines::Source;
-use crate::server::control::start::BeginError;
-use crate::server::net::link::Link;
-use crate::types::{NodeNumber, Timestamp};
+use crate::control::core::Core;
+use crate::control::join::Member;
+use crate::control::lines::Source;
+use crate::control::start::BeginError;
+use crate::net::link::Link;
+use annulus_cluster::membership::Liveness;
+use annulus_core::config::control::{CLOCK_WAIT_MAX, REMOVAL_PAUSE};
+use annulus_core::message::control::{ChangeResponse, ControlMessage};
+use annulus_core::message::topology::Topology;
+use annulus_core::protocol::addresses::NodeAddress;
+use annulus_core::protocol::handshake::Handshake;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 use mark::Reason;
 

@@ -7,16 +7,18 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::kept_values::{KeptValues, Owners};
-use crate::config::control::{MARK_PAUSE, RECOVERY_DEFERRED_MAX, RECOVERY_PAUSE_MAX, RECOVERY_PAUSE_MIN};
-use crate::message::topology::{NodeState, ProtocolVersions, Topology, TopologyChange};
-use crate::server::control::asking::Wanted;
-use crate::server::control::clock_bound::ClockBound;
-use crate::server::control::core::Core;
-use crate::server::machine::clock::pause;
-use crate::server::shared::events::ClusterEvent;
-use crate::server::shared::messages::Whole;
-use crate::types::{Epoch, Stamp, Timestamp};
+use crate::control::asking::Wanted;
+use crate::control::clock_bound::ClockBound;
+use crate::control::core::Core;
+use crate::machine::clock::pause;
+use crate::shared::events::ClusterEvent;
+use crate::shared::messages::Whole;
+use annulus_cluster::kept_values::{KeptValues, Owners};
+use annulus_core::config::control::{
+    MARK_PAUSE, RECOVERY_DEFERRED_MAX, RECOVERY_PAUSE_MAX, RECOVERY_PAUSE_MIN,
+};
+use annulus_core::message::topology::{NodeState, ProtocolVersions, Topology, TopologyChange};
+use annulus_core::types::{Epoch, Stamp, Timestamp};
 
 /// The node has joined with an old copy of its files, so its last ones must be adopted too. No restart helps.
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +27,7 @@ use crate::types::{Epoch, Stamp, Timestamp};
      `values`, so that it gets its data from the other nodes, or put its last files back and run `annulus inspect \
      --adopt`"
 )]
-pub(crate) struct OldValues;
+pub struct OldValues;
 
 /// Pending reports.
 #[derive(Default)]

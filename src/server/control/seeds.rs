@@ -10,14 +10,14 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 use mio::Token;
 
-use crate::config::control::{SEED_INTERVAL, SEEDS_MAX};
-use crate::protocol::handshake::{Handshake, Purpose, encode_extended};
-use crate::server::control::core::Core;
-use crate::server::machine::sockets::{Event, Registry};
-use crate::server::machine::threads::{self, JoinHandle};
-use crate::server::net::link::{Link, LinkEvent};
-use crate::tls::Principal;
-use crate::types::Timestamp;
+use crate::control::core::Core;
+use crate::machine::sockets::{Event, Registry};
+use crate::machine::threads::{self, JoinHandle};
+use crate::net::link::{Link, LinkEvent};
+use annulus_core::config::control::{SEED_INTERVAL, SEEDS_MAX};
+use annulus_core::protocol::handshake::{Handshake, Purpose, encode_extended};
+use annulus_core::tls::Principal;
+use annulus_core::types::Timestamp;
 
 /// The first token of these links, above those of links to joining processes.
 pub(super) const SEEDS: usize = 1 << 34;

@@ -11,17 +11,17 @@ use super::join::{advertised, join, listen_for_members};
 use super::removal::{Removal, mark};
 use super::seeds;
 use super::waiting::Ports;
-use crate::config::ClusterConfig;
-use crate::message::consensus::{Change, LogEntry, Metadata, PersistentState};
-use crate::message::endpoint::Endpoint;
-use crate::message::settings::ClusterRow;
-use crate::message::topology::{
+use crate::machine::files;
+use crate::machine::sockets::Poll;
+use annulus_core::config::ClusterConfig;
+use annulus_core::message::consensus::{Change, LogEntry, Metadata, PersistentState};
+use annulus_core::message::endpoint::Endpoint;
+use annulus_core::message::settings::ClusterRow;
+use annulus_core::message::topology::{
     ClusterLayout, Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange,
     UserTable,
 };
-use crate::server::machine::files;
-use crate::server::machine::sockets::Poll;
-use crate::types::{ClusterId, Durability, NodeNumber, ProcessId, WallTime};
+use annulus_core::types::{ClusterId, Durability, NodeNumber, ProcessId, WallTime};
 
 /// The state with which a node starts.
 pub(crate) struct Beginning {

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::cluster::membership::Liveness;
-use crate::protocol::addresses::NodeAddress;
-use crate::protocol::handshake::Handshake;
-use crate::seeded_bug::seeded_bug;
-use crate::server::control::core::Core;
-use crate::server::control::lines::Lines;
-use crate::server::net::link::Link;
-use crate::types::{NodeNumber, ProcessId, Timestamp};
+use crate::control::core::Core;
+use crate::control::lines::Lines;
+use crate::net::link::Link;
+use annulus_cluster::membership::Liveness;
+use annulus_core::protocol::addresses::NodeAddress;
+use annulus_core::protocol::handshake::Handshake;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 
 /// A process that has connected while the link to its node led to another one.
 struct Successor {

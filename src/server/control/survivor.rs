@@ -10,15 +10,15 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use crate::cluster::membership::Liveness;
-use crate::config::control::LEADERLESS_MIN;
-use crate::message::consensus::Metadata;
-use crate::message::topology::TopologyChange;
-use crate::server::control::core::Core;
-use crate::server::control::file::{MetadataFile, MetadataFileError};
-use crate::server::control::joining_processes::JoiningProcesses;
-use crate::server::machine::files::VALUES;
-use crate::types::{ClusterId, NodeNumber, Timestamp};
+use crate::control::core::Core;
+use crate::control::file::{MetadataFile, MetadataFileError};
+use crate::control::joining_processes::JoiningProcesses;
+use crate::machine::files::VALUES;
+use annulus_cluster::membership::Liveness;
+use annulus_core::config::control::LEADERLESS_MIN;
+use annulus_core::message::consensus::Metadata;
+use annulus_core::message::topology::TopologyChange;
+use annulus_core::types::{ClusterId, NodeNumber, Timestamp};
 
 /// Why a node was not made a new cluster. Nothing was changed, unless it could not be written.
 #[derive(Debug, thiserror::Error)]

@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use crate::config::Durability;
-use crate::config::control::{
+use crate::control::core::Core;
+use crate::shared::events::ClusterEvent;
+use annulus_core::config::Durability;
+use annulus_core::config::control::{
     RETURN_WAIT, STOP_STALL_MAX, STOP_WAIT_MAX, TRANSFER_PATIENCE, TRANSFER_STALL_MAX,
 };
-use crate::message::topology::NodeState;
-use crate::server::control::core::Core;
-use crate::server::shared::events::ClusterEvent;
-use crate::types::{Incarnation, NodeNumber, ProcessId, Timestamp};
+use annulus_core::message::topology::NodeState;
+use annulus_core::types::{Incarnation, NodeNumber, ProcessId, Timestamp};
 
 /// What is known of a node that receives data.
 struct Transfer {

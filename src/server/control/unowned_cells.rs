@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::ring::Ring;
-use crate::config::control::{TIDIED_SHARDS, TIDY_PAUSE};
-use crate::server::control::core::Core;
-use crate::types::Epoch;
+use crate::control::core::Core;
+use annulus_core::config::control::{TIDIED_SHARDS, TIDY_PAUSE};
+use annulus_core::ring::Ring;
+use annulus_core::types::Epoch;
 
 /// The progress.
 #[derive(Default)]

@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use rustls::StreamOwned;
 
-use crate::config::control::{PROBES_AT_ONCE, WAITING_LOG_INTERVAL};
-use crate::config::durability::LOADING_ANSWER_INTERVAL;
-use crate::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
-use crate::protocol::resp::request::{Arguments, parse};
-use crate::server::machine::sockets::{BlockingStream, TcpListener, TcpStream, block_for};
-use crate::server::machine::threads;
-use crate::server::net::unix::UnixListener;
-use crate::tls::Identity;
-use crate::types::Timestamp;
+use crate::machine::sockets::{BlockingStream, TcpListener, TcpStream, block_for};
+use crate::machine::threads;
+use crate::net::unix::UnixListener;
+use annulus_core::config::control::{PROBES_AT_ONCE, WAITING_LOG_INTERVAL};
+use annulus_core::config::durability::LOADING_ANSWER_INTERVAL;
+use annulus_core::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
+use annulus_core::protocol::resp::request::{Arguments, parse};
+use annulus_core::tls::Identity;
+use annulus_core::types::Timestamp;
 
 /// The ports of a waiting process.
 pub(crate) struct Ports<'l> {

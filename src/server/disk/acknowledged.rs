@@ -18,9 +18,10 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::durability::{CommitLog, DiskFile, LogEnd, is_full};
-use crate::server::disk::files::{ACKNOWLEDGED, Directory, identity_of};
-use crate::server::machine::files::{open_if_there, open_private};
+use crate::disk::files::{ACKNOWLEDGED, Directory, identity_of};
+use crate::machine::files::NodeFile;
+use crate::machine::files::{open_if_there, open_private};
+use annulus_store::durability::{CommitLog, DiskFile, LogEnd, is_full};
 
 /// The seed of the checksum of a note that is valid in copies too.
 const SEED_OF_LAST_NOTE: u64 = 0;
@@ -77,7 +78,7 @@ fn seed_of(lock: &File) -> io::Result<u64> {
 
 /// The file of a running node.
 pub(super) struct Acknowledged {
-    file: File,
+    file: NodeFile,
     seed: u64,
     /// Whether groups are noted before they are synced. That costs a write for each, and only a node of a cluster
     /// needs it, because the other nodes rely on its having all of them after a kill.
@@ -89,7 +90,8 @@ impl Acknowledged {
     /// Notes the end of a log that has just begun, and returns when that is on disk.
     pub(super) fn begin(disk: &Directory, log: &CommitLog<Directory>, is_member: bool) -> io::Result<Self> {
         let (file, seed) = (open_private(&disk.path().join(ACKNOWLEDGED), true)?, seed_of(disk.lock())?);
-        let mut begun = Self { file, seed, notes_unsynced: is_member, noted: Note::default() };
+        let mut begun =
+            Self { file: NodeFile(file), seed, notes_unsynced: is_member, noted: Note::default() };
         begun.write(log)?;
         begun.file.sync()?;
         disk.sync().map(|()| begun)

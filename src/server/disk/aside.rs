@@ -8,10 +8,10 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::durability::{Disk, backlog_in};
-use crate::seeded_bug::seeded_bug;
-use crate::server::disk::files::{ACKNOWLEDGED, Directory, MARK, PREVIOUS, names_in};
-use crate::server::machine::files::{VALUES, create_directory, sync_path};
+use crate::disk::files::{ACKNOWLEDGED, Directory, MARK, PREVIOUS, names_in};
+use crate::machine::files::{VALUES, create_directory, sync_path};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::durability::{Disk, backlog_in};
 
 /// The directories in that of a node for files that are damaged, and for intact ones that it does not use any more.
 pub(super) const DAMAGED: &str = "damaged";

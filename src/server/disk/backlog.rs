@@ -7,10 +7,10 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 
-use crate::durability::{Disk, backlog_in, backlog_name, keep_as_spare, segment_in};
-use crate::seeded_bug::seeded_bug;
-use crate::server::disk::files::Directory;
-use crate::server::shared::Shared;
+use crate::disk::files::Directory;
+use crate::shared::Shared;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::durability::{Disk, backlog_in, backlog_name, keep_as_spare, segment_in};
 
 /// How many bytes of such segments a node keeps. With 0, its backlog does not continue into the log at all.
 pub(super) fn kept_bytes_max(shared: &Shared) -> u64 {

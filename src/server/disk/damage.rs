@@ -7,13 +7,15 @@
 
 use std::io;
 
-use crate::cluster::kept_values::KeptValues;
-use crate::durability::{CommitLog, LoadError, Loaded, SnapshotSizes, SnapshotStep, SnapshotWriter, salvage};
-use crate::seeded_bug::seeded_bug;
-use crate::server::disk::aside::DAMAGED;
-use crate::server::disk::files::Directory;
-use crate::server::shared::Shared;
-use crate::store::Loader;
+use crate::disk::aside::DAMAGED;
+use crate::disk::files::Directory;
+use crate::shared::Shared;
+use annulus_cluster::kept_values::KeptValues;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::Loader;
+use annulus_store::durability::{
+    CommitLog, LoadError, Loaded, SnapshotSizes, SnapshotStep, SnapshotWriter, salvage,
+};
 
 /// What lets a node go on.
 #[derive(Clone, Copy, Debug)]

@@ -8,12 +8,12 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::durability::{Disk, precedes};
-use crate::seeded_bug::seeded_bug;
-use crate::server::disk::files::Directory;
-use crate::server::disk::history::{HISTORY, Keeping, completed_at, files_in};
-use crate::server::machine::files::{VALUES, create_directory, sync_path};
-use crate::types::WallTime;
+use crate::disk::files::Directory;
+use crate::disk::history::{HISTORY, Keeping, completed_at, files_in};
+use crate::machine::files::{VALUES, create_directory, sync_path};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::WallTime;
+use annulus_store::durability::{Disk, precedes};
 
 /// The name of the directory, beside that of the values.
 const EARLIER: &str = "earlier";

@@ -3,22 +3,22 @@
 //! Invariant: one process uses the directory. A new name is on disk before the call returns.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, IoSlice, Read};
+use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use crate::cluster::kept_values::{KeptValues, Owners};
-use crate::config::Durability;
-use crate::durability::{Disk, DiskFile, LogEnd, backlog_in, is_full};
-use crate::seeded_bug::seeded_bug;
-use crate::server::disk::acknowledged::Note;
-use crate::server::machine::files::{
-    before_write, boot_id, check_format, create_directory, open_if_there, open_private, sync_data, sync_path,
+use crate::disk::acknowledged::Note;
+use crate::machine::files::{
+    NodeFile, boot_id, check_format, create_directory, open_if_there, open_private, sync_path,
 };
-use crate::server::machine::reserve::{Reserve, free_bytes};
-use crate::types::ProcessId;
+use crate::machine::reserve::{Reserve, free_bytes};
+use annulus_cluster::kept_values::{KeptValues, Owners};
+use annulus_core::config::Durability;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::ProcessId;
+use annulus_store::durability::{Disk, DiskFile, LogEnd, backlog_in, is_full};
 
 /// The name of the lock file.
 pub(super) const LOCK: &str = "lock";
@@ -55,9 +55,6 @@ const IDENTITY: usize = 2;
 
 /// What stands in place of the setting if the last writes are missing.
 const MOST: &str = "most";
-
-/// Maximum number of parts that the system writes in one call.
-const PARTS_MAX: usize = 1024;
 
 /// The directory; clones share it.
 #[derive(Clone, Debug)]
@@ -240,10 +237,10 @@ impl Directory {
 
     fn write_mark(&self, text: &str) -> io::Result<()> {
         self.reserve().spend(0, || {
-            let mut file = open_private(&self.path.join(UNFINISHED_MARK), true)?;
-            file.set_len(0)?;
+            let mut file = NodeFile(open_private(&self.path.join(UNFINISHED_MARK), true)?);
+            file.truncate(0)?;
             DiskFile::write(&mut file, 0, &[text.as_bytes()])?;
-            sync_data(&file)?;
+            file.sync()?;
             self.rename(UNFINISHED_MARK, MARK)
         })
     }
@@ -317,21 +314,21 @@ pub(super) fn names_in(directory: &Path) -> io::Result<Vec<String>> {
 const UNFINISHED_MARK: &str = "whole.new";
 
 impl Disk for Directory {
-    type File = File;
+    type File = NodeFile;
 
     fn names(&self) -> io::Result<Vec<String>> {
         names_in(&self.path)
     }
 
-    fn create(&self, name: &str) -> io::Result<File> {
+    fn create(&self, name: &str) -> io::Result<NodeFile> {
         let file = open_private(&self.path.join(name), true)?;
         file.set_len(0)?;
         self.sync()?;
-        Ok(file)
+        Ok(NodeFile(file))
     }
 
-    fn open(&self, name: &str) -> io::Result<File> {
-        open_private(&self.path.join(name), false)
+    fn open(&self, name: &str) -> io::Result<NodeFile> {
+        open_private(&self.path.join(name), false).map(NodeFile)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -351,62 +348,6 @@ impl Disk for Directory {
         } else {
             note.synced()
         }
-    }
-}
-
-impl DiskFile for File {
-    fn length(&self) -> io::Result<u64> {
-        Ok(self.metadata()?.len())
-    }
-
-    fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        self.read_exact_at(bytes, offset)
-    }
-
-    fn write(&mut self, mut offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        before_write(self, offset, parts.iter().map(|part| part.len()).sum())?;
-        for parts in parts.chunks(PARTS_MAX) {
-            let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
-            let mut rest = &mut slices[..];
-            // Removes empty parts at the beginning.
-            IoSlice::advance_slices(&mut rest, 0);
-            while !rest.is_empty() {
-                let written = match rustix::io::pwritev(&*self, rest, offset) {
-                    Err(rustix::io::Errno::INTR) => continue,
-                    written => written?,
-                };
-                if written == 0 {
-                    return Err(io::ErrorKind::WriteZero.into());
-                }
-                offset += written as u64;
-                IoSlice::advance_slices(&mut rest, written);
-            }
-        }
-        Ok(())
-    }
-
-    fn write_zeros(&mut self, offset: u64, length: usize) -> io::Result<()> {
-        // Linux caches a long write in large pages, and counts a whole one as written whenever a part of it changes.
-        const ZEROS: &[u8] = &[0; 16 << 10];
-        (0..length).step_by(ZEROS.len()).try_for_each(|done| {
-            DiskFile::write(self, offset + done as u64, &[&ZEROS[..ZEROS.len().min(length - done)]])
-        })
-    }
-
-    fn forget_cached(&self) {
-        let _ = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::DontNeed);
-    }
-
-    fn truncate(&mut self, length: u64) -> io::Result<()> {
-        self.set_len(length)
-    }
-
-    fn share(&self) -> io::Result<Self> {
-        self.try_clone()
-    }
-
-    fn sync(&mut self) -> io::Result<()> {
-        sync_data(self)
     }
 }
 

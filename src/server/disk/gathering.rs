@@ -6,10 +6,10 @@
 //! Invariant: pauses begin only under such a load, and end as soon as they cost throughput, as they do if clients wait
 //! for their replies before they send more.
 
-use crate::config::durability::{
+use annulus_core::config::durability::{
     GATHERED_BYTES, GATHERED_RATE_MIN, GATHERING_KEEPS_PERCENT, GATHERING_WINDOW, GATHERING_WINDOWS,
 };
-use crate::types::Timestamp;
+use annulus_core::types::Timestamp;
 
 #[derive(Default)]
 pub(super) struct Gathering {
@@ -58,7 +58,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::durability::GATHERING_PAUSE;
+    use annulus_core::config::durability::GATHERING_PAUSE;
 
     /// The share of ten seconds in which the saver pauses, if a sync takes `sync_us`, and a cycle of so many
     /// microseconds brings `bytes`.

@@ -10,11 +10,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::config::settings::NodeSettings;
-use crate::durability::{Disk, Manifest, precedes, snapshot_in};
-use crate::server::disk::files::Directory;
-use crate::server::machine::files::create_directory;
-use crate::types::WallTime;
+use crate::disk::files::Directory;
+use crate::machine::files::create_directory;
+use annulus_core::config::settings::NodeSettings;
+use annulus_core::types::WallTime;
+use annulus_store::durability::{Disk, Manifest, precedes, snapshot_in};
 
 /// The name of the directory, beside that of the values.
 pub(super) const HISTORY: &str = "history";

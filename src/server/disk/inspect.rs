@@ -8,21 +8,21 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use crate::config::StoreConfig;
-use crate::durability::{
+use crate::disk::ValuesError;
+use crate::disk::acknowledged::Note;
+use crate::disk::earlier::earlier_in;
+use crate::disk::files::Directory;
+use crate::disk::history::HISTORY;
+use crate::machine::files::VALUES;
+use annulus_core::config::StoreConfig;
+use annulus_core::protocol::record::Record;
+use annulus_core::space::Space;
+use annulus_core::types::{Stamp, WallTime};
+use annulus_store::durability::{
     Disk, DiskFile, KeptLog, LoadError, Loaded, LogCut, LogEnd, LoggedFlush, Manifest, Replay, has_ended,
     load, load_log, newest_snapshot, precedes, read_part, salvage, snapshot_in, stamp_of,
 };
-use crate::protocol::record::Record;
-use crate::server::disk::ValuesError;
-use crate::server::disk::acknowledged::Note;
-use crate::server::disk::earlier::earlier_in;
-use crate::server::disk::files::Directory;
-use crate::server::disk::history::HISTORY;
-use crate::server::machine::files::VALUES;
-use crate::space::Space;
-use crate::store::{KeyFilter, Loader, Store, Wanted};
-use crate::types::{Stamp, WallTime};
+use annulus_store::{KeyFilter, Loader, Store, Wanted};
 
 /// A directory of values in which all changes are left out.
 pub(super) struct ReadOnly {
@@ -216,7 +216,7 @@ impl PastValues {
         Ok(flushes)
     }
 
-    pub(crate) fn earliest(&self) -> Result<Option<WallTime>, ValuesError> {
+    pub fn earliest(&self) -> Result<Option<WallTime>, ValuesError> {
         let earliest = self.logs.iter().find_map(|log| log.earliest().transpose());
         earliest.transpose().map_err(|error| unreadable(&self.path, &error))
     }
@@ -230,7 +230,7 @@ impl PastValues {
     }
 
     /// The same for some keys.
-    pub(crate) fn load_selected(&self, cut: LogCut, filter: KeyFilter<'_>) -> Result<PastState, ValuesError> {
+    pub fn load_selected(&self, cut: LogCut, filter: KeyFilter<'_>) -> Result<PastState, ValuesError> {
         let (earlier, failed) = (&self.logs[..self.logs.len() - 1], |error| unreadable(&self.path, &error));
         let ended = earlier.iter().take_while(|log| log.latest() < cut.time()).count();
         let log = &self.logs[ended];
@@ -268,7 +268,7 @@ pub fn read_values(data_dir: &Path, accepts_loss: bool) -> Result<(Store, Loaded
 }
 
 /// The same for some keys. All blocks are checked.
-pub(crate) fn read_selected(
+pub fn read_selected(
     data_dir: &Path,
     accepts_loss: bool,
     filter: KeyFilter<'_>,
@@ -287,13 +287,13 @@ pub(crate) fn read_selected(
 }
 
 /// The manifest of the newest snapshot in a `--data-dir`.
-pub(crate) fn read_manifest(data_dir: &Path) -> Result<Manifest, ValuesError> {
+pub fn read_manifest(data_dir: &Path) -> Result<Manifest, ValuesError> {
     let disk = ReadOnly::in_data_dir(data_dir)?;
     newest_snapshot(&disk).map_err(|source| disk.failed(source))
 }
 
 /// Whether the node of a `--data-dir` has stopped cleanly. Errors are left to [`read_values`].
-pub(crate) fn has_stopped(data_dir: &Path) -> bool {
+pub fn has_stopped(data_dir: &Path) -> bool {
     ReadOnly::in_data_dir(data_dir).is_ok_and(|disk| has_ended(&disk).unwrap_or(false))
 }
 
@@ -337,7 +337,7 @@ impl<F: FnMut(&[u8], Stamp)> Replay for Removals<'_, F> {
 
 /// Passes each key that a standalone node has removed since its last snapshot to `removed`, with the stamp up to which
 /// its values are gone. Such a node keeps no tombstones.
-pub(crate) fn read_removals(
+pub fn read_removals(
     data_dir: &Path,
     filter: KeyFilter<'_>,
     removed: impl FnMut(&[u8], Stamp),

@@ -10,14 +10,14 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{mem, panic, thread};
 
-use crate::cluster::mirror::GroupBacklog;
-use crate::config::durability::{LOAD_BATCH_BYTES, LOAD_BATCHES_MAX, LOADERS_MAX};
-use crate::durability::{
+use annulus_cluster::mirror::GroupBacklog;
+use annulus_core::config::durability::{LOAD_BATCH_BYTES, LOAD_BATCHES_MAX, LOADERS_MAX};
+use annulus_core::protocol::logged_groups::LoggedGroups;
+use annulus_core::protocol::record::Record;
+use annulus_store::Loader;
+use annulus_store::durability::{
     Disk, LoadError, Loaded, Part, Replay, bytes_on_disk, check_patched, load_log, newest_snapshot, read_part,
 };
-use crate::protocol::logged_groups::LoggedGroups;
-use crate::protocol::record::Record;
-use crate::store::Loader;
 
 /// Groups that are handed over together.
 type Groups = Arc<Vec<Vec<u8>>>;
@@ -110,7 +110,7 @@ fn load_parts(
     })
 }
 
-/// Loads a store like [`load`](crate::durability::load), and finishes the loader. `progress` is told how many more
+/// Loads a store like [`load`](annulus_store::durability::load), and finishes the loader. `progress` is told how many more
 /// bytes were read. Also returns a backlog of up to `backlog_bytes`, if the files are those of a mirror's member.
 pub(super) fn load_on_all_cores(
     disk: &(impl Disk + Sync),

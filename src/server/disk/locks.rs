@@ -3,15 +3,15 @@
 //! Invariant: records are removed after all locks, so a process that ends in between leaves files from which the next
 //! one decides the same.
 
-use crate::message::peer::{Cell, Content};
-use crate::space::Space;
-use crate::store::Store;
-use crate::transaction::step::settle::{Records, Settled};
-use crate::types::Token;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::space::Space;
+use annulus_core::types::Token;
+use annulus_program::transaction::step::settle::{Records, Settled};
+use annulus_store::Store;
 
 /// The numbers of keys that were locked.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Resolved {
+pub struct Resolved {
     /// Those that have got the value of their transaction, and those that keep the one from before.
     pub(crate) committed: u64,
     pub(crate) unlocked: u64,
@@ -30,7 +30,7 @@ impl std::fmt::Display for Resolved {
 }
 
 /// Leaves no lock and no record in the store. Returns `None` if no key was locked.
-pub(crate) fn resolve_locks(store: &Store) -> Option<Resolved> {
+pub fn resolve_locks(store: &Store) -> Option<Resolved> {
     // Most stores have never been those of a member, and need no walk.
     let mut has_any = store.counts(Space::RECORDS).cells > 0;
     store.for_each_unresolved(|_, _| has_any = true);

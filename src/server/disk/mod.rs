@@ -17,14 +17,14 @@ mod earlier;
 mod files;
 mod gathering;
 mod history;
-pub(crate) mod inspect;
+pub mod inspect;
 mod loading;
-pub(crate) mod locks;
+pub mod locks;
 mod pace;
 pub(crate) mod recall;
 mod saver;
 mod scrubs;
-pub(crate) mod shortfall;
+pub mod shortfall;
 mod snapshots;
 mod space;
 mod switch;
@@ -34,17 +34,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::kept_values::KeptValues;
-use crate::config::Durability;
-use crate::config::durability::PROGRESS_INTERVAL;
-use crate::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::files::{VALUES, is_permanent};
-use crate::server::shared::Shared;
-use crate::server::shared::mirror::handover::LeftFiles;
-use crate::server::shared::saving::Doubt;
-use crate::store::Loader;
+use crate::machine::clock::Clock;
+use crate::machine::files::{VALUES, is_permanent};
+use crate::shared::Shared;
+use crate::shared::mirror::handover::LeftFiles;
+use crate::shared::saving::Doubt;
+use annulus_cluster::kept_values::KeptValues;
+use annulus_core::config::Durability;
+use annulus_core::config::durability::PROGRESS_INTERVAL;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::Loader;
+use annulus_store::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
 
 use acknowledged::Acknowledged;
 pub(crate) use damage::Remedies;
@@ -188,7 +188,7 @@ pub(crate) fn open(
         .inspect_err(|error| doubt_if_unsaved(&disk, error))
         .or_else(|error| damage::go_on(error, &disk, shared, remedies).map(|it| (it, Default::default())))
         .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
-    seeded_bug!(ExpiredDroppedAtLoad => store.sweep(&mut crate::store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
+    seeded_bug!(ExpiredDroppedAtLoad => store.sweep(&mut annulus_store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
     if !is_new {
         let seconds = clock.now().nanos_since(begun) as f64 / 1e9;
         tracing::info!("loaded {} keys from {} in {seconds:.1} s", store.live_len(), path.display());

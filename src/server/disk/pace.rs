@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::cluster::background::Job;
-use crate::server::machine::clock::{Clock, pause};
-use crate::server::shared::Shared;
-use crate::types::Timestamp;
+use crate::machine::clock::{Clock, pause};
+use crate::shared::Shared;
+use annulus_cluster::background::Job;
+use annulus_core::types::Timestamp;
 
 /// The pace of one thread.
 pub(super) struct Pace {

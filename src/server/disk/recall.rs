@@ -10,17 +10,17 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
-use crate::cluster::mirror::GroupRun;
-use crate::config::mirror::{RECALL_PAUSE, RECALLED_BYTES_MAX};
-use crate::durability::{Disk, LogReader, segment_in};
-use crate::message::topology::GroupPosition;
-use crate::protocol::logged_groups::LoggedGroups;
-use crate::protocol::mirror::{KeptGroups, StreamedParts};
-use crate::server::disk::inspect::ReadOnly;
-use crate::server::machine::clock::pause;
-use crate::server::machine::threads;
-use crate::server::shared::Shared;
-use crate::server::shared::mirror::MirrorHandle;
+use crate::disk::inspect::ReadOnly;
+use crate::machine::clock::pause;
+use crate::machine::threads;
+use crate::shared::Shared;
+use crate::shared::mirror::MirrorHandle;
+use annulus_cluster::mirror::GroupRun;
+use annulus_core::config::mirror::{RECALL_PAUSE, RECALLED_BYTES_MAX};
+use annulus_core::message::topology::GroupPosition;
+use annulus_core::protocol::logged_groups::LoggedGroups;
+use annulus_core::protocol::mirror::{KeptGroups, StreamedParts};
+use annulus_store::durability::{Disk, LogReader, segment_in};
 
 /// What is looked for.
 pub(crate) struct Search {

@@ -7,23 +7,25 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::kept_values::KeptValues;
-use crate::config::Durability;
-use crate::config::durability::{CROWDED_BYTES, GATHERING_PAUSE, IDLE, RESERVE_BYTES_LEAST, SPACE_INTERVAL};
-use crate::config::store::DOMAINS;
-use crate::durability::is_full;
-use crate::server::disk::Opened;
-use crate::server::disk::acknowledged::Acknowledged;
-use crate::server::disk::files::Directory;
-use crate::server::disk::gathering::Gathering;
-use crate::server::disk::scrubs::Scrubs;
-use crate::server::disk::snapshots::Snapshots;
-use crate::server::disk::synced_log::SyncedLog;
-use crate::server::machine::clock::{Clock, pause};
-use crate::server::machine::threads;
-use crate::server::shared::Shared;
-use crate::server::shared::mirror::MirrorHandle;
-use crate::store::Records;
+use crate::disk::Opened;
+use crate::disk::acknowledged::Acknowledged;
+use crate::disk::files::Directory;
+use crate::disk::gathering::Gathering;
+use crate::disk::scrubs::Scrubs;
+use crate::disk::snapshots::Snapshots;
+use crate::disk::synced_log::SyncedLog;
+use crate::machine::clock::{Clock, pause};
+use crate::machine::threads;
+use crate::shared::Shared;
+use crate::shared::mirror::MirrorHandle;
+use annulus_cluster::kept_values::KeptValues;
+use annulus_core::config::Durability;
+use annulus_core::config::durability::{
+    CROWDED_BYTES, GATHERING_PAUSE, IDLE, RESERVE_BYTES_LEAST, SPACE_INTERVAL,
+};
+use annulus_core::config::store::DOMAINS;
+use annulus_store::Records;
+use annulus_store::durability::is_full;
 
 /// The state of the thread.
 pub(super) struct Saver {
@@ -240,7 +242,7 @@ impl Saver {
         let mut is_blocked = false;
         loop {
             // FLUSHALL needs a little space before it frees any, also after removals have used up the rest.
-            let is_flushed = || self.shared.store.counts(crate::space::Spaces::DATABASES).cells == 0;
+            let is_flushed = || self.shared.store.counts(annulus_core::space::Spaces::DATABASES).cells == 0;
             let kept_bytes = if is_blocked && is_flushed() { 0 } else { RESERVE_BYTES_LEAST };
             match self.disk.reserve().spend(kept_bytes, || self.log.file.write(group, &self.records)) {
                 Err(error) if is_full(&error) && !self.shared.saving.ends() => {

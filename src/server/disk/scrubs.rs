@@ -4,12 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::config::durability::LOG_BYTES_MIN;
-use crate::durability::{CommitLog, LoadError, is_full, scrub};
-use crate::server::disk::files::Directory;
-use crate::server::disk::snapshots::Snapshots;
-use crate::server::machine::threads::{self, JoinHandle};
-use crate::types::Timestamp;
+use crate::disk::files::Directory;
+use crate::disk::snapshots::Snapshots;
+use crate::machine::threads::{self, JoinHandle};
+use annulus_core::config::durability::LOG_BYTES_MIN;
+use annulus_core::types::Timestamp;
+use annulus_store::durability::{CommitLog, LoadError, is_full, scrub};
 
 /// The check that is running, and when the last one ended.
 pub(super) struct Scrubs {

@@ -7,16 +7,16 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use crate::durability::{LogEnding, LogTail, segment_name};
-use crate::server::disk::ValuesError;
-use crate::server::disk::acknowledged::Note;
-use crate::server::disk::files::{ACKNOWLEDGED, Directory, LOCK};
-use crate::server::disk::inspect::ReadOnly;
-use crate::server::machine::files::VALUES;
+use crate::disk::ValuesError;
+use crate::disk::acknowledged::Note;
+use crate::disk::files::{ACKNOWLEDGED, Directory, LOCK};
+use crate::disk::inspect::ReadOnly;
+use crate::machine::files::VALUES;
+use annulus_store::durability::{LogEnding, LogTail, segment_name};
 
 /// Why a log lacks its last writes, or may.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Shortfall {
+pub enum Shortfall {
     /// The segment with this name is damaged.
     #[error("{0} is cut off or missing, so the last writes are gone")]
     Cut(String),
@@ -32,7 +32,7 @@ pub(crate) enum Shortfall {
 
 impl Shortfall {
     /// That of a `--data-dir`, whose node may run.
-    pub(crate) fn of(data_dir: &Path) -> Result<Option<Self>, ValuesError> {
+    pub fn of(data_dir: &Path) -> Result<Option<Self>, ValuesError> {
         let path = data_dir.join(VALUES);
         // A node writes the note after the log, so it must be read first.
         let valid = Note::read(&path, File::open(path.join(LOCK)).ok().as_ref());
@@ -54,7 +54,7 @@ impl Shortfall {
     }
 
     /// The same, but a cut is an error.
-    pub(crate) fn unless_cut(data_dir: &Path) -> Result<Option<Self>, ValuesError> {
+    pub fn unless_cut(data_dir: &Path) -> Result<Option<Self>, ValuesError> {
         match Self::of(data_dir)? {
             Some(cut @ Self::Cut(_)) => Err(ValuesError::NotKept(format!(
                 "{}: {cut}: copy the directory again, or use --accept-loss to go on with what can be read",

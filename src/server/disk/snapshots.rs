@@ -8,24 +8,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::config::durability::{
+use crate::disk::backlog;
+use crate::disk::files::Directory;
+use crate::disk::history::{self, Keeping};
+use crate::disk::pace::Pace;
+use crate::disk::space::Space;
+use crate::machine::clock::{Clock, pause};
+use crate::machine::threads::{self, JoinHandle};
+use crate::shared::Shared;
+use annulus_core::config::durability::{
     FULL_SNAPSHOT_RETRY_PAUSE, HISTORY_INTERVAL, LOG_BYTES_MIN, LOG_PER_OUTDATED, RESERVE_BYTES,
     RESERVE_BYTES_LEAST, SNAPSHOT_LEAD, SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL,
     SPACE_INTERVAL_BYTES, SPARES_UNUSED_MAX,
 };
-use crate::durability::{
+use annulus_core::message::trace::EventKind;
+use annulus_core::types::Timestamp;
+use annulus_store::durability::{
     CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, remove_spares,
 };
-use crate::message::trace::EventKind;
-use crate::server::disk::backlog;
-use crate::server::disk::files::Directory;
-use crate::server::disk::history::{self, Keeping};
-use crate::server::disk::pace::Pace;
-use crate::server::disk::space::Space;
-use crate::server::machine::clock::{Clock, pause};
-use crate::server::machine::threads::{self, JoinHandle};
-use crate::server::shared::Shared;
-use crate::types::Timestamp;
 
 /// A snapshot that is being written.
 pub(super) struct Writing {

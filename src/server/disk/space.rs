@@ -5,11 +5,11 @@
 
 use std::io;
 
-use crate::config::durability::{
+use crate::disk::files::Directory;
+use annulus_core::config::durability::{
     CELL_BYTES_ON_DISK_MORE, FREE_BYTES_MIN, PART_BYTES, RESERVE_BYTES, SNAPSHOT_LEAVES_BYTES,
 };
-use crate::server::disk::files::Directory;
-use crate::store::Store;
+use annulus_store::Store;
 
 /// What was found at one time, in bytes.
 #[derive(Clone, Copy, Default, Debug)]

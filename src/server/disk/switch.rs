@@ -15,23 +15,25 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::cluster::kept_values::KeptValues;
-use crate::config::Durability;
-use crate::config::durability::{FULL_SNAPSHOT_RETRY_PAUSE, IDLE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE};
-use crate::durability::{CommitLog, Loaded, Manifest, is_full};
-use crate::server::disk::acknowledged::Acknowledged;
-use crate::server::disk::aside::OUTDATED;
-use crate::server::disk::files::Directory;
-use crate::server::disk::history::Keeping;
-use crate::server::disk::saver::Saver;
-use crate::server::disk::{Opened, Remedies};
-use crate::server::machine::clock::Clock;
-use crate::server::machine::files::VALUES;
-use crate::server::machine::threads;
-use crate::server::shared::Shared;
-use crate::server::shared::mirror::handover::{Handover, LeftFiles};
-use crate::store::Records;
-use crate::types::Timestamp;
+use crate::disk::acknowledged::Acknowledged;
+use crate::disk::aside::OUTDATED;
+use crate::disk::files::Directory;
+use crate::disk::history::Keeping;
+use crate::disk::saver::Saver;
+use crate::disk::{Opened, Remedies};
+use crate::machine::clock::Clock;
+use crate::machine::files::VALUES;
+use crate::machine::threads;
+use crate::shared::Shared;
+use crate::shared::mirror::handover::{Handover, LeftFiles};
+use annulus_cluster::kept_values::KeptValues;
+use annulus_core::config::Durability;
+use annulus_core::config::durability::{
+    FULL_SNAPSHOT_RETRY_PAUSE, IDLE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE,
+};
+use annulus_core::types::Timestamp;
+use annulus_store::Records;
+use annulus_store::durability::{CommitLog, Loaded, Manifest, is_full};
 
 /// Saves changes whenever the settings ask for it, until the node stops. `opened` are the files that were loaded.
 ///
@@ -252,7 +254,7 @@ fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Op
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::kept_values::Owners;
+    use annulus_cluster::kept_values::Owners;
 
     #[test]
     fn writes_may_be_missing_after_any_error_but_a_full_disk() {

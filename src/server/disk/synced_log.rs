@@ -4,15 +4,15 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::config::durability::SYNC_INTERVAL;
-use crate::config::trace::SLOW_SYNC;
-use crate::durability::{CommitLog, DiskFile};
-use crate::message::trace::EventKind;
-use crate::server::disk::files::Directory;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::threads::{self, JoinHandle};
-use crate::server::shared::Shared;
-use crate::types::Timestamp;
+use crate::disk::files::Directory;
+use crate::machine::clock::Clock;
+use crate::machine::threads::{self, JoinHandle};
+use crate::shared::Shared;
+use annulus_core::config::durability::SYNC_INTERVAL;
+use annulus_core::config::trace::SLOW_SYNC;
+use annulus_core::message::trace::EventKind;
+use annulus_core::types::Timestamp;
+use annulus_store::durability::{CommitLog, DiskFile};
 
 /// A sync that writers do not wait for.
 struct Syncing {

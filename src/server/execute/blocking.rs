@@ -5,26 +5,26 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::command::CommandError;
-use crate::command::blocking::Shape;
-use crate::command::collections::refusal;
-use crate::command::spec::entry;
-use crate::command::words::Words;
-use crate::config::blocking::WAITED_KEYS_MAX;
-use crate::program::wait::{Wait, WaitedKey};
-use crate::program::waiter::Waiter;
-use crate::program::{Outcome, Program};
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::commit::{Manner, carry_out};
-use crate::server::execute::context::Context;
-use crate::server::execute::deferred::Deferred;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::programs::prepare;
-use crate::server::session::Session;
-use crate::server::session::transaction::Watches;
-use crate::server::shared::waiters::notices::Destination;
-use crate::types::NodeNumber;
+use crate::execute::commit::{Manner, carry_out};
+use crate::execute::context::Context;
+use crate::execute::deferred::Deferred;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::execute::programs::prepare;
+use crate::session::Session;
+use crate::session::transaction::Watches;
+use crate::shared::waiters::notices::Destination;
+use annulus_command::CommandError;
+use annulus_command::blocking::Shape;
+use annulus_command::collections::refusal;
+use annulus_command::spec::entry;
+use annulus_command::words::Words;
+use annulus_core::config::blocking::WAITED_KEYS_MAX;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::NodeNumber;
+use annulus_program::wait::{Wait, WaitedKey};
+use annulus_program::waiter::Waiter;
+use annulus_program::{Outcome, Program};
 
 impl Engine {
     /// The destination of notices for this worker.

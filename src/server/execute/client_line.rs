@@ -6,13 +6,13 @@
 use std::fmt::Write;
 use std::net::SocketAddr;
 
-use crate::command::spec::entry;
-use crate::protocol::resp::RespVersion;
-use crate::server::session::Session;
-use crate::server::session::tracking::{self, redirection};
-use crate::server::session::transaction::Stage;
-use crate::server::shared::Shared;
-use crate::types::Timestamp;
+use crate::session::Session;
+use crate::session::tracking::{self, redirection};
+use crate::session::transaction::Stage;
+use crate::shared::Shared;
+use annulus_command::spec::entry;
+use annulus_core::protocol::resp::RespVersion;
+use annulus_core::types::Timestamp;
 
 /// State of a connection that is not in its session.
 #[derive(Default)]

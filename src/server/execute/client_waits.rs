@@ -1,10 +1,10 @@
 //! Measures how long a worker's turns keep clients waiting, and reports that to the budget for background work.
 
-use crate::cluster::background::{ClientTurns, OtherWork};
-use crate::config::background::REPORT_INTERVAL;
-use crate::server::machine::process::CpuQueue;
-use crate::server::shared::Shared;
-use crate::types::Timestamp;
+use crate::machine::process::CpuQueue;
+use crate::shared::Shared;
+use annulus_cluster::background::{ClientTurns, OtherWork};
+use annulus_core::config::background::REPORT_INTERVAL;
+use annulus_core::types::Timestamp;
 
 #[derive(Default)]
 pub(crate) struct ClientWaits {

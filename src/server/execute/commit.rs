@@ -8,25 +8,27 @@ use std::sync::MutexGuard;
 
 use bytes::Bytes;
 
-use crate::command::CommandError;
-use crate::config::program::{HELD_KEYS_MAX, KEPT_BYTES_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};
-use crate::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
-use crate::program::evaluate::{Environment, Unfinished};
-use crate::program::overlay::{Writes, Written};
-use crate::program::source::{Found, Keyspace, Source, Visited};
-use crate::program::{Outcome, Program};
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::environment::Node;
-use crate::server::execute::hindrance::Hindrance;
-use crate::server::execute::snapshot::Evaluated;
-use crate::server::execute::workbench::Workbench;
-use crate::server::session::transaction::{Watched, Watches};
-use crate::server::shared::Shared;
-use crate::server::shared::time::Moment;
-use crate::space::Space;
-use crate::store::{Claim, Entitlement, LiveCell, LockedShards, OutOfMemory, Store};
-use crate::types::{KeyHash, ValueType, WallTime};
+use crate::execute::engine::Engine;
+use crate::execute::environment::Node;
+use crate::execute::hindrance::Hindrance;
+use crate::execute::snapshot::Evaluated;
+use crate::execute::workbench::Workbench;
+use crate::session::transaction::{Watched, Watches};
+use crate::shared::Shared;
+use crate::shared::time::Moment;
+use annulus_command::CommandError;
+use annulus_core::config::program::{
+    HELD_KEYS_MAX, KEPT_BYTES_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX,
+};
+use annulus_core::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::{KeyHash, ValueType, WallTime};
+use annulus_program::evaluate::{Environment, Unfinished};
+use annulus_program::overlay::{Writes, Written};
+use annulus_program::source::{Found, Keyspace, Source, Visited};
+use annulus_program::{Outcome, Program};
+use annulus_store::{Claim, Entitlement, LiveCell, LockedShards, OutOfMemory, Store};
 
 /// How a program gets its result.
 #[derive(Clone, Copy)]

@@ -1,16 +1,16 @@
 //! The state that commands use while they run.
 
-use crate::command::budget::Progress;
-use crate::command::counted::operation_name;
-use crate::command::spec::CommandId;
-use crate::command::{CommandError, Dialect, Reply, refuse, write_resp};
-use crate::protocol::resp::reply;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::long_running::{LongCommand, Unfinished};
-use crate::server::execute::pause::Pause;
-use crate::server::net::output::Output;
-use crate::server::session::Session;
-use crate::types::KeyHash;
+use crate::execute::engine::Engine;
+use crate::execute::long_running::{LongCommand, Unfinished};
+use crate::execute::pause::Pause;
+use crate::net::output::Output;
+use crate::session::Session;
+use annulus_command::counted::operation_name;
+use annulus_command::spec::CommandId;
+use annulus_command::{CommandError, Dialect, Reply, refuse, write_resp};
+use annulus_core::protocol::resp::reply;
+use annulus_core::types::KeyHash;
+use annulus_value::budget::Progress;
 
 /// The state of one RESP command. It writes exactly one reply, or begins a pause that ends with the reply.
 pub(crate) struct Context<'w> {

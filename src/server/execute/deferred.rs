@@ -9,19 +9,19 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::command::CommandError;
-use crate::config::program::{EVALUATIONS_ASIDE_MAX, HELD_KEYS_MAX, SETBACKS_MAX};
-use crate::program::{Outcome, Program};
-use crate::server::execute::commit::{Manner, carry_out};
-use crate::server::execute::engine::Engine;
-use crate::server::execute::hindrance::Hindrance;
-use crate::server::execute::snapshot::{Claiming, Evaluated};
-use crate::server::session::ConnectionId;
-use crate::server::session::transaction::Watches;
-use crate::server::shared::Shared;
-use crate::server::shared::aside::Aside;
-use crate::server::shared::holds::Ticket;
-use crate::types::Timestamp;
+use crate::execute::commit::{Manner, carry_out};
+use crate::execute::engine::Engine;
+use crate::execute::hindrance::Hindrance;
+use crate::execute::snapshot::{Claiming, Evaluated};
+use crate::session::ConnectionId;
+use crate::session::transaction::Watches;
+use crate::shared::Shared;
+use crate::shared::aside::Aside;
+use crate::shared::holds::Ticket;
+use annulus_command::CommandError;
+use annulus_core::config::program::{EVALUATIONS_ASIDE_MAX, HELD_KEYS_MAX, SETBACKS_MAX};
+use annulus_core::types::Timestamp;
+use annulus_program::{Outcome, Program};
 
 /// What a helper returns: the program, its result, and how long that took in nanoseconds.
 type Returned = (Program, (Evaluated, Outcome), u64);

@@ -3,15 +3,15 @@
 //! Invariant: a removal is a program like that of a client, so it gets a version, is logged, and reaches followers,
 //! watches and tracking clients in the same way. One that fails is made again when the next sweep finds its hash.
 
-use crate::config::turn::SWEEP_SLOTS;
-use crate::program::{Outcome, Program};
-use crate::server::execute::commit::{Manner, carry_out};
-use crate::server::execute::deferred::Deferred;
-use crate::server::execute::engine::Engine;
-use crate::server::session::transaction::Watches;
-use crate::store::Sweeper;
-use crate::store::expired_fields::{DueHash, DueHashes, Expiring};
-use crate::types::KeyHash;
+use crate::execute::commit::{Manner, carry_out};
+use crate::execute::deferred::Deferred;
+use crate::execute::engine::Engine;
+use crate::session::transaction::Watches;
+use annulus_core::config::turn::SWEEP_SLOTS;
+use annulus_core::types::KeyHash;
+use annulus_program::{Outcome, Program};
+use annulus_store::Sweeper;
+use annulus_store::expired_fields::{DueHash, DueHashes, Expiring};
 
 /// Maximum number of a worker's removals that wait for a helper or for held keys.
 const DEFERRED_MAX: usize = 16;

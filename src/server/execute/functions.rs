@@ -1,11 +1,11 @@
 //! FUNCTION on one node: all of it on a standalone node, and in a ring the subcommands that need no replicas.
 
-use crate::command::CommandError;
-use crate::command::functions::{FUNCTION, FunctionCommand};
-use crate::command::program_error::ProgramError;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::Context;
+use crate::execute::context::Context;
+use annulus_command::CommandError;
+use annulus_command::functions::{FUNCTION, FunctionCommand};
+use annulus_command::program_error::ProgramError;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
 
 const HELP: &[&str] = &[
     "FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

@@ -3,15 +3,15 @@
 //! Invariant: a command that is hindered runs as a [deferred](super::deferred) program. One that passes a hold or a
 //! claim unnoticed is still correct, and only makes the large program begin again.
 
-use crate::command::spec::Spec;
-use crate::command::{Command, Scan};
-use crate::config::work::KEYS_AT_ONCE_MAX;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
-use crate::server::shared::Shared;
-use crate::space::Spaces;
-use crate::store::ClaimId;
-use crate::types::KeyHash;
+use crate::shared::Shared;
+use annulus_command::spec::Spec;
+use annulus_command::{Command, Scan};
+use annulus_core::config::work::KEYS_AT_ONCE_MAX;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Spaces;
+use annulus_core::types::KeyHash;
+use annulus_store::ClaimId;
 
 /// Why a program was left undone.
 #[derive(Clone, Copy, PartialEq, Eq)]

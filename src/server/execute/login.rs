@@ -2,15 +2,15 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::command::CommandError;
-use crate::command::users::DEFAULT_USER;
-use crate::config::PASSWORD_BYTES_MAX;
-use crate::config::users::RULE_BYTES_MAX;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::session::Session;
-use crate::server::shared::Shared;
-use crate::server::shared::users::{Login, LoginReply};
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::session::Session;
+use crate::shared::Shared;
+use crate::shared::users::{Login, LoginReply};
+use annulus_command::CommandError;
+use annulus_command::users::DEFAULT_USER;
+use annulus_core::config::PASSWORD_BYTES_MAX;
+use annulus_core::config::users::RULE_BYTES_MAX;
 
 /// Logs in the client whose request is running; returns what to reply.
 ///

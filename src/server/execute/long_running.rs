@@ -3,11 +3,11 @@
 //! Invariant: between turns such a command owns all its data, and reports how much memory that takes. The worker
 //! decides when it continues. The arguments do not change, and a long request is shared, not copied.
 
-use crate::command::budget::Progress;
-use crate::command::counted::operation_name;
-use crate::command::{CommandError, Dialect};
-use crate::server::execute::engine::Engine;
-use crate::server::net::output::Output;
+use crate::execute::engine::Engine;
+use crate::net::output::Output;
+use annulus_command::counted::operation_name;
+use annulus_command::{CommandError, Dialect};
+use annulus_value::budget::Progress;
 
 /// A command that runs in parts.
 pub(crate) trait LongCommand: Send {

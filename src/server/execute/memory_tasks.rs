@@ -2,12 +2,12 @@
 //!
 //! Invariant: as in INFO, a figure that would have to be made up is missing.
 
-use crate::command::keyspace::MemoryTask;
-use crate::command::{Dialect, Reply, write_resp};
-use crate::protocol::resp::reply;
-use crate::server::machine::{memory, purge};
-use crate::server::shared::Shared;
-use crate::space::{Space, Spaces};
+use crate::machine::{memory, purge};
+use crate::shared::Shared;
+use annulus_command::keyspace::MemoryTask;
+use annulus_command::{Dialect, Reply, write_resp};
+use annulus_core::protocol::resp::reply;
+use annulus_core::space::{Space, Spaces};
 
 const ADVICE: &str = "This node returns unused memory by itself, and does not analyse its use. MEMORY STATS and INFO \
     memory have the figures, and MEMORY USAGE has those of a key.\n";

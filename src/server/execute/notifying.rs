@@ -4,17 +4,17 @@
 //! any later message or subscription. They wait for all changes so far to be saved. In a ring, the worker that proposes
 //! for a key publishes its events, so they share one stream to each node.
 
-use crate::config::channels::NAME_BYTES_MAX;
-use crate::message::notification::{EventList, KeyEvent};
-use crate::message::peer::Publication;
-use crate::message::topology::ProtocolVersions;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::publishing::Publishing;
-use crate::server::machine::clock::Clock;
-use crate::server::shared::Shared;
-use crate::space::Space;
-use crate::types::Version;
+use crate::execute::engine::Engine;
+use crate::execute::publishing::Publishing;
+use crate::machine::clock::Clock;
+use crate::shared::Shared;
+use annulus_core::config::channels::NAME_BYTES_MAX;
+use annulus_core::message::notification::{EventList, KeyEvent};
+use annulus_core::message::peer::Publication;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::Version;
 
 impl Publishing {
     /// Queues the messages of the events that wait in the store. The caller holds the order of the node's messages.

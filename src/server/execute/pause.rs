@@ -1,16 +1,16 @@
 //! What a request that cannot be answered at once leaves to its worker. Its connection runs nothing else meanwhile.
 
-use crate::command::CommandError;
-use crate::message::topology::TopologyChange;
-use crate::program::wait::Wait;
-use crate::server::execute::deferred::DeferredRequest;
-use crate::server::execute::long_running::Unfinished;
-use crate::server::execute::publishing::ChannelQuery;
-use crate::server::execute::query::Query;
-use crate::server::execute::rdb_copy::RdbCopy;
-use crate::server::shared::mirror::PrimaryAddress;
-use crate::server::shared::users::{Login, LoginReply, UserCommand};
-use crate::types::Timestamp;
+use crate::execute::deferred::DeferredRequest;
+use crate::execute::long_running::Unfinished;
+use crate::execute::publishing::ChannelQuery;
+use crate::execute::query::Query;
+use crate::execute::rdb_copy::RdbCopy;
+use crate::shared::mirror::PrimaryAddress;
+use crate::shared::users::{Login, LoginReply, UserCommand};
+use annulus_command::CommandError;
+use annulus_core::message::topology::TopologyChange;
+use annulus_core::types::Timestamp;
+use annulus_program::wait::Wait;
 
 /// Why a connection pauses.
 #[derive(Debug)]

@@ -7,22 +7,22 @@
 use std::mem;
 use std::ops::Range;
 
-use crate::command::budget::Progress;
-use crate::command::mutation::Mutation;
-use crate::command::owned::OwnedCommand;
-use crate::command::{CommandError, Dialect, PerKey, Read};
-use crate::config::turn::KEYS_AHEAD;
-use crate::config::work;
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::context::Standalone;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::long_running::LongCommand;
-use crate::server::execute::reads;
-use crate::server::net::output::Output;
-use crate::store::{LiveCell, Shareable};
-use crate::types::KeyHash;
+use crate::execute::context::Standalone;
+use crate::execute::engine::Engine;
+use crate::execute::long_running::LongCommand;
+use crate::execute::reads;
+use crate::net::output::Output;
+use annulus_command::owned::OwnedCommand;
+use annulus_command::{CommandError, Dialect, PerKey, Read};
+use annulus_core::config::turn::KEYS_AHEAD;
+use annulus_core::config::work;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::KeyHash;
+use annulus_store::{LiveCell, Shareable};
+use annulus_value::budget::Progress;
+use annulus_value::mutation::Mutation;
 
 /// The operation and its progress.
 struct Act {

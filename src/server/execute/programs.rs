@@ -3,35 +3,35 @@
 
 use std::mem;
 
-use crate::command::error::capitals;
-use crate::command::functions::concerns_libraries;
-use crate::command::program_error::ProgramError;
-use crate::command::saving_error::SavingError;
-use crate::command::spec::{ProgramCommand, entry, named};
-use crate::command::words::Words;
-use crate::command::{Command, CommandError, Scan};
-use crate::config::program::KEPT_BYTES_MAX;
-use crate::message::notification::EventList;
-use crate::metrics::ErrorKind;
-use crate::program::scripts::{SCRIPT, ScriptCommand};
-use crate::program::{Effect, Outcome, Program, Setting};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::commit::{Manner, carry_out, carry_out_at};
-use crate::server::execute::context::Context;
-use crate::server::execute::deferred::{Deferred, DeferredRequest};
-use crate::server::execute::engine::Engine;
-use crate::server::execute::functions;
-use crate::server::execute::hindrance::Hindrance;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::refusals::log_refusals;
-use crate::server::execute::workbench::Buffers;
-use crate::server::net::output::Output;
-use crate::server::session::Session;
-use crate::server::session::transaction::{Stage, Transaction, Watched, Watches};
-use crate::server::shared::slow_log::excerpt;
-use crate::space::Space;
-use crate::types::KeyHash;
+use crate::execute::commit::{Manner, carry_out, carry_out_at};
+use crate::execute::context::Context;
+use crate::execute::deferred::{Deferred, DeferredRequest};
+use crate::execute::engine::Engine;
+use crate::execute::functions;
+use crate::execute::hindrance::Hindrance;
+use crate::execute::pause::Pause;
+use crate::execute::refusals::log_refusals;
+use crate::execute::workbench::Buffers;
+use crate::net::output::Output;
+use crate::session::Session;
+use crate::session::transaction::{Stage, Transaction, Watched, Watches};
+use crate::shared::slow_log::excerpt;
+use annulus_command::error::capitals;
+use annulus_command::functions::concerns_libraries;
+use annulus_command::program_error::ProgramError;
+use annulus_command::saving_error::SavingError;
+use annulus_command::spec::{ProgramCommand, entry, named};
+use annulus_command::words::Words;
+use annulus_command::{Command, CommandError, Scan};
+use annulus_core::config::program::KEPT_BYTES_MAX;
+use annulus_core::message::notification::EventList;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::KeyHash;
+use annulus_program::scripts::{SCRIPT, ScriptCommand};
+use annulus_program::{Effect, Outcome, Program, Setting};
 
 const SCRIPT_HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

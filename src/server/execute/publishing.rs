@@ -13,29 +13,29 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::cluster::link::{Backlog, StreamSender};
-use crate::command::CommandError;
-use crate::command::budget::Budget;
-use crate::command::channels::check_name;
-use crate::command::role::ChannelUse;
-use crate::command::spec::Spec;
-use crate::command::users::error::Forbidden;
-use crate::config::work;
-use crate::config::work::BYTES_PER_STEP;
-use crate::message::notification::EventList;
-use crate::message::peer::{Publication, Subscription};
-use crate::program::Effect;
-use crate::protocol::resp::request::Arguments;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::script_calls::MonitoredScript;
-use crate::server::machine::clock::Clock;
-use crate::server::session::tracking::Tracking;
-use crate::server::shared::Shared;
-use crate::server::shared::channels::Route;
-use crate::server::shared::messages::ToWorker;
-use crate::server::shared::tracking::Search;
-use crate::types::NodeNumber;
+use crate::execute::engine::Engine;
+use crate::execute::script_calls::MonitoredScript;
+use crate::machine::clock::Clock;
+use crate::session::tracking::Tracking;
+use crate::shared::Shared;
+use crate::shared::channels::Route;
+use crate::shared::messages::ToWorker;
+use crate::shared::tracking::Search;
+use annulus_cluster::link::{Backlog, StreamSender};
+use annulus_command::CommandError;
+use annulus_command::channels::check_name;
+use annulus_command::role::ChannelUse;
+use annulus_command::spec::Spec;
+use annulus_command::users::error::Forbidden;
+use annulus_core::config::work;
+use annulus_core::config::work::BYTES_PER_STEP;
+use annulus_core::message::notification::EventList;
+use annulus_core::message::peer::{Publication, Subscription};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::NodeNumber;
+use annulus_program::Effect;
+use annulus_value::budget::Budget;
 
 /// A request about channels that the worker answers at the end of a turn.
 #[derive(Debug)]

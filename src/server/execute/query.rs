@@ -1,9 +1,9 @@
 //! Queries: requests that need data of all workers, or act on all of them.
 
-use crate::message::RequestId;
-use crate::program::wait::Unblocking;
-use crate::server::session::client_filter::ClientFilter;
-use crate::server::shared::census::Forget;
+use crate::session::client_filter::ClientFilter;
+use crate::shared::census::Forget;
+use annulus_core::message::RequestId;
+use annulus_program::wait::Unblocking;
 
 /// A query; its connection waits for the answer.
 #[derive(Debug)]

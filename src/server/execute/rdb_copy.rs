@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use crate::command::rdb::{RdbFile, RdbFormat, is_disputed};
-use crate::config::capture::REPLY_BYTES_MAX;
-use crate::message::peer::{Cell, Content};
-use crate::protocol::record::Record;
-use crate::store::{Capture, Store};
-use crate::types::ValueType;
+use annulus_command::rdb::{RdbFile, RdbFormat, is_disputed};
+use annulus_core::config::capture::REPLY_BYTES_MAX;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::protocol::record::Record;
+use annulus_core::types::ValueType;
+use annulus_store::{Capture, Store};
 
 /// A file in progress.
 pub(crate) struct RdbCopy {

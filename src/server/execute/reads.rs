@@ -3,15 +3,15 @@
 //! Invariant: the reply is written while the key's shard is locked; a long value is shared with the store, not copied.
 //! [`Read`] computes the reply.
 
-use crate::cell_size::INLINE_VALUE_BYTES_MAX;
-use crate::command::error::WRONG_TYPE;
-use crate::command::string::versions;
-use crate::command::{self, CommandError, Dialect, Read, Reply, begin_value, end_value, write_value};
-use crate::protocol::resp::{RespVersion, reply};
-use crate::server::execute::engine::Engine;
-use crate::server::net::output::Output;
-use crate::store::{LiveCell, is_long};
-use crate::types::{KeyHash, Version};
+use crate::execute::engine::Engine;
+use crate::net::output::Output;
+use annulus_command::error::WRONG_TYPE;
+use annulus_command::string::versions;
+use annulus_command::{CommandError, Dialect, Read, Reply, begin_value, end_value, write_value};
+use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::types::{KeyHash, Version};
+use annulus_store::{LiveCell, is_long};
 
 /// Writes a reply that was computed from `view`; returns how many bytes of a long value were copied.
 #[inline(always)]
@@ -32,11 +32,11 @@ pub(super) fn answer(
         }
         // A range of a missing key is empty in Redis, and absent in the native protocol.
         (Reply::Value(_), None) if matches!(dialect, Dialect::Native(_)) => {
-            command::write(dialect, &Reply::Nil, Version::default(), out.bytes());
+            annulus_command::write(dialect, &Reply::Nil, Version::default(), out.bytes());
             0
         }
         _ => {
-            command::write(dialect, reply, Version::default(), out.bytes());
+            annulus_command::write(dialect, reply, Version::default(), out.bytes());
             0
         }
     }

@@ -4,10 +4,10 @@
 
 use std::net::SocketAddr;
 
-use crate::program::rights::Refused;
-use crate::server::execute::client_line::{Traffic, describe};
-use crate::server::execute::engine::Engine;
-use crate::server::session::Session;
+use crate::execute::client_line::{Traffic, describe};
+use crate::execute::engine::Engine;
+use crate::session::Session;
+use annulus_program::rights::Refused;
 
 /// Logs refusals for the client with this session and address, if it is still there.
 #[inline]

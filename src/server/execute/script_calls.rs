@@ -4,14 +4,14 @@
 
 use std::num::NonZeroU32;
 
-use crate::command::monitor::{Origin, write_gap, write_head};
-use crate::message::address::Address;
-use crate::program::Effect;
-use crate::program::calls::Calls;
-use crate::server::execute::publishing::Publishing;
-use crate::server::machine::clock::Clock;
-use crate::server::shared::Shared;
-use crate::space::Space;
+use crate::execute::publishing::Publishing;
+use crate::machine::clock::Clock;
+use crate::shared::Shared;
+use annulus_command::monitor::{Origin, write_gap, write_head};
+use annulus_core::message::address::Address;
+use annulus_core::space::Space;
+use annulus_program::Effect;
+use annulus_program::calls::Calls;
 
 /// What a worker knows of the monitored request that it is running.
 #[derive(Default)]

@@ -10,23 +10,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::HashTable;
 
-use crate::cell_size::INLINE_VALUE_BYTES_MAX;
-use crate::command::hash::times::Outlook;
-use crate::command::mutation::Current;
-use crate::command::program_error::ProgramError;
-use crate::config::program::{CLAIMED_KEY_BYTES, KEYS_BEFORE_ALL_SHARDS};
-use crate::program::evaluate::{Evaluator, Unfinished};
-use crate::program::overlay::Writes;
-use crate::program::source::{Found, Keyspace, Source, Visited};
-use crate::program::{Outcome, Program};
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::environment::Node;
-use crate::server::machine::clock::Clock;
-use crate::server::shared::Shared;
-use crate::server::shared::time::Moment;
-use crate::space::Space;
-use crate::store::Claim;
-use crate::types::{KeyHash, ValueType, Version, WallTime};
+use crate::execute::environment::Node;
+use crate::machine::clock::Clock;
+use crate::shared::Shared;
+use crate::shared::time::Moment;
+use annulus_command::program_error::ProgramError;
+use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
+use annulus_core::config::program::{CLAIMED_KEY_BYTES, KEYS_BEFORE_ALL_SHARDS};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
+use annulus_program::evaluate::{Evaluator, Unfinished};
+use annulus_program::overlay::Writes;
+use annulus_program::source::{Found, Keyspace, Source, Visited};
+use annulus_program::{Outcome, Program};
+use annulus_store::Claim;
+use annulus_value::hash::times::Outlook;
+use annulus_value::mutation::Current;
 
 /// The claim of a program, which ends when this is dropped.
 pub(super) struct Claiming {

@@ -1,9 +1,9 @@
 //! Runs a parsed command on the store of a standalone node.
 
-use crate::command::{Command, CommandError};
-use crate::protocol::resp::reply;
-use crate::server::execute::context::Standalone;
-use crate::server::execute::{memory_tasks, per_key, reads, updates, walk};
+use crate::execute::context::Standalone;
+use crate::execute::{memory_tasks, per_key, reads, updates, walk};
+use annulus_command::{Command, CommandError};
+use annulus_core::protocol::resp::reply;
 
 impl Standalone<'_> {
     /// Runs a command whose sizes were checked, or starts it. After an error nothing was changed, unless it says so.

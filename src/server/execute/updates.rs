@@ -7,23 +7,17 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
-use crate::command::mutation::{Mutation, NewValue};
-use crate::command::string::versions;
-use crate::command::{self, CommandError, Computed, Dialect, Reply, Update};
-use crate::protocol::resp::reply;
-use crate::server::execute::context::Standalone;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::reads;
-use crate::server::net::output::Output;
-use crate::store::{LiveCell, OutOfMemory, Shareable, Updated};
-use crate::types::{KeyHash, Stamp, WallTime};
-
-impl From<OutOfMemory> for CommandError {
-    fn from(full: OutOfMemory) -> Self {
-        if full == OutOfMemory::Disk { Self::DiskFull } else { Self::OutOfMemory }
-    }
-}
+use crate::execute::context::Standalone;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::execute::reads;
+use crate::net::output::Output;
+use annulus_command::string::versions;
+use annulus_command::{CommandError, Computed, Dialect, Reply, Update};
+use annulus_core::protocol::resp::reply;
+use annulus_core::types::{KeyHash, Stamp, WallTime};
+use annulus_store::{LiveCell, Shareable, Updated};
+use annulus_value::mutation::{Mutation, NewValue};
 
 /// Stores a value unconditionally.
 #[inline]
@@ -131,7 +125,7 @@ fn change<const ANNOUNCES: bool>(
             return Err(CommandError::ConditionFailed { current });
         }
         (Dialect::Resp(version), Some(reply)) if matches!(update, Update::Remove { .. }) => {
-            command::write_resp(&versions::delv_reply(&reply), version, out.bytes());
+            annulus_command::write_resp(&versions::delv_reply(&reply), version, out.bytes());
         }
         (_, Some(reply)) => {
             // If nothing was changed and the key does not exist, the reply gets a new version.
@@ -140,7 +134,7 @@ fn change<const ANNOUNCES: bool>(
                 _ => version.unwrap_or_default(),
             };
             let reply = if update.tells_version() { versions::setv_reply(reply, version) } else { reply };
-            command::write(dialect, &reply, version, out.bytes());
+            annulus_command::write(dialect, &reply, version, out.bytes());
         }
     }
     Ok(change)

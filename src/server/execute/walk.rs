@@ -4,23 +4,23 @@
 //! budget is spent. A page of SCAN visits about as many keys as requested. DBSIZE sees one moment, and so do KEYS and
 //! RANDOMKEY unless the database is large.
 
-use crate::command::budget::Progress;
-use crate::command::keyspace::scan::{Listing, Needs};
-use crate::command::{self, CommandError, Dialect, Reply, Scan};
-use crate::config::work::{self, DRAWN_FROM};
-use crate::message::failure::{Cause, Failure};
-use crate::message::topology::{ProtocolVersions, TopologyChange};
-use crate::protocol::resp::reply;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::context::Standalone;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::long_running::LongCommand;
-use crate::server::execute::pause::Pause;
-use crate::server::net::output::Output;
-use crate::space::{Space, Spaces};
-use crate::store::read_shards::ReadShards;
-use crate::store::{Around, LiveCell, ScannedPage, Scanner, Store};
-use crate::types::{Version, WallTime};
+use crate::execute::context::Standalone;
+use crate::execute::engine::Engine;
+use crate::execute::long_running::LongCommand;
+use crate::execute::pause::Pause;
+use crate::net::output::Output;
+use annulus_command::keyspace::scan::{Listing, Needs};
+use annulus_command::{CommandError, Dialect, Reply, Scan};
+use annulus_core::config::work::{self, DRAWN_FROM};
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::topology::{ProtocolVersions, TopologyChange};
+use annulus_core::protocol::resp::reply;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{Version, WallTime};
+use annulus_store::read_shards::ReadShards;
+use annulus_store::{Around, LiveCell, ScannedPage, Scanner, Store};
+use annulus_value::budget::Progress;
 
 /// The cost of a page in steps, with the bytes of the keys that were copied.
 fn steps_of(page: &ScannedPage, key_bytes: usize) -> usize {
@@ -162,7 +162,7 @@ impl LongCommand for Drawing {
 
     fn answer(&mut self, out: &mut Output) {
         let drawn = if self.seen == 0 { Reply::Nil } else { Reply::Value(&self.drawn) };
-        command::write(self.dialect, &drawn, Version::default(), out.bytes());
+        annulus_command::write(self.dialect, &drawn, Version::default(), out.bytes());
     }
 
     fn held_bytes(&self) -> usize {

@@ -1,9 +1,9 @@
 //! What a worker keeps from one program to the next, so that a program allocates little.
 
-use crate::config::program::KEPT_BYTES_MAX;
-use crate::program::evaluate::Evaluator;
-use crate::program::{Microseconds, Outcome, Program};
-use crate::types::KeyHash;
+use annulus_core::config::program::KEPT_BYTES_MAX;
+use annulus_core::types::KeyHash;
+use annulus_program::evaluate::Evaluator;
+use annulus_program::{Microseconds, Outcome, Program};
 
 /// The state of one worker for programs. Its buffers serve one program after the other.
 #[derive(Default)]

@@ -15,21 +15,23 @@ use tokio::time::{sleep, timeout};
 
 use super::debug::slow;
 use super::{Endpoint, health};
-use crate::cluster::placement::{Placement, replicas};
-use crate::command::counted::operation_name;
-use crate::config::metrics::{KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX};
-use crate::message::control::{ControlMessage, CopyState, KeyCopy};
-use crate::message::description::survey::Survey;
-use crate::message::description::{Cluster, ClusterNode};
-use crate::metrics::Histograms;
-use crate::metrics::Recorder;
-use crate::server::admin::info::stats_counters;
-use crate::server::shared::Shared;
-use crate::server::shared::census::{Collected, Sought, Wanted, collect, copy_of, search};
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::description::culprits::own_culprits;
-use crate::server::shared::description::survey::{health_of, own_report, survey};
-use crate::types::{Level, NodeNumber, Timestamp, ValueType, WallTime};
+use crate::admin::info::stats_counters;
+use crate::shared::Shared;
+use crate::shared::census::{Collected, Sought, Wanted, collect, copy_of, search};
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::description::culprits::own_culprits;
+use crate::shared::description::survey::{health_of, own_report, survey};
+use annulus_command::counted::operation_name;
+use annulus_core::config::metrics::{
+    KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX,
+};
+use annulus_core::message::control::{ControlMessage, CopyState, KeyCopy};
+use annulus_core::message::description::survey::Survey;
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::metrics::Histograms;
+use annulus_core::metrics::Recorder;
+use annulus_core::placement::{Placement, replicas};
+use annulus_core::types::{Level, NodeNumber, Timestamp, ValueType, WallTime};
 
 const PAGE: &str = include_str!("console.html");
 

@@ -7,16 +7,16 @@ use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
-use crate::config::metrics::{CELLS_PER_PLACE, KEYS_SHOWN, PLACES_SAMPLED};
-use crate::config::work::REQUESTS_PER_SAMPLE;
-use crate::message::control::{ControlMessage, SlowEntry};
-use crate::metrics::Latencies;
-use crate::server::shared::census::{Collected, Sought, search};
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::slow_log::cut;
-use crate::space::Space;
-use crate::store::{Around, Store};
-use crate::types::{CURSOR_SHIFT, KeyHash, WallTime};
+use crate::shared::census::{Collected, Sought, search};
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::slow_log::cut;
+use annulus_core::config::metrics::{CELLS_PER_PLACE, KEYS_SHOWN, PLACES_SAMPLED};
+use annulus_core::config::work::REQUESTS_PER_SAMPLE;
+use annulus_core::message::control::{ControlMessage, SlowEntry};
+use annulus_core::metrics::Latencies;
+use annulus_core::space::Space;
+use annulus_core::types::{CURSOR_SHIFT, KeyHash, WallTime};
+use annulus_store::{Around, Store};
 
 /// The description of the node, from the merged data of all workers.
 pub(super) fn describe(store: &Store, wall: WallTime, mut collected: Collected) -> Value {

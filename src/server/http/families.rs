@@ -12,7 +12,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use crate::metrics::Latencies;
+use annulus_core::metrics::Latencies;
 
 /// Metrics with one name.
 #[derive(Debug)]
@@ -358,8 +358,8 @@ impl Collector for Scrape {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::coordinator::Counts;
-    use crate::server::shared::events::ClusterEvents;
+    use crate::shared::events::ClusterEvents;
+    use annulus_cluster::coordinator::Counts;
 
     /// The table of the page has a line for each family, and no other.
     #[test]
@@ -395,7 +395,7 @@ mod tests {
 
     #[test]
     fn a_latency_counts_in_the_bucket_that_it_does_not_exceed() {
-        let mut recorder = crate::metrics::Recorder::new(0);
+        let mut recorder = annulus_core::metrics::Recorder::new(0);
         for ns in [1, 10_000, 10_500, 99_000_000, 2_000_000_000] {
             recorder.record_turn(ns);
         }

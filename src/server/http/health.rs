@@ -7,9 +7,9 @@
 use hyper::{Response, StatusCode};
 
 use super::{Body, text};
-use crate::server::shared::Shared;
-use crate::server::shared::mirror::WorkerRole;
-use crate::types::Timestamp;
+use crate::shared::Shared;
+use crate::shared::mirror::WorkerRole;
+use annulus_core::types::Timestamp;
 use std::sync::atomic::Ordering;
 
 /// The results of several checks.

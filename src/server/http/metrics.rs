@@ -5,20 +5,20 @@
 
 use super::families::{FAMILIES, Family, Labels, Samples, Value, counter, gauge};
 use super::health;
-use crate::cluster::placement::Placement;
-use crate::cluster::survey::health::{Health, kinds};
-use crate::command::counted::operation_name;
-use crate::message::description::{Cluster, MirrorDescription, RoundsDescription};
-use crate::metrics::{ErrorKind, Recorder, Stage};
-use crate::server::admin::info::stats_counters;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::memory;
-use crate::server::machine::process::CpuTime;
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::description::survey::{health_of, survey};
-use crate::space::{Space, Spaces};
-use crate::types::Timestamp;
+use crate::admin::info::stats_counters;
+use crate::machine::clock::Clock;
+use crate::machine::memory;
+use crate::machine::process::CpuTime;
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::description::survey::{health_of, survey};
+use annulus_command::counted::operation_name;
+use annulus_core::message::description::{Cluster, MirrorDescription, RoundsDescription};
+use annulus_core::metrics::{ErrorKind, Recorder, Stage};
+use annulus_core::placement::Placement;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::survey::health::{Health, kinds};
+use annulus_core::types::Timestamp;
 
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

@@ -36,14 +36,16 @@ use tokio::task::AbortHandle;
 
 use console::Updates;
 
-use crate::config::HttpConfig;
-use crate::config::metrics::{COLLECTION_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT, KEYS_SHOWN};
-use crate::metrics::Histograms;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::process::spares_files;
-use crate::server::shared::Shared;
-use crate::server::shared::census::{Wanted, collect};
-use crate::space::Space;
+use crate::machine::clock::Clock;
+use crate::machine::process::spares_files;
+use crate::shared::Shared;
+use crate::shared::census::{Wanted, collect};
+use annulus_core::config::HttpConfig;
+use annulus_core::config::metrics::{
+    COLLECTION_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT, KEYS_SHOWN,
+};
+use annulus_core::metrics::Histograms;
+use annulus_core::space::Space;
 
 /// What requests are answered from.
 struct Endpoint {

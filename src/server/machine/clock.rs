@@ -7,7 +7,7 @@
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use super::simulate;
-use crate::types::{Timestamp, WallTime};
+use annulus_core::types::{Timestamp, WallTime};
 
 /// The clocks of a process.
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +72,7 @@ pub(crate) fn thread_time() -> std::time::Duration {
 }
 
 /// Sleeps. Only for a thread that has nothing else to do.
-pub(crate) fn pause(duration: std::time::Duration) {
+pub fn pause(duration: std::time::Duration) {
     simulate!(kernel => kernel.sleep(duration));
     // A joining process waits before it asks again.
     std::thread::sleep(duration);

@@ -8,6 +8,7 @@ use std::path::Path;
 use rustix::fs::OFlags;
 
 use super::simulate;
+use annulus_store::durability::DiskFile;
 
 /// Only the node's user has access to the files and the directory.
 pub(crate) const FILE_MODE: u32 = 0o600;
@@ -45,7 +46,7 @@ pub(crate) fn sync_data(file: &File) -> io::Result<()> {
 }
 
 /// Announces a write, which a simulated disk may refuse now or lose later.
-#[cfg_attr(not(feature = "simulation"), expect(unused_variables))]
+#[cfg_attr(not(all(feature = "simulation", debug_assertions)), expect(unused_variables))]
 pub(crate) fn before_write(file: &File, offset: u64, length: usize) -> io::Result<()> {
     simulate!(kernel => kernel.before_write(file, offset, length));
     Ok(())
@@ -127,5 +128,48 @@ pub(crate) fn check_format(name: &str, words: &str, newest: u32) -> io::Result<(
                 found.escape_debug()
             ),
         )),
+    }
+}
+
+/// A file that a node writes. The simulator sees each write and sync.
+#[derive(Debug)]
+pub struct NodeFile(pub(crate) File);
+
+impl DiskFile for NodeFile {
+    fn length(&self) -> io::Result<u64> {
+        self.0.length()
+    }
+
+    fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        DiskFile::read(&self.0, offset, bytes)
+    }
+
+    fn write(&mut self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        before_write(&self.0, offset, parts.iter().map(|part| part.len()).sum())?;
+        DiskFile::write(&mut self.0, offset, parts)
+    }
+
+    fn write_zeros(&mut self, offset: u64, length: usize) -> io::Result<()> {
+        // Linux caches a long write in large pages, and counts a whole one as written whenever a part of it changes.
+        const ZEROS: &[u8] = &[0; 16 << 10];
+        (0..length).step_by(ZEROS.len()).try_for_each(|done| {
+            DiskFile::write(self, offset + done as u64, &[&ZEROS[..ZEROS.len().min(length - done)]])
+        })
+    }
+
+    fn forget_cached(&self) {
+        self.0.forget_cached();
+    }
+
+    fn truncate(&mut self, length: u64) -> io::Result<()> {
+        self.0.set_len(length)
+    }
+
+    fn share(&self) -> io::Result<Self> {
+        self.0.try_clone().map(Self)
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        sync_data(&self.0)
     }
 }

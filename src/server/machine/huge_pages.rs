@@ -11,11 +11,11 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 use std::{io, thread};
 
-use crate::config::huge_pages::{
+use crate::machine::clock::Clock;
+use crate::machine::memory::resident_bytes;
+use annulus_core::config::huge_pages::{
     GROWTH_BYTES_MAX, LOOK_INTERVAL, MOVED_MIN, PAUSE, RESIDENT_BYTES_MIN, SMALL_PAGES_MIN, TOLD_SHARE,
 };
-use crate::server::machine::clock::Clock;
-use crate::server::machine::memory::resident_bytes;
 
 /// Bytes of a huge page.
 const HUGE_BYTES: usize = 2 << 20;

@@ -12,13 +12,13 @@ const MOUNTS: [(&str, &str); 2] =
 
 /// Total memory of the machine in bytes.
 #[must_use]
-pub(crate) fn machine_bytes() -> Option<u64> {
+pub fn machine_bytes() -> Option<u64> {
     field_kib(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
 }
 
 /// The memory that this process may use: the lowest limit of its control groups, or that of the machine.
 #[must_use]
-pub(crate) fn allowed_bytes() -> Option<u64> {
+pub fn allowed_bytes() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limits = limit_files(&groups).into_iter().filter_map(|path| limit(&fs::read_to_string(path).ok()?));
     limits.chain(machine_bytes()).min()

@@ -1,13 +1,13 @@
 //! The computer: its clocks, sockets, threads, files and memory, the limit of open files, and the log level.
 
-pub(crate) mod clock;
+pub mod clock;
 pub(crate) mod files;
 pub(crate) mod huge_pages;
-pub(crate) mod memory;
+pub mod memory;
 pub(crate) mod process;
-pub(crate) mod purge;
+pub mod purge;
 pub(crate) mod reserve;
-#[cfg(feature = "simulation")]
+#[cfg(all(feature = "simulation", debug_assertions))]
 pub mod simulated;
 pub(crate) mod sockets;
 pub(crate) mod threads;
@@ -15,8 +15,8 @@ pub(crate) mod threads;
 /// Returns the value of an expression from the calling function, if the simulator stands in for the system.
 macro_rules! simulate {
     ($kernel:pat => $result:expr) => {
-        #[cfg(feature = "simulation")]
-        if let Some($kernel) = $crate::server::machine::simulated::kernel() {
+        #[cfg(all(feature = "simulation", debug_assertions))]
+        if let Some($kernel) = $crate::machine::simulated::kernel() {
             return $result;
         }
     };
@@ -24,10 +24,10 @@ macro_rules! simulate {
 pub(crate) use simulate;
 
 /// The log level of the process, which can be changed while it runs.
-pub(crate) mod log_level {
+pub mod log_level {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use crate::config::LogLevel;
+    use annulus_core::config::LogLevel;
 
     /// The index of the level.
     static LEVEL: AtomicUsize = AtomicUsize::new(LogLevel::Info as usize);

@@ -10,13 +10,13 @@ use std::{io, thread};
 
 use libmimalloc_sys::{mi_collect, mi_option_eager_commit_delay, mi_option_set, mi_option_t};
 
-use crate::config::purge::{
+use crate::machine::clock::Clock;
+use crate::machine::memory::resident_bytes;
+use annulus_core::config::purge::{
     CHANGE_BYTES_MIN, GROWTH_BYTES_MIN, LAST_LOOKS, MEASURING_PAUSE_MAX, MEASURING_PAUSE_MIN,
     MEASURING_PAUSE_NEAR_LIMIT, PAUSE_MAX, PAUSE_MIN, SEGMENT_DELAY_MS, TIME_SHARE,
 };
-use crate::server::machine::clock::Clock;
-use crate::server::machine::memory::resident_bytes;
-use crate::types::Timestamp;
+use annulus_core::types::Timestamp;
 
 /// `mi_option_purge_delay`, which the bindings lack.
 const PURGE_DELAY: mi_option_t = mi_option_eager_commit_delay + 1;
@@ -59,7 +59,7 @@ fn next_measurement(before: (u64, u64), now: (u64, u64), pause: Duration) -> ((u
 }
 
 /// Returns the free memory of this thread to the system, and all segments that are completely free.
-pub(crate) fn collect(everything: bool) {
+pub fn collect(everything: bool) {
     // SAFETY: any thread may call it at any time. It touches nothing but free memory and the caller's own heap.
     unsafe { mi_collect(everything) };
 }

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::config::durability::RESERVE_STEP_BYTES;
-use crate::durability::is_full;
-use crate::server::machine::files::open_private;
+use crate::machine::files::open_private;
+use annulus_core::config::durability::RESERVE_STEP_BYTES;
+use annulus_store::durability::is_full;
 
 /// The name of the file in the directory of a node.
 pub(crate) const RESERVE: &str = "reserve";

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(all(feature = "simulation", debug_assertions)))]
 pub(crate) use {
     block_real_for as block_for,
     mio::event::Event,
@@ -12,20 +12,20 @@ pub(crate) use {
     std::net::TcpStream as BlockingStream,
 };
 
-#[cfg(feature = "simulation")]
+#[cfg(all(feature = "simulation", debug_assertions))]
 pub(crate) use super::simulated::sockets::{
     BlockingStream, Event, Events, Open, Poll, Registry, TcpListener, TcpStream, Waker, block_for, real,
 };
 
 /// The socket of the operating system, which a simulated one lacks.
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(all(feature = "simulation", debug_assertions)))]
 pub(crate) const fn real(socket: &TcpStream) -> Option<&TcpStream> {
     Some(socket)
 }
 
 /// Reads once, into the spare capacity of `buffer`.
 pub(crate) fn receive_into(socket: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<usize> {
-    #[cfg(feature = "simulation")]
+    #[cfg(all(feature = "simulation", debug_assertions))]
     if let TcpStream::Simulated(socket) = socket {
         return socket.receive_into(buffer);
     }

@@ -3,16 +3,16 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(all(feature = "simulation", debug_assertions)))]
 pub(crate) use std::thread::{JoinHandle, Thread, current};
 use std::time::Duration;
 
 use super::simulate;
-#[cfg(feature = "simulation")]
+#[cfg(all(feature = "simulation", debug_assertions))]
 pub(crate) use super::simulated::threads::{JoinHandle, Thread, current, spawn};
 
 /// Starts a thread with a name.
-#[cfg(not(feature = "simulation"))]
+#[cfg(not(all(feature = "simulation", debug_assertions)))]
 pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,

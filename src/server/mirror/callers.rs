@@ -9,19 +9,21 @@ use std::time::Duration;
 use mio::{Interest, Token};
 use slab::Slab;
 
-use crate::config::link::{HANDSHAKE_TIMEOUT, INBOUND_MAX};
-use crate::protocol::addresses::decode_addresses;
-use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake};
-use crate::protocol::{Field, ProtocolError};
-use crate::server::machine::process::spares_files;
-use crate::server::machine::sockets::{Event, Registry, TcpListener};
-use crate::server::mirror::host::Host;
-use crate::server::net::link::{LimitedLog, LinkError, Wire};
-use crate::server::net::stream::Stream;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::messages::ToControl;
-use crate::server::shared::mirror::WorkerRole;
-use crate::types::Timestamp;
+use crate::machine::process::spares_files;
+use crate::machine::sockets::{Event, Registry, TcpListener};
+use crate::mirror::host::Host;
+use crate::net::link::{LimitedLog, LinkError, Wire};
+use crate::net::stream::Stream;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::messages::ToControl;
+use crate::shared::mirror::WorkerRole;
+use annulus_core::config::link::{HANDSHAKE_TIMEOUT, INBOUND_MAX};
+use annulus_core::protocol::addresses::decode_addresses;
+use annulus_core::protocol::handshake::{
+    Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
+};
+use annulus_core::protocol::{Field, ProtocolError};
+use annulus_core::types::Timestamp;
 
 /// The token of the listeners. Those of callers follow it.
 pub(super) const LISTENERS: usize = 1 << 32;

@@ -7,15 +7,17 @@ use std::io::ErrorKind;
 
 use mio::{Interest, Token};
 
-use crate::config::link::HANDSHAKE_TIMEOUT;
-use crate::config::mirror::RECONNECT_PAUSE;
-use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake};
-use crate::server::machine::sockets::{Event, Registry, TcpStream};
-use crate::server::mirror::host::Host;
-use crate::server::net::link::{LinkError, Wire};
-use crate::server::net::stream::Stream;
-use crate::server::shared::mirror::PrimaryAddress;
-use crate::types::Timestamp;
+use crate::machine::sockets::{Event, Registry, TcpStream};
+use crate::mirror::host::Host;
+use crate::net::link::{LinkError, Wire};
+use crate::net::stream::Stream;
+use crate::shared::mirror::PrimaryAddress;
+use annulus_core::config::link::HANDSHAKE_TIMEOUT;
+use annulus_core::config::mirror::RECONNECT_PAUSE;
+use annulus_core::protocol::handshake::{
+    Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
+};
+use annulus_core::types::Timestamp;
 
 pub(super) struct Dialing {
     primary: PrimaryAddress,

@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::mirror::LeavingPage;
-use crate::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, PIECE_BYTES, QUEUED_BYTES_MAX};
-use crate::message::topology::{GroupPosition, ProtocolVersions};
-use crate::protocol::handshake::Handshake;
-use crate::protocol::mirror::{
+use crate::disk::recall::{Recall, Search};
+use crate::mirror::history::History;
+use crate::mirror::host::Host;
+use crate::mirror::link::StreamEnd;
+use crate::net::link::LinkError;
+use annulus_cluster::mirror::LeavingPage;
+use annulus_core::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, PIECE_BYTES, QUEUED_BYTES_MAX};
+use annulus_core::message::topology::{GroupPosition, ProtocolVersions};
+use annulus_core::protocol::handshake::Handshake;
+use annulus_core::protocol::mirror::{
     FollowerState, KeptGroups, StreamedParts, ToFollower, ToPrimary, decode_streamed,
 };
-use crate::protocol::record::Record;
-use crate::seeded_bug::seeded_bug;
-use crate::server::disk::recall::{Recall, Search};
-use crate::server::mirror::history::History;
-use crate::server::mirror::host::Host;
-use crate::server::mirror::link::StreamEnd;
-use crate::server::net::link::LinkError;
-use crate::store::Records;
-use crate::types::{NodeNumber, ProcessId, Timestamp, Token};
+use annulus_core::protocol::record::Record;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, ProcessId, Timestamp, Token};
+use annulus_store::Records;
 
 /// What a feed does next.
 #[derive(PartialEq, Eq, Debug)]

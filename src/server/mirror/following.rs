@@ -7,23 +7,23 @@ use std::sync::Weak;
 
 use mio::Token;
 
-use crate::cluster::mirror::{Contact, Timeouts};
-use crate::config::mirror::{BEAT_INTERVAL, UNWRITTEN_BYTES_MAX};
-use crate::message::topology::{ProtocolVersions, Standing, Topology};
-use crate::protocol::handshake::Purpose;
-use crate::protocol::mirror::{Beat, ToPrimary};
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::sockets::{Event, Registry};
-use crate::server::mirror::dialing::Dialing;
-use crate::server::mirror::heartbeats::{self, Peer};
-use crate::server::mirror::history::{History, Replacement};
-use crate::server::mirror::host::Host;
-use crate::server::mirror::link::StreamEnd;
-use crate::server::mirror::receiver::{Phase, Receiver};
-use crate::server::net::link::LinkError;
-use crate::server::shared::mirror::PrimaryAddress;
-use crate::server::shared::mirror::handover::LeftFiles;
-use crate::types::Timestamp;
+use crate::machine::sockets::{Event, Registry};
+use crate::mirror::dialing::Dialing;
+use crate::mirror::heartbeats::{self, Peer};
+use crate::mirror::history::{History, Replacement};
+use crate::mirror::host::Host;
+use crate::mirror::link::StreamEnd;
+use crate::mirror::receiver::{Phase, Receiver};
+use crate::net::link::LinkError;
+use crate::shared::mirror::PrimaryAddress;
+use crate::shared::mirror::handover::LeftFiles;
+use annulus_cluster::mirror::{Contact, Timeouts};
+use annulus_core::config::mirror::{BEAT_INTERVAL, UNWRITTEN_BYTES_MAX};
+use annulus_core::message::topology::{ProtocolVersions, Standing, Topology};
+use annulus_core::protocol::handshake::Purpose;
+use annulus_core::protocol::mirror::{Beat, ToPrimary};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// The tokens of the stream, and of the link for heartbeats during its handshake.
 const TO_PRIMARY: Token = Token(1);

@@ -11,17 +11,17 @@ use std::time::Duration;
 use mio::Token;
 use slab::Slab;
 
-use crate::cluster::mirror::Timeouts;
-use crate::config::mirror::BEAT_INTERVAL;
-use crate::message::topology::Topology;
-use crate::protocol::heartbeat::MirrorHeartbeat;
-use crate::protocol::mirror::decode_streamed;
-use crate::server::machine::sockets::{Events, Poll, Registry};
-use crate::server::mirror::host::Host;
-use crate::server::mirror::link::StreamEnd;
-use crate::server::net::link::LinkError;
-use crate::server::net::stream::Stream;
-use crate::types::{NodeNumber, ProcessId, Timestamp};
+use crate::machine::sockets::{Events, Poll, Registry};
+use crate::mirror::host::Host;
+use crate::mirror::link::StreamEnd;
+use crate::net::link::LinkError;
+use crate::net::stream::Stream;
+use annulus_cluster::mirror::Timeouts;
+use annulus_core::config::mirror::BEAT_INTERVAL;
+use annulus_core::message::topology::Topology;
+use annulus_core::protocol::heartbeat::MirrorHeartbeat;
+use annulus_core::protocol::mirror::decode_streamed;
+use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 
 /// A link whose buffers take more memory carries something other than heartbeats.
 const HELD_BYTES_MAX: usize = 1 << 20;

@@ -6,20 +6,20 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::cluster::kept_values::{KeptValues, Owners};
-use crate::cluster::mirror::GroupBacklog;
-use crate::config::Durability;
-use crate::config::mirror::PIECE_BYTES;
-use crate::config::store::DOMAINS;
-use crate::message::topology::{GroupPosition, Standing};
-use crate::protocol::mirror::{StreamedParts, ToFollower, encode_streamed};
-use crate::protocol::record::Record;
-use crate::seeded_bug::seeded_bug;
-use crate::server::mirror::host::Host;
-use crate::server::shared::Shared;
-use crate::server::shared::mirror::handover::LeftFiles;
-use crate::store::{Followed, Records};
-use crate::types::WallTime;
+use crate::mirror::host::Host;
+use crate::shared::Shared;
+use crate::shared::mirror::handover::LeftFiles;
+use annulus_cluster::kept_values::{KeptValues, Owners};
+use annulus_cluster::mirror::GroupBacklog;
+use annulus_core::config::Durability;
+use annulus_core::config::mirror::PIECE_BYTES;
+use annulus_core::config::store::DOMAINS;
+use annulus_core::message::topology::{GroupPosition, Standing};
+use annulus_core::protocol::mirror::{StreamedParts, ToFollower, encode_streamed};
+use annulus_core::protocol::record::Record;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::WallTime;
+use annulus_store::{Followed, Records};
 
 /// How far the replacement of a store is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

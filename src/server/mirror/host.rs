@@ -3,19 +3,19 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::cluster::mirror::{Grants, Heartbeats};
-use crate::config::Durability;
-use crate::protocol::heartbeat::MirrorHeartbeat;
-use crate::protocol::mirror::Beat;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::threads;
-use crate::server::mirror::heartbeats::ToHeartbeats;
-use crate::server::net::mailbox::Mailbox;
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::mirror::MirrorHandle;
-use crate::store::Journal;
-use crate::types::{NodeNumber, Timestamp, WallTime};
+use crate::machine::clock::Clock;
+use crate::machine::threads;
+use crate::mirror::heartbeats::ToHeartbeats;
+use crate::net::mailbox::Mailbox;
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::mirror::MirrorHandle;
+use annulus_cluster::mirror::{Grants, Heartbeats};
+use annulus_core::config::Durability;
+use annulus_core::protocol::heartbeat::MirrorHeartbeat;
+use annulus_core::protocol::mirror::Beat;
+use annulus_core::types::{NodeNumber, Timestamp, WallTime};
+use annulus_store::Journal;
 
 /// The node in which a member acts.
 pub(super) struct Host {

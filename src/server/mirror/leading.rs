@@ -6,20 +6,20 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
-use crate::config::mirror::{
+use crate::mirror::feed::Feed;
+use crate::mirror::history::History;
+use crate::mirror::host::Host;
+use crate::net::link::LinkError;
+use crate::shared::mirror::{FollowerStatus, WorkerRole};
+use annulus_cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
+use annulus_core::config::mirror::{
     BEAT_INTERVAL, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, QUEUED_BYTES_MAX, UNCOMMITTED_BYTES_MAX,
     UNWRITTEN_BYTES_MAX,
 };
-use crate::message::topology::{Mirror, Standing};
-use crate::protocol::mirror::{Beat, FollowerState, ToFollower};
-use crate::seeded_bug::seeded_bug;
-use crate::server::mirror::feed::Feed;
-use crate::server::mirror::history::History;
-use crate::server::mirror::host::Host;
-use crate::server::net::link::LinkError;
-use crate::server::shared::mirror::{FollowerStatus, WorkerRole};
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::message::topology::{Mirror, Standing};
+use annulus_core::protocol::mirror::{Beat, FollowerState, ToFollower};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// The followers that are sent their groups.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use bytes::{Buf, Bytes};
 use mio::{Interest, Token};
 use serde::Serialize;
 
-use crate::protocol::mirror::{encode_streamed, streamed_bytes};
-use crate::server::machine::sockets::{Event, Registry};
-use crate::server::net::stream::{Read, Stream};
+use crate::machine::sockets::{Event, Registry};
+use crate::net::stream::{Read, Stream};
+use annulus_core::protocol::mirror::{encode_streamed, streamed_bytes};
 
 /// The room that a read has at least.
 const READ_BYTES: usize = 256 << 10;

@@ -14,24 +14,26 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::mirror::{DiskWatch, Heartbeats, Timeouts};
-use crate::config::mirror::{
+use crate::machine::sockets::{Event, Registry};
+use crate::mirror::feed::Feed;
+use crate::mirror::following::Following;
+use crate::mirror::history::{History, Replacement};
+use crate::mirror::host::Host;
+use crate::mirror::leading::Leading;
+use crate::mirror::succession::{Abdication, change_of_members, end_of_switch_over};
+use crate::shared::cluster::ClusterSnapshot;
+use crate::shared::messages::ToControl;
+use crate::shared::mirror::handover::LeftFiles;
+use crate::shared::mirror::{MemberStatus, PrimaryAddress, WorkerRole};
+use annulus_cluster::mirror::{DiskWatch, Heartbeats, Timeouts};
+use annulus_core::config::mirror::{
     BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, FREEING_TIME, ISOLATION_MAX, REPORT_DELAY,
 };
-use crate::message::topology::{MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession};
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::sockets::{Event, Registry};
-use crate::server::mirror::feed::Feed;
-use crate::server::mirror::following::Following;
-use crate::server::mirror::history::{History, Replacement};
-use crate::server::mirror::host::Host;
-use crate::server::mirror::leading::Leading;
-use crate::server::mirror::succession::{Abdication, change_of_members, end_of_switch_over};
-use crate::server::shared::cluster::ClusterSnapshot;
-use crate::server::shared::messages::ToControl;
-use crate::server::shared::mirror::handover::LeftFiles;
-use crate::server::shared::mirror::{MemberStatus, PrimaryAddress, WorkerRole};
-use crate::types::Timestamp;
+use annulus_core::message::topology::{
+    MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession,
+};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 enum Part {
     /// The topology log does not have this process yet, so the highest term is not known.

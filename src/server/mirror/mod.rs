@@ -30,14 +30,14 @@ use std::time::Duration;
 
 use mio::Token;
 
-use crate::protocol::handshake::Purpose;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::sockets::{Events, Poll, TcpListener, Waker};
-use crate::server::machine::threads;
-use crate::server::net::mailbox::Mailbox;
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::placing::give_to_worker;
+use crate::machine::clock::Clock;
+use crate::machine::sockets::{Events, Poll, TcpListener, Waker};
+use crate::machine::threads;
+use crate::net::mailbox::Mailbox;
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::placing::give_to_worker;
+use annulus_core::protocol::handshake::Purpose;
 
 use callers::{Callers, LISTENERS, Welcomed};
 use feed::Feed;

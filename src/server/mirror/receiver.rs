@@ -6,17 +6,19 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::cluster::mirror::ArrivingPage;
-use crate::message::topology::GroupPosition;
-use crate::protocol::mirror::{Beat, FollowerState, ToFollower, ToPrimary, decode_streamed, encode_streamed};
-use crate::protocol::record::Record;
-use crate::seeded_bug::seeded_bug;
-use crate::server::mirror::history::{History, Replacement};
-use crate::server::mirror::host::Host;
-use crate::server::net::link::LinkError;
-use crate::server::shared::mirror::handover::LeftFiles;
-use crate::store::{Loader, Records};
-use crate::types::{Stamp, Token as RingToken, TokenSpan};
+use crate::mirror::history::{History, Replacement};
+use crate::mirror::host::Host;
+use crate::net::link::LinkError;
+use crate::shared::mirror::handover::LeftFiles;
+use annulus_cluster::mirror::ArrivingPage;
+use annulus_core::message::topology::GroupPosition;
+use annulus_core::protocol::mirror::{
+    Beat, FollowerState, ToFollower, ToPrimary, decode_streamed, encode_streamed,
+};
+use annulus_core::protocol::record::Record;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Stamp, Token as RingToken, TokenSpan};
+use annulus_store::{Loader, Records};
 
 /// What the stream is doing for this follower.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::config::mirror::{CHANGE_WAIT_MAX, DRAIN_MAX, MEMBERS_MAX, WORKER_STUCK_MIN};
-use crate::message::topology::{Mirror, MirrorChange, Succession};
-use crate::seeded_bug::seeded_bug;
-use crate::server::mirror::history::History;
-use crate::server::mirror::host::Host;
-use crate::server::mirror::leading::Leading;
-use crate::types::{NodeNumber, Timestamp};
+use crate::mirror::history::History;
+use crate::mirror::host::Host;
+use crate::mirror::leading::Leading;
+use annulus_core::config::mirror::{CHANGE_WAIT_MAX, DRAIN_MAX, MEMBERS_MAX, WORKER_STUCK_MIN};
+use annulus_core::message::topology::{Mirror, MirrorChange, Succession};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// A hand-over in progress.
 #[derive(Clone, Copy, Debug)]

@@ -6,10 +6,10 @@
 use std::io;
 use std::time::Duration;
 
-use crate::config::turn::{HANDSHAKES_TIME_MAX, HANDSHAKES_TIME_MIN};
-use crate::server::machine::clock::Clock;
-use crate::server::net::stream::Stream;
-use crate::server::net::tls::Tls;
+use crate::machine::clock::Clock;
+use crate::net::stream::Stream;
+use crate::net::tls::Tls;
+use annulus_core::config::turn::{HANDSHAKES_TIME_MAX, HANDSHAKES_TIME_MIN};
 
 /// The time that one turn has for handshakes.
 pub(crate) struct HandshakeBudget {

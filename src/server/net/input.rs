@@ -5,9 +5,9 @@
 
 use bytes::{Buf, Bytes};
 
-use crate::config::buffers::{INPUT_KEPT_BYTES_MAX, ROOM_FACTOR};
-use crate::config::turn::READ_BYTES;
-use crate::protocol::resp::request::ParseProgress;
+use annulus_core::config::buffers::{INPUT_KEPT_BYTES_MAX, ROOM_FACTOR};
+use annulus_core::config::turn::READ_BYTES;
+use annulus_core::protocol::resp::request::ParseProgress;
 
 /// The unprocessed bytes of a connection.
 #[derive(Default)]

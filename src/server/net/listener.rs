@@ -8,11 +8,11 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
-use crate::config::process::{CLIENT_KEEPALIVE_AFTER, CLIENT_KEEPALIVE_PROBES};
-use crate::server::machine::simulate;
-#[cfg(feature = "simulation")]
-use crate::server::machine::sockets::Open;
-use crate::server::machine::sockets::TcpListener;
+use crate::machine::simulate;
+#[cfg(all(feature = "simulation", debug_assertions))]
+use crate::machine::sockets::Open;
+use crate::machine::sockets::TcpListener;
+use annulus_core::config::process::{CLIENT_KEEPALIVE_AFTER, CLIENT_KEEPALIVE_PROBES};
 
 /// Length of the kernel's queue of connections for each worker.
 pub(super) const BACKLOG: i32 = 1024;
@@ -48,7 +48,7 @@ pub(crate) fn bind_first(address: SocketAddr) -> io::Result<std::net::TcpListene
 ///
 /// # Errors
 /// As [`bind`].
-pub(crate) fn try_address(address: SocketAddr) -> io::Result<()> {
+pub fn try_address(address: SocketAddr) -> io::Result<()> {
     listening_socket(address, false).map(drop)
 }
 

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::server::net::sync::{Flag, Parts, Production, Queue, Wake};
+use crate::net::sync::{Flag, Parts, Production, Queue, Wake};
 
 /// The mailbox of one event loop.
 pub struct Mailbox<M, P: Parts = Production> {

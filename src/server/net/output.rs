@@ -9,10 +9,10 @@ use std::mem;
 
 use bytes::Bytes;
 
-use crate::config::buffers::{
+use annulus_core::config::buffers::{
     COMPACTED_BYTES_MIN, KEPT_SHARED_MAX, OUTPUT_KEPT_BYTES_MAX, SET_ASIDE_BYTES_MIN, SLICES_MAX,
 };
-use crate::store::{LiveCell, SharedCell};
+use annulus_store::{LiveCell, SharedCell};
 
 /// A long value, and its position among the bytes.
 struct Shared {
@@ -355,11 +355,11 @@ pub(crate) struct Mark {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::mutation::{Mutation, NewValue};
-    use crate::config::StoreConfig;
-    use crate::hybrid_clock::HybridClock;
-    use crate::store::Store;
-    use crate::types::{WallTime, WriterId};
+    use annulus_core::config::StoreConfig;
+    use annulus_core::hybrid_clock::HybridClock;
+    use annulus_core::types::{WallTime, WriterId};
+    use annulus_store::Store;
+    use annulus_value::mutation::{Mutation, NewValue};
 
     #[test]
     fn each_held_reply_leaves_with_its_own_group() {

@@ -8,11 +8,11 @@ use std::os::fd::AsRawFd;
 
 use rustls::StreamOwned;
 
-use crate::server::machine::sockets::{BlockingStream, TcpStream, receive_into};
-use crate::server::net::tap::Tap;
-pub(crate) use crate::server::net::tls::explain;
-use crate::server::net::tls::{Tls, explained};
-use crate::tls::{Identity, Principal};
+use crate::machine::sockets::{BlockingStream, TcpStream, receive_into};
+use crate::net::tap::Tap;
+pub(crate) use crate::net::tls::explain;
+use crate::net::tls::{Tls, explained};
+use annulus_core::tls::{Identity, Principal};
 
 /// A non-blocking socket, and its TLS session if it has one.
 pub(crate) struct Stream {
@@ -266,8 +266,8 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::config::link::READ_BYTES;
-    use crate::tls::authority::Secret;
+    use annulus_core::config::link::READ_BYTES;
+    use annulus_core::tls::authority::Secret;
 
     /// Two ends of a connection.
     fn pair(identities: [Option<Identity>; 2]) -> [Stream; 2] {

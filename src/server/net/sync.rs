@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam::queue::ArrayQueue;
 
-use crate::server::machine::sockets::Waker;
+use crate::machine::sockets::Waker;
 
 /// The types of the parts.
 pub trait Parts {

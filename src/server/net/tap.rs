@@ -6,10 +6,10 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::message::trace::{ConnectionStep, TraceRecord};
-use crate::server::machine::clock::Clock;
-use crate::server::net::stream::Read;
-use crate::types::Timestamp;
+use crate::machine::clock::Clock;
+use crate::net::stream::Read;
+use annulus_core::message::trace::{ConnectionStep, TraceRecord};
+use annulus_core::types::Timestamp;
 
 /// Encoded records of one worker. Only that worker takes the lock.
 #[derive(Clone, Default)]

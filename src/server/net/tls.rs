@@ -13,10 +13,10 @@ use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
 };
 
-use crate::config::link::{READ_BYTES, TLS_UNSENT_BYTES_HIGH};
-use crate::server::machine::sockets::TcpStream;
-use crate::server::net::stream::{Read, read};
-use crate::tls::{Identity, Principal, reason};
+use crate::machine::sockets::TcpStream;
+use crate::net::stream::{Read, read};
+use annulus_core::config::link::{READ_BYTES, TLS_UNSENT_BYTES_HIGH};
+use annulus_core::tls::{Identity, Principal, reason};
 
 /// The maximum payload of a record (RFC 8446, section 5.1).
 const RECORD_BYTES_MAX: usize = 16 << 10;

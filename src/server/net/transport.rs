@@ -4,9 +4,9 @@
 
 use std::io::{self, IoSlice, Write};
 
-use crate::server::net::stream::{Read, Stream};
-use crate::server::net::tap::Tap;
-use crate::server::net::trunk::Circuit;
+use crate::net::stream::{Read, Stream};
+use crate::net::tap::Tap;
+use crate::net::trunk::Circuit;
 
 /// The methods are those of [`Stream`].
 pub(crate) enum Transport {

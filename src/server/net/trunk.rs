@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-use crate::cluster::link::{Breach, Multiplexer};
-use crate::config::passing::TRUNK_READ_BYTES;
-use crate::protocol::trunk::{CircuitId, TrunkFrame};
-use crate::server::machine::sockets::{Event, real};
-use crate::server::net::stream::{Read, Stream};
-use crate::server::net::tap::Tap;
-use crate::types::Timestamp;
+use crate::machine::sockets::{Event, real};
+use crate::net::stream::{Read, Stream};
+use crate::net::tap::Tap;
+use annulus_cluster::link::{Breach, Multiplexer};
+use annulus_core::config::passing::TRUNK_READ_BYTES;
+use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
+use annulus_core::types::Timestamp;
 
 struct Socket {
     stream: Stream,
@@ -74,8 +74,8 @@ impl TrunkEnd {
         // A short reply would otherwise wait behind megabytes of other clients in the kernel.
         #[cfg(target_os = "linux")]
         if let Some(socket) = real(socket.borrow_mut().stream.socket()) {
-            let _ =
-                SockRef::from(socket).set_tcp_notsent_lowat(crate::config::passing::TRUNK_UNSENT_BYTES_MAX);
+            let _ = SockRef::from(socket)
+                .set_tcp_notsent_lowat(annulus_core::config::passing::TRUNK_UNSENT_BYTES_MAX);
         }
         let common =
             Rc::new(Common { socket, multiplexer: RefCell::default(), leased_until: Cell::default() });

@@ -13,11 +13,11 @@ use rustix::fs::{Access, access};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::listener::BACKLOG;
-use crate::config::UnixConfig;
-use crate::config::process::{SOCKET_LOCK_ATTEMPTS, SOCKET_LOCK_PAUSE};
-use crate::message::address::SocketPath;
-use crate::server::machine::clock::pause;
-use crate::server::machine::sockets::{TcpListener, TcpStream};
+use crate::machine::clock::pause;
+use crate::machine::sockets::{TcpListener, TcpStream};
+use annulus_core::config::UnixConfig;
+use annulus_core::config::process::{SOCKET_LOCK_ATTEMPTS, SOCKET_LOCK_PAUSE};
+use annulus_core::message::address::SocketPath;
 
 /// A listening socket. Its file is removed when it is dropped.
 pub(crate) struct UnixListener {
@@ -71,7 +71,7 @@ impl Drop for UnixListener {
 /// # Errors
 /// The directory is missing or not writable, another file is there, or a process listens there. The text says what to
 /// do.
-pub(crate) fn try_path(path: SocketPath) -> io::Result<bool> {
+pub fn try_path(path: SocketPath) -> io::Result<bool> {
     let directory = directory_of(path.as_ref());
     access(directory, Access::WRITE_OK | Access::EXEC_OK).map_err(io::Error::from).map_err(|error| {
         let why =

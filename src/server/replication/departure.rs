@@ -13,11 +13,11 @@ use std::sync::atomic::Ordering;
 use super::clients::programs::Programs;
 use super::coordinating::operations::Operations;
 use super::links::inbound_links::InboundLinks;
-use crate::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT, VISITORS_WAIT_MAX};
-use crate::message::topology::ProtocolVersions;
-use crate::seeded_bug::seeded_bug;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::types::Timestamp;
+use crate::shared::cluster::ClusterHandle;
+use annulus_core::config::turn::{GOODBYE_WAIT_MAX, PROPOSALS_WAIT_MAX, STOP_TIMEOUT, VISITORS_WAIT_MAX};
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {

@@ -15,7 +15,7 @@ mod coordinating;
 mod departure;
 mod links;
 mod serving;
-pub(super) mod upkeep;
+pub(crate) mod upkeep;
 
 use std::io;
 use std::num::NonZeroUsize;
@@ -26,31 +26,31 @@ use std::time::Duration;
 use bytes::Bytes;
 use mio::Token;
 
-use crate::cluster::background::OtherWork;
-use crate::cluster::coordinator::{Coordinator, Effects, Share};
-use crate::cluster::expiry::ExpiryGrace;
-use crate::cluster::forwarding::Forwarded;
-use crate::cluster::replica::{Replica, ReplicaRole};
-use crate::cluster::ring::Ring;
-use crate::cluster::view::RoutingView;
-use crate::command::budget::Budget;
-use crate::config::link::TICK_INTERVAL;
-use crate::config::recovery::RETRY_PAUSE;
-use crate::config::{CoordinatorConfig, DRIFT_MAX_DEFAULT, Limits, work};
-use crate::hybrid_clock::HybridClock;
-use crate::message::trace::ConnectionStep;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::sockets::{Event, Registry, TcpListener};
-use crate::server::net::link::{INBOUND, LINKS, Link, LinkEvent, PEER_LISTENER};
-use crate::server::session::ConnectionId;
-use crate::server::session::Presence;
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::published_view::PublishedView;
-use crate::store::Store;
-use crate::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
+use crate::execute::engine::Engine;
+use crate::machine::clock::Clock;
+use crate::machine::sockets::{Event, Registry, TcpListener};
+use crate::net::link::{INBOUND, LINKS, Link, LinkEvent, PEER_LISTENER};
+use crate::session::ConnectionId;
+use crate::session::Presence;
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::published_view::PublishedView;
+use annulus_cluster::background::OtherWork;
+use annulus_cluster::coordinator::{Coordinator, Effects, Share};
+use annulus_cluster::expiry::ExpiryGrace;
+use annulus_cluster::forwarding::Forwarded;
+use annulus_cluster::replica::{Replica, ReplicaRole};
+use annulus_cluster::view::RoutingView;
+use annulus_core::config::link::TICK_INTERVAL;
+use annulus_core::config::recovery::RETRY_PAUSE;
+use annulus_core::config::{CoordinatorConfig, DRIFT_MAX_DEFAULT, Limits, work};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::message::trace::ConnectionStep;
+use annulus_core::ring::Ring;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
+use annulus_store::Store;
+use annulus_value::budget::Budget;
 
 pub(crate) use clients::lane::Outlook;
 pub(crate) use clients::native::begin as begin_native;
@@ -527,7 +527,7 @@ impl Replication {
     pub(crate) fn give_back(&mut self, mut finished: Vec<Finished>, mut bytes: Vec<u8>) {
         finished.clear();
         bytes.clear();
-        bytes.shrink_to(crate::config::link::KEPT_BYTES_MAX);
+        bytes.shrink_to(annulus_core::config::link::KEPT_BYTES_MAX);
         self.operations.outbox.replies = Replies { finished, bytes };
     }
 

@@ -5,16 +5,16 @@
 
 use std::net::SocketAddr;
 
-use crate::command::channels::error::ChannelError;
-use crate::command::error::{WrongWord, small_letters};
-use crate::command::users::DEFAULT_USER;
-use crate::command::{CommandError, Reply, write_resp};
-use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::{RespVersion, reply};
-use crate::server::admin::info::COMPATIBLE_VERSION;
-use crate::server::admin::{HelloOptions, checked_name};
-use crate::server::session::password::{NodePassword, WrongPasswords};
-use crate::types::Timestamp;
+use crate::admin::info::COMPATIBLE_VERSION;
+use crate::admin::{HelloOptions, checked_name};
+use crate::session::password::{NodePassword, WrongPasswords};
+use annulus_command::channels::error::ChannelError;
+use annulus_command::error::{WrongWord, small_letters};
+use annulus_command::users::DEFAULT_USER;
+use annulus_command::{CommandError, Reply, write_resp};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::types::Timestamp;
 
 use super::error::SentinelError;
 use super::service::{NoMaster, Server, Service};

@@ -8,13 +8,13 @@ use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::config::Limits;
-use crate::config::sentinel::{REPLY_BYTES, REQUEST_BYTES_MAX, UNSENT_BYTES_MAX};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::{Arguments, Parsed, RequestError, parse};
-use crate::server::net::input::Input;
-use crate::server::net::stream::Stream;
-use crate::types::Timestamp;
+use crate::net::input::Input;
+use crate::net::stream::Stream;
+use annulus_core::config::Limits;
+use annulus_core::config::sentinel::{REPLY_BYTES, REQUEST_BYTES_MAX, UNSENT_BYTES_MAX};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::{Arguments, Parsed, RequestError, parse};
+use annulus_core::types::Timestamp;
 
 use super::commands::{Facts, SentinelSession};
 

@@ -1,9 +1,9 @@
 //! Why a request to the Sentinel port is refused, in the words that its client reads.
 
-use crate::command::CommandError;
-use crate::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
-use crate::protocol::resp::reply;
-use crate::types::Timestamp;
+use annulus_command::CommandError;
+use annulus_core::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
+use annulus_core::protocol::resp::reply;
+use annulus_core::types::Timestamp;
 
 use super::service::NoMaster;
 

@@ -19,22 +19,22 @@ use std::time::Duration;
 
 use mio::{Interest, Token};
 
-use crate::config::sentinel::{
+use crate::machine::clock::Clock;
+use crate::machine::process::spares_files_and_links;
+use crate::machine::sockets::{Events, Poll, TcpListener, TcpStream, Waker, real};
+use crate::machine::threads::{self, JoinHandle};
+use crate::net::handshakes::HandshakeBudget;
+use crate::net::stream::Stream;
+use crate::session::password::{NodePassword, WrongPasswords};
+use crate::shared::cluster::{ClusterHandle, ClusterSnapshot};
+use annulus_core::config::sentinel::{
     CONNECTIONS_MAX, EVENTS_PER_TURN, SWEEP_INTERVAL, SentinelConfig, WATCH_INTERVAL,
 };
-use crate::config::{Config, Limits, Password};
-use crate::message::endpoint::Endpoint;
-use crate::message::topology::Name;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::process::spares_files_and_links;
-use crate::server::machine::sockets::{Events, Poll, TcpListener, TcpStream, Waker, real};
-use crate::server::machine::threads::{self, JoinHandle};
-use crate::server::net::handshakes::HandshakeBudget;
-use crate::server::net::stream::Stream;
-use crate::server::session::password::{NodePassword, WrongPasswords};
-use crate::server::shared::cluster::{ClusterHandle, ClusterSnapshot};
-use crate::tls::Identity;
-use crate::types::Timestamp;
+use annulus_core::config::{Config, Limits, Password};
+use annulus_core::message::endpoint::Endpoint;
+use annulus_core::message::topology::Name;
+use annulus_core::tls::Identity;
+use annulus_core::types::Timestamp;
 
 use commands::{Facts, SentinelSession};
 use connection::{Next, SentinelConnection};

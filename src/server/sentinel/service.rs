@@ -3,12 +3,12 @@
 //! Invariant: the choice is a function of the cluster's snapshot, so nodes with the same view name the same node. A
 //! node whose view may be outdated names none, and clients then ask the next Sentinel of their list.
 
-use crate::cluster::membership::Liveness;
-use crate::command::Reply;
-use crate::message::endpoint::Endpoint;
-use crate::message::topology::{Node, NodeState};
-use crate::server::shared::cluster::{ClusterHandle, ClusterSnapshot};
-use crate::types::NodeNumber;
+use crate::shared::cluster::{ClusterHandle, ClusterSnapshot};
+use annulus_cluster::membership::Liveness;
+use annulus_command::Reply;
+use annulus_core::message::endpoint::Endpoint;
+use annulus_core::message::topology::{Node, NodeState};
+use annulus_core::types::NodeNumber;
 
 /// A node, as clients see it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -179,13 +179,13 @@ mod tests {
     use std::num::NonZeroU64;
 
     use super::*;
-    use crate::cluster::topology::Leadership;
-    use crate::message::topology::{MemberProcess, Mirror, ProtocolVersions, Reign, Topology};
-    use crate::types::{ClusterId, Incarnation, ProcessId, Timestamp, WallTime, Zone};
+    use annulus_cluster::topology::Leadership;
+    use annulus_core::message::topology::{MemberProcess, Mirror, ProtocolVersions, Reign, Topology};
+    use annulus_core::types::{ClusterId, Incarnation, ProcessId, Timestamp, WallTime, Zone};
 
     /// An open ring of the nodes 1 to 3, whose ports are their numbers.
     fn ring() -> ClusterSnapshot {
-        let mut topology = Topology::new(ClusterId(1), 1, crate::config::settings(3, None));
+        let mut topology = Topology::new(ClusterId(1), 1, annulus_core::config::settings(3, None));
         topology.open = true;
         for number in 1..=3 {
             let address = SocketAddr::from(([127, 0, 0, 1], number));

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::glob;
-use crate::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
-use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::{RespVersion, reply};
+use annulus_core::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_value::glob;
 
 use super::error::SentinelError;
 

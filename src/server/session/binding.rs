@@ -1,7 +1,7 @@
 //! A session's place in a mirror: whether its requests run on this node as on the primary.
 
-use crate::server::session::Session;
-use crate::types::{Level, Timestamp};
+use crate::session::Session;
+use annulus_core::types::{Level, Timestamp};
 
 /// Where the requests of a session run that need the primary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

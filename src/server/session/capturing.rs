@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::store::Capture;
-use crate::types::{Timestamp, WallTime};
+use annulus_core::types::{Timestamp, WallTime};
+use annulus_store::Capture;
 
 /// The capture of a session.
 #[derive(Debug)]

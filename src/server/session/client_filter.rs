@@ -7,13 +7,13 @@ use std::mem::discriminant;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::admin_error::AdminError;
-use crate::command::error::{CommandError, WrongWord, capitals, check_names, small_letters};
-use crate::command::parse::database;
-use crate::command::string;
-use crate::protocol::resp::request::Arguments;
-use crate::server::session::Session;
-use crate::space::Space;
+use crate::session::Session;
+use annulus_command::admin_error::AdminError;
+use annulus_command::error::{CommandError, WrongWord, capitals, check_names, small_letters};
+use annulus_command::parse::database;
+use annulus_command::string;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
 
 /// No name or address is this long, so a longer text matches as little when it is cut. A filter then fits into a frame.
 const TEXT_BYTES_MAX: usize = 1024;

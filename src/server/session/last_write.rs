@@ -2,8 +2,8 @@
 //!
 //! Invariant: WAIT never returns more replicas than have acknowledged the write; more may have it.
 
-use crate::metrics::ErrorKind;
-use crate::types::Level;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::types::Level;
 
 /// The state of a connection's last write.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -1,9 +1,9 @@
 //! A session's part in MONITOR: whether it is a monitor, and whether its requests are shown to monitors.
 
-use crate::program::Outcome;
-use crate::program::calls::Calls;
-use crate::server::session::Session;
-use crate::space::Space;
+use crate::session::Session;
+use annulus_core::space::Space;
+use annulus_program::Outcome;
+use annulus_program::calls::Calls;
 
 /// What the lines of one transaction have in common, so that a sample has all of them or none.
 #[derive(Debug)]

@@ -5,11 +5,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::protocol::handshake::Handshake;
-use crate::protocol::passed_session::{PassedSession, WantedReplies};
-use crate::server::session::binding::Binding;
-use crate::server::session::password::Account;
-use crate::server::session::{Protocol, Replies, Session};
+use crate::session::binding::Binding;
+use crate::session::password::Account;
+use crate::session::{Protocol, Replies, Session};
+use annulus_core::protocol::handshake::Handshake;
+use annulus_core::protocol::passed_session::{PassedSession, WantedReplies};
 
 /// How a client has connected, which decides who it is without a login.
 #[derive(Clone, Debug)]

@@ -14,13 +14,13 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 use subtle::ConstantTimeEq;
 
-use crate::command::users::{DEFAULT_USER, User};
-use crate::config::users::PASSWORDS_MAX;
-use crate::config::{
+use annulus_command::users::{DEFAULT_USER, User};
+use annulus_core::config::users::PASSWORDS_MAX;
+use annulus_core::config::{
     PASSWORD_BYTES_MAX, Password, WRONG_PASSWORD_ADDRESSES_MAX, WRONG_PASSWORD_DELAY, WRONG_PASSWORDS_BACKLOG,
 };
-use crate::seeded_bug::seeded_bug;
-use crate::types::Timestamp;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// The password that clients must send, if there is one. It can be replaced while the node runs.
 pub(crate) struct NodePassword(Option<RwLock<Password>>);

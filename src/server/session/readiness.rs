@@ -6,8 +6,8 @@
 use std::mem;
 use std::sync::{Arc, Weak};
 
-use crate::invariant::{assert_invariants, first_violation};
-use crate::types::{KeyHash, Timestamp};
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::types::{KeyHash, Timestamp};
 
 /// The state of a connection between two of its requests.
 #[derive(Default, Debug)]
@@ -108,7 +108,7 @@ impl Readiness {
 
 #[test]
 fn a_connection_waits_for_one_thing_at_a_time() {
-    use crate::invariant::violated;
+    use annulus_core::invariant::violated;
     let mut readiness = Readiness::Paused(PauseEnd::Silent);
     let login = readiness.log_in();
     assert_eq!(login.strong_count(), 1);

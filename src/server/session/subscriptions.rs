@@ -1,8 +1,8 @@
 //! What a session knows of its subscriptions: only their numbers. Its worker has their names.
 
-use crate::message::peer::Subscription;
-use crate::protocol::resp::RespVersion;
-use crate::server::session::Session;
+use crate::session::Session;
+use annulus_core::message::peer::Subscription;
+use annulus_core::protocol::resp::RespVersion;
 
 /// The numbers of a client's subscriptions, by their kind.
 pub(crate) type SubscriptionCounts = [u32; Subscription::ALL.len()];

@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::program_error::ProgramError;
-use crate::command::words::Commands;
-use crate::program::watch::{Seen, Watch};
-use crate::program::{Outcome, Program, selected};
-use crate::protocol::resp::request::Arguments;
-use crate::seeded_bug::seeded_bug;
-use crate::space::Space;
-use crate::store::Absence;
-use crate::types::{Level, Version};
+use annulus_command::program_error::ProgramError;
+use annulus_command::words::Commands;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::{Level, Version};
+use annulus_program::watch::{Seen, Watch};
+use annulus_program::{Outcome, Program, selected};
+use annulus_store::Absence;
 
 /// Bytes of memory that a watch takes beside its key, approximately.
 const WATCH_BYTES: usize = 96;

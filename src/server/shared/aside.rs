@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::config::program::SPARE_HELPERS;
-use crate::server::machine::threads;
-use crate::server::shared::Shared;
-use crate::server::shared::messages::ToWorker;
+use crate::machine::threads;
+use crate::shared::Shared;
+use crate::shared::messages::ToWorker;
+use annulus_core::config::program::SPARE_HELPERS;
 
 type Job = Box<dyn FnOnce(&Arc<Shared>) + Send>;
 

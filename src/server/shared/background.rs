@@ -5,8 +5,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::cluster::background::{Background, ClientTurns, Job};
-use crate::types::Timestamp;
+use annulus_cluster::background::{Background, ClientTurns, Job};
+use annulus_core::types::Timestamp;
 
 /// The budget.
 #[derive(Debug)]

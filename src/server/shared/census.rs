@@ -8,17 +8,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam::queue::ArrayQueue;
 
-use crate::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
-use crate::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};
-use crate::message::peer::{Cell, Content};
-use crate::metrics::{Histograms, Recorder};
-use crate::program::wait::Unblocking;
-use crate::server::net::mailbox::Mailbox;
-use crate::server::session::client_filter::ClientFilter;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::messages::{ToControl, ToWorker};
-use crate::store::Store;
-use crate::types::{KeyHash, NodeNumber, ValueType};
+use crate::net::mailbox::Mailbox;
+use crate::session::client_filter::ClientFilter;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::messages::{ToControl, ToWorker};
+use annulus_core::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
+use annulus_core::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::metrics::{Histograms, Recorder};
+use annulus_core::types::{KeyHash, NodeNumber, ValueType};
+use annulus_program::wait::Unblocking;
+use annulus_store::Store;
 
 /// What to reset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -255,7 +255,7 @@ mod tests {
     use mio::Token;
 
     use super::*;
-    use crate::server::machine::sockets::{Poll, Waker};
+    use crate::machine::sockets::{Poll, Waker};
 
     #[test]
     fn a_worker_that_does_not_turn_is_noticed() {

@@ -10,16 +10,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockW
 
 use bytes::Bytes;
 
-use crate::cluster::link::Backlog;
-use crate::command::budget::Budget;
-use crate::command::channels::audience::{Audience, Listeners};
-use crate::command::channels::{ChannelError, check_name, subscription_bytes};
-use crate::config::channels::{NODE_BYTES_MAX, PATTERNS_MAX};
-use crate::message::peer::{Publication, StreamId, Subscription};
-use crate::server::shared::Shared;
-use crate::server::shared::key_order::KeyOrder;
-use crate::server::shared::time::Moment;
-use crate::types::NodeNumber;
+use crate::shared::Shared;
+use crate::shared::key_order::KeyOrder;
+use crate::shared::time::Moment;
+use annulus_cluster::link::Backlog;
+use annulus_command::channels::audience::{Audience, Listeners};
+use annulus_command::channels::{ChannelError, check_name, subscription_bytes};
+use annulus_core::config::channels::{NODE_BYTES_MAX, PATTERNS_MAX};
+use annulus_core::message::peer::{Publication, StreamId, Subscription};
+use annulus_core::types::NodeNumber;
+use annulus_value::budget::Budget;
 
 /// A worker that has subscribers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -6,8 +6,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::config::capture::HOLD_INTERVAL;
-use crate::types::Timestamp;
+use annulus_core::config::capture::HOLD_INTERVAL;
+use annulus_core::types::Timestamp;
 
 /// The requests that wait. The later variant includes the earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -3,27 +3,27 @@
 //! Invariant: only the control thread changes the [`ClusterSnapshot`], the clock bound and the cluster's time. Workers
 //! read the snapshot only when a link is established or an operator asks. They report links, epochs and the clock bound
 //! that they need through the other fields. What requests need is published to each worker as a
-//! [`PublishedView`](crate::server::shared::published_view::PublishedView).
+//! [`PublishedView`](crate::shared::published_view::PublishedView).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use crate::cluster::membership::Liveness;
-use crate::cluster::topology::Leadership;
-use crate::message::consensus::VoterSet;
-use crate::message::description::RoundsDescription;
-use crate::message::topology::{Name, NodeState, Topology};
-use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose};
-use crate::seeded_bug::seeded_bug;
-use crate::server::net::link::LinkBuffers;
-use crate::server::net::mailbox::Mailbox;
-use crate::server::shared::background::BackgroundBudget;
-use crate::server::shared::events::{ClusterEvent, ClusterEvents};
-use crate::server::shared::messages::ToControl;
-use crate::server::shared::other_ports::OtherPorts;
-use crate::tls::{CurrentIdentity, Identity, Principal};
-use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
+use crate::net::link::LinkBuffers;
+use crate::net::mailbox::Mailbox;
+use crate::shared::background::BackgroundBudget;
+use crate::shared::events::{ClusterEvent, ClusterEvents};
+use crate::shared::messages::ToControl;
+use crate::shared::other_ports::OtherPorts;
+use annulus_cluster::membership::Liveness;
+use annulus_cluster::topology::Leadership;
+use annulus_core::message::consensus::VoterSet;
+use annulus_core::message::description::RoundsDescription;
+use annulus_core::message::topology::{Name, NodeState, Topology};
+use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::tls::{CurrentIdentity, Identity, Principal};
+use annulus_core::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
 /// Topology, leadership and liveness, as the control thread last published them.
 #[derive(Clone, Debug)]

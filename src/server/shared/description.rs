@@ -7,19 +7,19 @@ pub(crate) mod survey;
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
 
-use crate::cluster::anti_entropy::{ReplicaSet, ReplicaSets};
-use crate::cluster::membership::Liveness;
-use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::DESCRIBED_SETS_MAX;
-use crate::message::description::{
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use annulus_cluster::anti_entropy::{ReplicaSet, ReplicaSets};
+use annulus_cluster::membership::Liveness;
+use annulus_cluster::view::RoutingView;
+use annulus_core::config::anti_entropy::DESCRIBED_SETS_MAX;
+use annulus_core::message::description::{
     Cluster, ClusterNode, LossDescription, RebalanceDescription, ReplicaSetDescription, RoundsDescription,
 };
-use crate::message::settings::Settings;
-use crate::message::topology::{RedisMode, Topology};
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::store::Store;
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::message::settings::Settings;
+use annulus_core::message::topology::{RedisMode, Topology};
+use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_store::Store;
 
 /// The name of this node's state in its cluster.
 pub(crate) fn own_state(shared: &Shared, cluster: &ClusterHandle) -> &'static str {

@@ -5,9 +5,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use crate::config::purge;
-use crate::server::machine::threads;
-use crate::store::Garbage;
+use crate::machine::threads;
+use annulus_core::config::purge;
+use annulus_store::Garbage;
 
 /// The steps of a node.
 pub(crate) struct Freeing {

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::types::KeyHash;
+use annulus_core::types::KeyHash;
 
 /// The bit beside the number of holders that diverts commands from their shortcuts.
 const DIVERTING: usize = 1 << (usize::BITS - 1);

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use crate::config::Eviction;
+use annulus_core::config::Eviction;
 
 /// The texts, by the names of their settings.
 #[derive(Default)]

@@ -6,8 +6,8 @@
 
 use std::collections::HashMap;
 
-use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, Version};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Version};
 
 const KEYS_PER_GENERATION: usize = 100_000;
 

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::config::passing::{KILL_KEPT_FOR, KILLS_KEPT_MAX};
-use crate::server::session::client_filter::ClientFilter;
-use crate::types::Timestamp;
+use crate::session::client_filter::ClientFilter;
+use annulus_core::config::passing::{KILL_KEPT_FOR, KILLS_KEPT_MAX};
+use annulus_core::types::Timestamp;
 
 /// One command.
 pub(crate) struct Kill {

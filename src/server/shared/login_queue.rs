@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-use crate::config::users::LOGINS_SWEPT_MIN;
-use crate::server::session::password::source;
-use crate::server::shared::messages::Requester;
-use crate::server::shared::users::Login;
+use crate::session::password::source;
+use crate::shared::messages::Requester;
+use crate::shared::users::Login;
+use annulus_core::config::users::LOGINS_SWEPT_MIN;
 
 /// A login, and who gets its answer.
 type Waiting = (Box<Login>, Requester);

@@ -5,20 +5,20 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::cluster::forwarding::Forwarded;
-use crate::command::CommandError;
-use crate::message::topology::TopologyChange;
-use crate::protocol::addresses::NodeAddress;
-use crate::protocol::handshake::Handshake;
-use crate::server::machine::sockets::TcpStream;
-use crate::server::net::stream::Stream;
-use crate::server::session::ConnectionId;
-use crate::server::session::password::Account;
-use crate::server::shared::census::{Census, ClusterSearch};
-use crate::server::shared::published_view::PublishedView;
-use crate::server::shared::trunk_places::TrunkPlace;
-use crate::server::shared::users::Login;
-use crate::types::{Epoch, Timestamp, WallTime};
+use crate::machine::sockets::TcpStream;
+use crate::net::stream::Stream;
+use crate::session::ConnectionId;
+use crate::session::password::Account;
+use crate::shared::census::{Census, ClusterSearch};
+use crate::shared::published_view::PublishedView;
+use crate::shared::trunk_places::TrunkPlace;
+use crate::shared::users::Login;
+use annulus_cluster::forwarding::Forwarded;
+use annulus_command::CommandError;
+use annulus_core::message::topology::TopologyChange;
+use annulus_core::protocol::addresses::NodeAddress;
+use annulus_core::protocol::handshake::Handshake;
+use annulus_core::types::{Epoch, Timestamp, WallTime};
 
 /// A port for clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

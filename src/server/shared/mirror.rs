@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::cluster::mirror::Lease;
-use crate::config::mirror::LEASE;
-use crate::message::topology::{GroupPosition, MirrorChange, Standing};
-use crate::server::machine::clock::Clock;
-use crate::server::net::mailbox::Mailbox;
-use crate::server::shared::messages::ToWorker;
-use crate::types::{NodeNumber, ProcessId, Timestamp, WallTime};
+use crate::machine::clock::Clock;
+use crate::net::mailbox::Mailbox;
+use crate::shared::messages::ToWorker;
+use annulus_cluster::mirror::Lease;
+use annulus_core::config::mirror::LEASE;
+use annulus_core::message::topology::{GroupPosition, MirrorChange, Standing};
+use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 
 use handover::Handover;
 

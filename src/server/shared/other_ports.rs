@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use crate::message::endpoint::Endpoint;
-use crate::message::topology::{Node, Topology};
-use crate::types::{NodeNumber, ProcessId};
+use annulus_core::message::endpoint::Endpoint;
+use annulus_core::message::topology::{Node, Topology};
+use annulus_core::types::{NodeNumber, ProcessId};
 
 #[derive(Default)]
 pub(crate) struct OtherPorts {

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::protocol::handshake::{Handshake, Purpose};
-use crate::server::net::stream::Stream;
-use crate::server::shared::Shared;
-use crate::server::shared::messages::ToWorker;
+use crate::net::stream::Stream;
+use crate::shared::Shared;
+use crate::shared::messages::ToWorker;
+use annulus_core::protocol::handshake::{Handshake, Purpose};
 
 /// Gives a trunk or a single client to the worker with the fewest. If its mailbox is full, the connection ends.
 pub(crate) fn give_to_worker(shared: &Shared, stream: Stream, theirs: &Handshake) {

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use crate::message::topology::ProtocolVersions;
-use crate::program::library::Library;
-use crate::program::time::ChangeTimes;
-use crate::types::Timestamp;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::types::Timestamp;
+use annulus_program::library::Library;
+use annulus_program::time::ChangeTimes;
 
 /// Maximum number of lines that scripts log in a second.
 const LINES_PER_SECOND_MAX: u64 = 100;

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::membership::connectivity::Apart;
-use crate::cluster::replica::ReplicaRole;
-use crate::cluster::ring::Ring;
-use crate::cluster::view::RoutingView;
-use crate::space::Space;
-use crate::types::{Epoch, Incarnation, Level, NodeNumber, WallTime};
+use annulus_cluster::membership::connectivity::Apart;
+use annulus_cluster::replica::ReplicaRole;
+use annulus_cluster::view::RoutingView;
+use annulus_core::ring::Ring;
+use annulus_core::space::Space;
+use annulus_core::types::{Epoch, Incarnation, Level, NodeNumber, WallTime};
 
 /// The state of the cluster that a worker uses until it gets a newer one.
 pub(crate) struct PublishedView {

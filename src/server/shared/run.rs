@@ -6,8 +6,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::server::machine::clock::Clock;
-use crate::types::WallTime;
+use crate::machine::clock::Clock;
+use annulus_core::types::WallTime;
 
 /// The time from the start of a node to its end.
 pub(crate) struct Run {

@@ -6,13 +6,13 @@
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use crate::cluster::kept_values::KeptValues;
-use crate::config::Durability;
-use crate::server::machine::threads::Thread;
-use crate::server::net::mailbox::Mailbox;
-use crate::server::shared::messages::ToWorker;
-use crate::server::shared::snapshot_requests::SnapshotRequests;
-use crate::types::WallTime;
+use crate::machine::threads::Thread;
+use crate::net::mailbox::Mailbox;
+use crate::shared::messages::ToWorker;
+use crate::shared::snapshot_requests::SnapshotRequests;
+use annulus_cluster::kept_values::KeptValues;
+use annulus_core::config::Durability;
+use annulus_core::types::WallTime;
 
 /// A durability that threads share.
 #[derive(Default)]

@@ -5,11 +5,11 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use crate::message::description::{Cluster, ClusterNode};
-use crate::message::topology::RedisMode;
-use crate::protocol::resp::slot::{SLOTS, slot_of};
-use crate::server::shared::Shared;
-use crate::types::Timestamp;
+use crate::shared::Shared;
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::message::topology::RedisMode;
+use annulus_core::protocol::resp::slot::{SLOTS, slot_of};
+use annulus_core::types::Timestamp;
 
 /// The active and alive nodes, each with its slots.
 pub(crate) fn shares(cluster: &Cluster) -> Vec<(&ClusterNode, RangeInclusive<u32>)> {

@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::Range;
 
-use crate::command::Reply;
-use crate::config::work::{
+use annulus_command::Reply;
+use annulus_core::config::work::{
     SLOW_ARGUMENT_BYTES_MAX, SLOW_ENTRY_ARGUMENTS_MAX, SLOW_ENTRY_BYTES_MAX, SLOW_LOG_BYTES_MAX,
 };
-use crate::message::control::SlowEntry;
-use crate::protocol::resp::request::Arguments;
-use crate::space::Space;
+use annulus_core::message::control::SlowEntry;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
 
 /// The entries of one worker, the newest last.
 #[derive(Default)]
@@ -126,7 +126,7 @@ pub(crate) fn describe(entry: &SlowEntry, [client, _]: [String; 2]) -> Reply<'st
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::WallTime;
+    use annulus_core::types::WallTime;
 
     fn entry(id: u64, arguments: usize, bytes: usize) -> SlowEntry {
         let arguments = vec![vec![b'a'; bytes]; arguments];

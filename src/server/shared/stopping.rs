@@ -4,9 +4,9 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::server::shared::Shared;
-use crate::server::shared::messages::{ToControl, ToWorker};
-use crate::server::shared::users::UserTask;
+use crate::shared::Shared;
+use crate::shared::messages::{ToControl, ToWorker};
+use crate::shared::users::UserTask;
 
 impl Shared {
     /// Stops the node as soon as no other one needs it, within a bound. A second call is like [`stop`](Self::stop).

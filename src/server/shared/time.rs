@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::config::control::SLEW_SHARE;
-use crate::server::machine::clock::Clock;
-use crate::store::Store;
-use crate::types::{Timestamp, WallTime};
+use crate::machine::clock::Clock;
+use annulus_core::config::control::SLEW_SHARE;
+use annulus_core::types::{Timestamp, WallTime};
+use annulus_store::Store;
 
 /// A clock that is set back by more than this is logged.
 const LOGGED_STEP_MS: u64 = 1000;

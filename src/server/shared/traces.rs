@@ -7,9 +7,9 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use crate::config::trace::{READERS_MAX, UNREAD_BYTES_MAX};
-use crate::message::trace::{EventKind, TraceRecord};
-use crate::types::Timestamp;
+use annulus_core::config::trace::{READERS_MAX, UNREAD_BYTES_MAX};
+use annulus_core::message::trace::{EventKind, TraceRecord};
+use annulus_core::types::Timestamp;
 
 /// The encoded records of one reader, which its session owns.
 type Unread = Mutex<Vec<u8>>;

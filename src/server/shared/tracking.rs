@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
-use crate::config::tracking::{HELD_BYTES_MAX, NAME_BYTES};
-use crate::store::{Changes, Store};
+use annulus_core::config::tracking::{HELD_BYTES_MAX, NAME_BYTES};
+use annulus_store::{Changes, Store};
 
 /// The keys that a client must drop from its cache.
 #[derive(Default, Debug)]

@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use crate::types::NodeNumber;
+use annulus_core::types::NodeNumber;
 
 /// A trunk counts for its worker until this is dropped.
 pub(crate) type TrunkPlace = Arc<()>;

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::store::Journal;
+use annulus_store::Journal;
 
 /// What waits, each with its group, in the order of the groups.
 pub(crate) struct UntilSaved<T>(VecDeque<(u64, T)>);

@@ -13,22 +13,22 @@ use std::time::Duration;
 
 use crossbeam::utils::CachePadded;
 
-use crate::command::CommandError;
-use crate::command::users::error::Forbidden;
-use crate::command::users::{DEFAULT_RULES, DEFAULT_USER, User};
-use crate::config::users::{LOG_ENTRIES_MAX, LOG_GROUPED_FOR, WAITING_MAX};
-use crate::message::RequestId;
-use crate::message::topology::{StoredUser, UserTable};
-use crate::program::rights::{Caller, Origin, Refused};
-use crate::protocol::resp::RespVersion;
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::threads::{self, Thread};
-use crate::server::net::link::{LimitedLog, client_name};
-use crate::server::session::password::{Account, PasswordKey};
-use crate::server::shared::login_queue::LoginQueue;
-use crate::server::shared::messages::Requester;
-use crate::types::{Timestamp, WallTime};
+use crate::machine::clock::Clock;
+use crate::machine::threads::{self, Thread};
+use crate::net::link::{LimitedLog, client_name};
+use crate::session::password::{Account, PasswordKey};
+use crate::shared::login_queue::LoginQueue;
+use crate::shared::messages::Requester;
+use annulus_command::CommandError;
+use annulus_command::users::error::Forbidden;
+use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER, User};
+use annulus_core::config::users::{LOG_ENTRIES_MAX, LOG_GROUPED_FOR, WAITING_MAX};
+use annulus_core::message::RequestId;
+use annulus_core::message::topology::{StoredUser, UserTable};
+use annulus_core::protocol::resp::RespVersion;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Timestamp, WallTime};
+use annulus_program::rights::{Caller, Origin, Refused};
 
 /// All users at one moment.
 pub(crate) struct Users {
@@ -369,7 +369,7 @@ impl UserRegistry {
         peer: Option<SocketAddr>,
         client: &str,
     ) {
-        let object = &object[..object.len().min(crate::config::work::QUOTED_BYTES_MAX)];
+        let object = &object[..object.len().min(annulus_core::config::work::QUOTED_BYTES_MAX)];
         let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
         let (category, what) = match reason {
             "auth" => ("login", "wrong password".into()),
@@ -504,9 +504,9 @@ impl AuditLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::users::LOGINS_SWEPT_MIN;
-    use crate::message::topology::UserRules;
-    use crate::server::session::ConnectionId;
+    use crate::session::ConnectionId;
+    use annulus_core::config::users::LOGINS_SWEPT_MIN;
+    use annulus_core::message::topology::UserRules;
 
     #[test]
     fn a_user_that_is_created_again_is_another_one() {

@@ -11,21 +11,21 @@ use std::sync::atomic::Ordering;
 
 use mio::{Interest, Token};
 
-use crate::config::LOOPBACK_CONNECTIONS;
-use crate::config::turn::ACCEPTED_MAX;
-use crate::server::execute::engine::Engine;
-use crate::server::machine::process::spares_files_and_links;
-use crate::server::machine::sockets::{Registry, TcpListener, TcpStream};
-use crate::server::net::stream::Stream;
-use crate::server::net::transport::Transport;
-use crate::server::net::unix::UnixListener;
-use crate::server::session::binding::Binding;
-use crate::server::session::readiness::Readiness;
-use crate::server::session::{Protocol, Session};
-use crate::server::shared::messages::{PortKind, ToWorker};
-use crate::server::worker::connection::Connection;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::{LISTENER, TLS_LISTENER, UNIX_LISTENER};
+use crate::execute::engine::Engine;
+use crate::machine::process::spares_files_and_links;
+use crate::machine::sockets::{Registry, TcpListener, TcpStream};
+use crate::net::stream::Stream;
+use crate::net::transport::Transport;
+use crate::net::unix::UnixListener;
+use crate::session::binding::Binding;
+use crate::session::readiness::Readiness;
+use crate::session::{Protocol, Session};
+use crate::shared::messages::{PortKind, ToWorker};
+use crate::worker::connection::Connection;
+use crate::worker::connections::Connections;
+use crate::worker::{LISTENER, TLS_LISTENER, UNIX_LISTENER};
+use annulus_core::config::LOOPBACK_CONNECTIONS;
+use annulus_core::config::turn::ACCEPTED_MAX;
 
 /// The token of the connection in slot 0.
 pub(super) const FIRST_CONNECTION: usize = 4;

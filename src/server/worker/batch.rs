@@ -3,17 +3,17 @@
 //! Invariant: a request is only a range of its connection's input, so one that is not executed can be parsed again
 //! later. All buffers are reused.
 
-use crate::command::spec::{self, CommandId, GET, SET, Subject};
-use crate::config::buffers::KEPT_ARGUMENTS_MAX;
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::{BATCH_COUNT_MAX, Limits, UNAUTHENTICATED_REQUEST_BYTES_MAX, turn};
-use crate::protocol::client::key_of;
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::preamble::PREAMBLE_BYTES;
-use crate::protocol::resp::request::{self, Argument, ParseProgress, Parsed, RequestError, Short};
-use crate::protocol::{FrameLimits, ProtocolError};
-use crate::server::session::{Protocol, Session};
-use crate::types::KeyHash;
+use crate::session::{Protocol, Session};
+use annulus_command::spec::{self, CommandId, GET, SET, Subject};
+use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::{BATCH_COUNT_MAX, Limits, UNAUTHENTICATED_REQUEST_BYTES_MAX, turn};
+use annulus_core::protocol::client::key_of;
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::preamble::PREAMBLE_BYTES;
+use annulus_core::protocol::resp::request::{self, Argument, ParseProgress, Parsed, RequestError, Short};
+use annulus_core::protocol::{FrameLimits, ProtocolError};
+use annulus_core::types::KeyHash;
 
 /// The location of a span's bytes.
 #[derive(Clone, Copy)]
@@ -348,7 +348,7 @@ fn frame_limits(limits: &Limits) -> FrameLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Timestamp;
+    use annulus_core::types::Timestamp;
 
     #[test]
     fn what_a_request_of_a_million_arguments_took_is_given_back() {

@@ -3,25 +3,25 @@
 //! Invariant: every change that is sent on gets an audit line before, and one with its outcome, even if its client has
 //! left by then. A change that moves keys is sent only after the nodes have reported that they have room for them.
 
-use crate::cluster::membership::Liveness;
-use crate::cluster::survey::room::refusal;
-use crate::command::users::User;
-use crate::command::{CommandError, Dialect};
-use crate::message::description::RingPlan;
-use crate::message::description::survey::{Culprits, Survey};
-use crate::message::settings::ClusterRow;
-use crate::message::topology::{Denial, MirrorChange, RingMembers, Setting, TopologyChange};
-use crate::protocol::resp::{RespVersion, reply};
-use crate::server::execute::engine::Engine;
-use crate::server::shared::cluster::ClusterSnapshot;
-use crate::server::shared::description::survey::Surveying;
-use crate::server::shared::events::audit::AuditedChange;
-use crate::server::shared::messages::{Requester, ToControl};
-use crate::server::shared::users::{Actor, UserCommand};
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
-use crate::space::Spaces;
-use crate::types::NodeNumber;
+use crate::execute::engine::Engine;
+use crate::shared::cluster::ClusterSnapshot;
+use crate::shared::description::survey::Surveying;
+use crate::shared::events::audit::AuditedChange;
+use crate::shared::messages::{Requester, ToControl};
+use crate::shared::users::{Actor, UserCommand};
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use annulus_cluster::membership::Liveness;
+use annulus_command::users::User;
+use annulus_command::{CommandError, Dialect};
+use annulus_core::message::description::RingPlan;
+use annulus_core::message::description::survey::{Culprits, Survey};
+use annulus_core::message::settings::ClusterRow;
+use annulus_core::message::topology::{Denial, MirrorChange, RingMembers, Setting, TopologyChange};
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::space::Spaces;
+use annulus_core::survey::room::refusal;
+use annulus_core::types::NodeNumber;
 
 /// A survey under way.
 struct PendingSurvey {

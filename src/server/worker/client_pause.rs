@@ -6,31 +6,31 @@
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use crate::command::functions::{changes_libraries, function_key};
-use crate::command::spec::{Code, NodeCommand, ProgramCommand, Spec, Subject, entry, find};
-use crate::message::Request as NativeRequest;
-use crate::message::peer::Content;
-use crate::program::function_calls::function_only_reads;
-use crate::program::scripts::key_of;
-use crate::protocol::FrameLimits;
-use crate::protocol::client::decode_request;
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::resp::request::Arguments;
-use crate::script::{Script, Sha};
-use crate::server::admin::ends_pause;
-use crate::server::execute::engine::Engine;
-use crate::server::session::Session;
-use crate::server::session::binding::Binding;
-use crate::server::session::readiness::Readiness;
-use crate::server::session::transaction::Stage;
-use crate::server::shared::Shared;
-use crate::server::shared::client_pause::Paused;
-use crate::server::shared::mirror::WorkerRole;
-use crate::server::worker::batch::{Kind, Request};
-use crate::server::worker::connection::{BySession, Connection};
-use crate::server::worker::connections::Connections;
-use crate::server::worker::execute::Ran;
-use crate::server::worker::transactions::behind_level;
+use crate::admin::ends_pause;
+use crate::execute::engine::Engine;
+use crate::session::Session;
+use crate::session::binding::Binding;
+use crate::session::readiness::Readiness;
+use crate::session::transaction::Stage;
+use crate::shared::Shared;
+use crate::shared::client_pause::Paused;
+use crate::shared::mirror::WorkerRole;
+use crate::worker::batch::{Kind, Request};
+use crate::worker::connection::{BySession, Connection};
+use crate::worker::connections::Connections;
+use crate::worker::execute::Ran;
+use crate::worker::transactions::behind_level;
+use annulus_command::functions::{changes_libraries, function_key};
+use annulus_command::spec::{Code, NodeCommand, ProgramCommand, Spec, Subject, entry, find};
+use annulus_core::message::Request as NativeRequest;
+use annulus_core::message::peer::Content;
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::client::decode_request;
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_program::function_calls::function_only_reads;
+use annulus_program::script::{Script, Sha};
+use annulus_program::scripts::key_of;
 
 impl Ran<'_> {
     /// Whether a request must wait for the end of the pause. One that is refused anyway does not.

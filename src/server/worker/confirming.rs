@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::config::passing::WAIT_MIN;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::mirror::Mirroring;
-use crate::server::session::{ConnectionId, Session};
-use crate::types::{Level, Timestamp};
+use crate::execute::engine::Engine;
+use crate::mirror::Mirroring;
+use crate::session::{ConnectionId, Session};
+use annulus_core::config::passing::WAIT_MIN;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Level, Timestamp};
 
 /// Replies that wait until all members hold a group.
 pub(super) struct ForAll {

@@ -11,24 +11,24 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use crate::config::{Limits, turn, work};
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::client_line::{self, Traffic};
-use crate::server::execute::engine::Engine;
-use crate::server::net::input::Input;
-use crate::server::net::output::Output;
-use crate::server::net::stream::Read;
-use crate::server::net::transport::Transport;
-use crate::server::replication::PendingReplies;
-use crate::server::session::passed::Credentials;
-use crate::server::session::password::Account;
-use crate::server::session::readiness::Readiness;
-use crate::server::session::transaction::Stage;
-use crate::server::session::{ConnectionId, Presence, Protocol, Session};
-use crate::server::shared::Shared;
-use crate::server::shared::users::{Refusal, Users};
-use crate::server::worker::passage::Passage;
-use crate::types::Timestamp;
+use crate::execute::client_line::{self, Traffic};
+use crate::execute::engine::Engine;
+use crate::net::input::Input;
+use crate::net::output::Output;
+use crate::net::stream::Read;
+use crate::net::transport::Transport;
+use crate::replication::PendingReplies;
+use crate::session::passed::Credentials;
+use crate::session::password::Account;
+use crate::session::readiness::Readiness;
+use crate::session::transaction::Stage;
+use crate::session::{ConnectionId, Presence, Protocol, Session};
+use crate::shared::Shared;
+use crate::shared::users::{Refusal, Users};
+use crate::worker::passage::Passage;
+use annulus_core::config::{Limits, turn, work};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// A connection.
 pub(crate) struct Connection {

@@ -16,28 +16,28 @@ use std::sync::atomic::Ordering;
 
 use slab::Slab;
 
-use crate::command::{CommandError, Dialect, refuse};
-use crate::config::turn;
-use crate::message::RequestId;
-use crate::metrics::ErrorKind;
-use crate::protocol::resp::{RespVersion, reply};
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::deferred::WaitingProgram;
-use crate::server::execute::engine::Engine;
-use crate::server::net::input::Input;
-use crate::server::net::link::LimitedLog;
-use crate::server::net::output::Output;
-use crate::server::session::readiness::{PauseEnd, Readiness};
-use crate::server::session::{ConnectionId, Presence, Protocol, Session};
-use crate::server::worker::blocking::BlockedClients;
-use crate::server::worker::channels::WorkerChannels;
-use crate::server::worker::confirming::Confirming;
-use crate::server::worker::connection::{BySession, Connection, Received};
-use crate::server::worker::passage::Primary;
-use crate::server::worker::saving::HeldReplies;
-use crate::server::worker::tracer::Tracer;
-use crate::tls::KEYS;
-use crate::types::Level;
+use crate::execute::deferred::WaitingProgram;
+use crate::execute::engine::Engine;
+use crate::net::input::Input;
+use crate::net::link::LimitedLog;
+use crate::net::output::Output;
+use crate::session::readiness::{PauseEnd, Readiness};
+use crate::session::{ConnectionId, Presence, Protocol, Session};
+use crate::worker::blocking::BlockedClients;
+use crate::worker::channels::WorkerChannels;
+use crate::worker::confirming::Confirming;
+use crate::worker::connection::{BySession, Connection, Received};
+use crate::worker::passage::Primary;
+use crate::worker::saving::HeldReplies;
+use crate::worker::tracer::Tracer;
+use annulus_command::{CommandError, Dialect, refuse};
+use annulus_core::config::turn;
+use annulus_core::message::RequestId;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::tls::KEYS;
+use annulus_core::types::Level;
 
 /// The connections of a worker.
 pub(super) struct Connections {

@@ -5,23 +5,23 @@
 
 use std::mem;
 
-use crate::command::budget::Budget;
-use crate::command::counted::operation_name;
-use crate::command::{CommandError, Dialect};
-use crate::config::work;
-use crate::program::Outcome;
-use crate::server::execute::context::fail;
-use crate::server::execute::deferred::{Deferred, DeferredRequest, WaitingProgram};
-use crate::server::execute::engine::Engine;
-use crate::server::execute::programs::{count_error, reply_with};
-use crate::server::execute::refusals::log_refusals;
-use crate::server::session::ConnectionId;
-use crate::server::session::transaction::Stage;
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::dispatch::log_if_slow;
-use crate::server::worker::transactions::prepare_reply;
-use crate::store::Store;
+use crate::execute::context::fail;
+use crate::execute::deferred::{Deferred, DeferredRequest, WaitingProgram};
+use crate::execute::engine::Engine;
+use crate::execute::programs::{count_error, reply_with};
+use crate::execute::refusals::log_refusals;
+use crate::session::ConnectionId;
+use crate::session::transaction::Stage;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use crate::worker::dispatch::log_if_slow;
+use crate::worker::transactions::prepare_reply;
+use annulus_command::counted::operation_name;
+use annulus_command::{CommandError, Dialect};
+use annulus_core::config::work;
+use annulus_program::Outcome;
+use annulus_store::Store;
+use annulus_value::budget::Budget;
 
 impl Connections {
     /// Adds the program of a request, whose connection already waits.

@@ -5,16 +5,16 @@
 //! sweep takes a bounded time, and continues soon only while it finds enough for the cells that it examines, or
 //! until it has come round if subscribers wait for what it finds.
 
-use crate::cluster::background::{Job, OtherWork};
-use crate::config::turn;
-use crate::message::notification::KeyEvent;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::expired_fields::LocalRemovals;
-use crate::server::replication::Replication;
-use crate::server::replication::upkeep::expired_fields::ProposedRemovals;
-use crate::store::Sweeper;
-use crate::store::expired_fields::Expiring;
-use crate::types::Timestamp;
+use crate::execute::engine::Engine;
+use crate::execute::expired_fields::LocalRemovals;
+use crate::replication::Replication;
+use crate::replication::upkeep::expired_fields::ProposedRemovals;
+use annulus_cluster::background::{Job, OtherWork};
+use annulus_core::config::turn;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::Timestamp;
+use annulus_store::Sweeper;
+use annulus_store::expired_fields::Expiring;
 
 /// The sweep continues soon if it has examined fewer cells than this for each expired field.
 const CELLS_PER_FIELD_MAX: usize = 512;

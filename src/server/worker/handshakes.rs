@@ -3,10 +3,10 @@
 //! Invariant: steps run in the order in which their bytes were noticed. A connection counts as queued while it waits
 //! here, so further events give it no second place, and it costs the turns in between nothing.
 
-use crate::server::execute::engine::Engine;
-use crate::server::net::handshakes::HandshakeBudget;
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
+use crate::execute::engine::Engine;
+use crate::net::handshakes::HandshakeBudget;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
 
 impl Connections {
     /// Lets a connection wait for the next step of its handshake.

@@ -5,17 +5,17 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::cluster::background::{Job, OtherWork};
-use crate::config::turn;
-use crate::message::notification::KeyEvent;
-use crate::server::execute::engine::Engine;
-use crate::server::machine::purge::Purge;
-use crate::server::replication::Replication;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::field_sweep::FieldSweep;
-use crate::store::expired_fields::Expiring;
-use crate::store::{Store, Sweeper};
-use crate::types::{Timestamp, WallTime};
+use crate::execute::engine::Engine;
+use crate::machine::purge::Purge;
+use crate::replication::Replication;
+use crate::worker::connections::Connections;
+use crate::worker::field_sweep::FieldSweep;
+use annulus_cluster::background::{Job, OtherWork};
+use annulus_core::config::turn;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::{Timestamp, WallTime};
+use annulus_store::expired_fields::Expiring;
+use annulus_store::{Store, Sweeper};
 
 /// The state of the periodic work.
 pub(super) struct Housekeeping {

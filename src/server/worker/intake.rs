@@ -9,21 +9,21 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 
-use crate::config::Limits;
-use crate::config::turn::{self, CELLS_AHEAD, SLOTS_AHEAD, SPARES_MAX};
-use crate::protocol::resp::request::ParseProgress;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::net::input::Input;
-use crate::server::replication::Replication;
-use crate::server::session::readiness::{PauseEnd, Readiness};
-use crate::server::session::{ConnectionId, Protocol};
-use crate::server::shared::Shared;
-use crate::server::worker::batch::{Batch, Behind, Failure, Kind, Source, Span};
-use crate::server::worker::connection::{Connection, Received, output_bytes_max};
-use crate::server::worker::connections::Connections;
-use crate::server::worker::execute::{Ran, fail, looks_here, prefetch_cell, prefetch_slot};
-use crate::store::RecentShards;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::net::input::Input;
+use crate::replication::Replication;
+use crate::session::readiness::{PauseEnd, Readiness};
+use crate::session::{ConnectionId, Protocol};
+use crate::shared::Shared;
+use crate::worker::batch::{Batch, Behind, Failure, Kind, Source, Span};
+use crate::worker::connection::{Connection, Received, output_bytes_max};
+use crate::worker::connections::Connections;
+use crate::worker::execute::{Ran, fail, looks_here, prefetch_cell, prefetch_slot};
+use annulus_core::config::Limits;
+use annulus_core::config::turn::{self, CELLS_AHEAD, SLOTS_AHEAD, SPARES_MAX};
+use annulus_core::protocol::resp::request::ParseProgress;
+use annulus_store::RecentShards;
 
 /// A connection's buffer while its requests run.
 enum Own {

@@ -3,14 +3,14 @@
 //! Invariant: a connection that waits for a command is closed after its reply, and runs nothing further. A client that
 //! is passed on counts only on the primary, which has its present session.
 
-use crate::command::{CommandError, Dialect, refuse};
-use crate::protocol::resp::{RespVersion, reply};
-use crate::server::execute::engine::Engine;
-use crate::server::session::Session;
-use crate::server::session::client_filter::{Candidate, ClientFilter};
-use crate::server::session::readiness::Readiness;
-use crate::server::worker::connection::Connection;
-use crate::server::worker::connections::Connections;
+use crate::execute::engine::Engine;
+use crate::session::Session;
+use crate::session::client_filter::{Candidate, ClientFilter};
+use crate::session::readiness::Readiness;
+use crate::worker::connection::Connection;
+use crate::worker::connections::Connections;
+use annulus_command::{CommandError, Dialect, refuse};
+use annulus_core::protocol::resp::{RespVersion, reply};
 
 impl Connection {
     pub(super) fn matches(&self, engine: &Engine, filter: &ClientFilter) -> bool {

@@ -49,14 +49,14 @@ use std::time::Duration;
 
 use mio::Token;
 
-use crate::config::turn;
-use crate::server::admin::info;
-use crate::server::execute::engine::Engine;
-use crate::server::machine::sockets::{Event, Events, Poll};
-use crate::server::mirror::Mirroring;
-use crate::server::replication::Replication;
-use crate::server::shared::messages::ToWorker;
-use crate::types::Timestamp;
+use crate::admin::info;
+use crate::execute::engine::Engine;
+use crate::machine::sockets::{Event, Events, Poll};
+use crate::mirror::Mirroring;
+use crate::replication::Replication;
+use crate::shared::messages::ToWorker;
+use annulus_core::config::turn;
+use annulus_core::types::Timestamp;
 
 pub(crate) use accept::Listener;
 use accept::{Acceptor, FIRST_CONNECTION, serve};

@@ -3,11 +3,11 @@
 //! Invariant: this is an estimate from the names and the first keys of a bounded number of requests. Only speed depends
 //! on it.
 
-use crate::command::spec::{CommandId, ProgramCommand, Subject, entry};
-use crate::config::program::OUTLOOK_REQUESTS_MAX;
-use crate::server::replication::Outlook;
-use crate::server::worker::batch::{Kind, Request};
-use crate::types::KeyHash;
+use crate::replication::Outlook;
+use crate::worker::batch::{Kind, Request};
+use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
+use annulus_core::config::program::OUTLOOK_REQUESTS_MAX;
+use annulus_core::types::KeyHash;
 
 /// How a request runs by itself.
 #[derive(Clone, Copy, PartialEq, Eq)]

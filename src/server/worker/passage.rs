@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use slab::Slab;
 
-use crate::cluster::link::{GrantedLease, HeldLease};
-use crate::config::passing::{IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
-use crate::protocol::handshake::Handshake;
-use crate::server::net::link::Wire;
-use crate::server::net::transport::Transport;
-use crate::server::net::trunk::TrunkEnd;
-use crate::server::session::ConnectionId;
-use crate::server::session::passed::Credentials;
-use crate::server::shared::kills::Kill;
-use crate::server::shared::mirror::{PrimaryAddress, WorkerRole};
-use crate::server::shared::trunk_places::TrunkPlace;
-use crate::types::Timestamp;
+use crate::net::link::Wire;
+use crate::net::transport::Transport;
+use crate::net::trunk::TrunkEnd;
+use crate::session::ConnectionId;
+use crate::session::passed::Credentials;
+use crate::shared::kills::Kill;
+use crate::shared::mirror::{PrimaryAddress, WorkerRole};
+use crate::shared::trunk_places::TrunkPlace;
+use annulus_cluster::link::{GrantedLease, HeldLease};
+use annulus_core::config::passing::{IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
+use annulus_core::protocol::handshake::Handshake;
+use annulus_core::types::Timestamp;
 
 pub(super) const NEVER: Timestamp = Timestamp(u64::MAX);
 

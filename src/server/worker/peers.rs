@@ -5,21 +5,21 @@
 
 use std::time::Duration;
 
-use crate::command::counted::{is_write, operation_name};
-use crate::metrics::{ErrorKind, Recorder, Timing};
-use crate::server::execute::engine::Engine;
-use crate::server::machine::sockets::{Event, Registry};
-use crate::server::net::link::LINKS;
-use crate::server::replication::{Finished, KeptReply, Owner, PartReply, Recipient, Replication, ReplyTo};
-use crate::server::session::ConnectionId;
-use crate::server::session::readiness::Readiness;
-use crate::server::shared::published_view::PublishedView;
-use crate::server::shared::slow_log::disk_note;
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::dispatch::log_if_slow;
-use crate::server::worker::transactions::conclude;
-use crate::types::{Level, Timestamp};
+use crate::execute::engine::Engine;
+use crate::machine::sockets::{Event, Registry};
+use crate::net::link::LINKS;
+use crate::replication::{Finished, KeptReply, Owner, PartReply, Recipient, Replication, ReplyTo};
+use crate::session::ConnectionId;
+use crate::session::readiness::Readiness;
+use crate::shared::published_view::PublishedView;
+use crate::shared::slow_log::disk_note;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use crate::worker::dispatch::log_if_slow;
+use crate::worker::transactions::conclude;
+use annulus_command::counted::{is_write, operation_name};
+use annulus_core::metrics::{ErrorKind, Recorder, Timing};
+use annulus_core::types::{Level, Timestamp};
 
 /// The replication state of a worker; `None` on a standalone node.
 pub(super) struct Peers(Option<Box<Replication>>);

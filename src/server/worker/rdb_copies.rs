@@ -5,13 +5,13 @@
 
 use std::mem;
 
-use crate::config::capture::REPLY_BYTES_MAX;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::rdb_copy::RdbCopy;
-use crate::server::session::ConnectionId;
-use crate::server::shared::aside::Aside;
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
+use crate::execute::engine::Engine;
+use crate::execute::rdb_copy::RdbCopy;
+use crate::session::ConnectionId;
+use crate::shared::aside::Aside;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use annulus_core::config::capture::REPLY_BYTES_MAX;
 
 type Part = Result<(Vec<u8>, bool), String>;
 

@@ -3,12 +3,12 @@
 //! Invariant: a request is parsed with the hash of its key's name, which is that of the stored key only in database 0.
 //! The difference is made up here, for the few requests that are sampled, and before any of the turn has run.
 
-use crate::command::spec::entry;
-use crate::protocol::resp::request::Arguments;
-use crate::server::worker::batch::{Batch, Kind, Source};
-use crate::server::worker::connections::Connections;
-use crate::space::Space;
-use crate::types::KeyHash;
+use crate::worker::batch::{Batch, Kind, Source};
+use crate::worker::connections::Connections;
+use annulus_command::spec::entry;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::KeyHash;
 
 /// The hash of the first stored key of the request with this index. `arena` is the worker's input buffer.
 #[cold]

@@ -7,27 +7,27 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::command::counted::{is_write, operation_name};
-use crate::command::level::Leveled;
-use crate::command::spec::{self, Subject};
-use crate::config::durability::HELD_TURNS_MAX;
-use crate::config::work::SLOW_ARGUMENT_BYTES_MAX;
-use crate::message::trace::ConnectionStep;
-use crate::metrics::{HeldRequests, Timing};
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::native;
-use crate::server::session::ConnectionId;
-use crate::server::session::readiness::Readiness;
-use crate::server::shared::slow_log::{disk_note, followers_note, shown};
-use crate::server::shared::until_saved::UntilSaved;
-use crate::server::worker::batch::{Kind, Request};
-use crate::server::worker::confirming::Confirming;
-use crate::server::worker::connection::{BySession, Connection};
-use crate::server::worker::connections::Connections;
-use crate::server::worker::dispatch::log_if_slow;
-use crate::server::worker::execute::Ran;
-use crate::types::Timestamp;
+use crate::execute::engine::Engine;
+use crate::execute::native;
+use crate::session::ConnectionId;
+use crate::session::readiness::Readiness;
+use crate::shared::slow_log::{disk_note, followers_note, shown};
+use crate::shared::until_saved::UntilSaved;
+use crate::worker::batch::{Kind, Request};
+use crate::worker::confirming::Confirming;
+use crate::worker::connection::{BySession, Connection};
+use crate::worker::connections::Connections;
+use crate::worker::dispatch::log_if_slow;
+use crate::worker::execute::Ran;
+use annulus_command::counted::{is_write, operation_name};
+use annulus_command::level::Leveled;
+use annulus_command::spec::{self, Subject};
+use annulus_core::config::durability::HELD_TURNS_MAX;
+use annulus_core::config::work::SLOW_ARGUMENT_BYTES_MAX;
+use annulus_core::message::trace::ConnectionStep;
+use annulus_core::metrics::{HeldRequests, Timing};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::Timestamp;
 
 /// A connection whose replies wait for a group.
 struct HeldTurn {

@@ -4,20 +4,20 @@
 //! Invariant: no client can tell that from running them one by one. So a series has no key on which a client is
 //! blocked, and one that meets a limit or a hindrance has changed nothing, and leaves its requests to run alone.
 
-use crate::command::spec::{CommandId, entry};
-use crate::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
-use crate::metrics::ErrorKind;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::programs::run_series;
-use crate::server::net::output::Output;
-use crate::server::session::Session;
-use crate::server::shared::Shared;
-use crate::server::shared::slow_log::excerpt;
-use crate::server::worker::batch::{Kind, Request};
-use crate::server::worker::dispatch::log_if_slow;
-use crate::server::worker::execute::Ran;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::execute::programs::run_series;
+use crate::net::output::Output;
+use crate::session::Session;
+use crate::shared::Shared;
+use crate::shared::slow_log::excerpt;
+use crate::worker::batch::{Kind, Request};
+use crate::worker::dispatch::log_if_slow;
+use crate::worker::execute::Ran;
+use annulus_command::spec::{CommandId, entry};
+use annulus_core::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
+use annulus_core::metrics::ErrorKind;
+use annulus_core::seeded_bug::seeded_bug;
 
 /// The command of a request that may be a part of a series.
 fn command_of(request: &Request) -> Option<CommandId> {

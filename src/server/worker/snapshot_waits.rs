@@ -2,16 +2,16 @@
 //!
 //! Invariant: each gets one reply, at the first housekeeping after its snapshot has ended or can no longer be written.
 
-use crate::command::Dialect;
-use crate::command::saving_error::SavingError;
-use crate::config::Durability;
-use crate::protocol::resp::RespVersion;
-use crate::server::execute::engine::Engine;
-use crate::server::session::ConnectionId;
-use crate::server::shared::Shared;
-use crate::server::shared::description::survey::durability_in_effect;
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
+use crate::execute::engine::Engine;
+use crate::session::ConnectionId;
+use crate::shared::Shared;
+use crate::shared::description::survey::durability_in_effect;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use annulus_command::Dialect;
+use annulus_command::saving_error::SavingError;
+use annulus_core::config::Durability;
+use annulus_core::protocol::resp::RespVersion;
 
 /// The clients, each with the number of its request.
 #[derive(Default)]

@@ -6,22 +6,22 @@
 use std::mem;
 use std::time::Duration;
 
-use crate::command::counted::operation_name;
-use crate::command::spec::entry;
-use crate::config::trace::{ABSENCE_MIN, PUBLISH_INTERVAL};
-use crate::config::turn;
-use crate::message::trace::{ConnectionStep, TraceRecord, WorkerAbsence};
-use crate::server::execute::engine::Engine;
-use crate::server::machine::sockets::Events;
-use crate::server::net::tap::Tap;
-use crate::server::replication::Finished;
-use crate::server::session::ConnectionId;
-use crate::server::session::readiness::Readiness;
-use crate::server::worker::Worker;
-use crate::server::worker::batch::{Batch, Kind};
-use crate::server::worker::connection::{BySession, Connection};
-use crate::server::worker::connections::Connections;
-use crate::server::worker::tracer::Tracer;
+use crate::execute::engine::Engine;
+use crate::machine::sockets::Events;
+use crate::net::tap::Tap;
+use crate::replication::Finished;
+use crate::session::ConnectionId;
+use crate::session::readiness::Readiness;
+use crate::worker::Worker;
+use crate::worker::batch::{Batch, Kind};
+use crate::worker::connection::{BySession, Connection};
+use crate::worker::connections::Connections;
+use crate::worker::tracer::Tracer;
+use annulus_command::counted::operation_name;
+use annulus_command::spec::entry;
+use annulus_core::config::trace::{ABSENCE_MIN, PUBLISH_INTERVAL};
+use annulus_core::config::turn;
+use annulus_core::message::trace::{ConnectionStep, TraceRecord, WorkerAbsence};
 
 /// Whether a connection waits for a command on this node: one that takes several turns, a query, or a blocking one.
 fn has_unfinished(connection: &Connection) -> bool {

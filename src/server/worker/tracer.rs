@@ -7,12 +7,12 @@ use std::mem;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::config::trace::{ABSENCE_MIN, CPU_TIME_INTERVAL, WORK_STRETCH_MAX};
-use crate::message::trace::{Lookout, TraceRecord, WorkerAbsence};
-use crate::server::machine::clock::thread_time;
-use crate::server::net::tap::Recording;
-use crate::server::session::ConnectionId;
-use crate::types::Timestamp;
+use crate::machine::clock::thread_time;
+use crate::net::tap::Recording;
+use crate::session::ConnectionId;
+use annulus_core::config::trace::{ABSENCE_MIN, CPU_TIME_INTERVAL, WORK_STRETCH_MAX};
+use annulus_core::message::trace::{Lookout, TraceRecord, WorkerAbsence};
+use annulus_core::types::Timestamp;
 
 /// The state of a worker that traces.
 pub(super) struct Tracer {

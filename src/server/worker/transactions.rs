@@ -4,33 +4,34 @@
 //! at their places in that of EXEC. One of them may pause, so EXEC stays in the input, and runs again until
 //! its reply is complete.
 
-use crate::command::level::Leveled;
-use crate::command::program_error::ProgramError;
-use crate::command::role::Role;
-use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Subject, entry, find};
-use crate::command::users::actions::Action;
-use crate::command::users::categories::has_subcommands;
-use crate::command::users::error::UserError;
-use crate::command::{CommandError, Dialect, error::WrongWord};
-use crate::program::evaluate::is_evaluated;
-use crate::program::rights::{Origin, Refused};
-use crate::program::{Effect, Outcome};
-use crate::protocol::resp::reply;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::context::{Context, fail};
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::programs::publish;
-use crate::server::execute::refusals::log_refusals;
-use crate::server::net::output::Output;
-use crate::server::replication::{Finished, KeptReply};
-use crate::server::session::last_write::LastWrite;
-use crate::server::session::transaction::{Stage, Transaction, Watched};
-use crate::server::session::{Replies, Session};
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::dispatch;
-use crate::types::Level;
+use crate::execute::context::{Context, fail};
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::execute::programs::publish;
+use crate::execute::refusals::log_refusals;
+use crate::net::output::Output;
+use crate::replication::{Finished, KeptReply};
+use crate::session::last_write::LastWrite;
+use crate::session::transaction::{Stage, Transaction, Watched};
+use crate::session::{Replies, Session};
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use crate::worker::dispatch;
+use annulus_command::error::WrongWord;
+use annulus_command::level::Leveled;
+use annulus_command::program_error::ProgramError;
+use annulus_command::role::Role;
+use annulus_command::spec::{CommandId, NodeCommand, ProgramCommand, Subject, entry, find};
+use annulus_command::users::actions::Action;
+use annulus_command::users::categories::has_subcommands;
+use annulus_command::users::error::UserError;
+use annulus_command::{CommandError, Dialect};
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::Level;
+use annulus_program::evaluate::is_evaluated;
+use annulus_program::rights::{Origin, Refused};
+use annulus_program::{Effect, Outcome};
 
 /// The command of a request, after AT if that stands before it, and whether it is durable.
 pub(super) fn behind_level<'a>(

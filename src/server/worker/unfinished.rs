@@ -6,17 +6,17 @@
 
 use std::collections::VecDeque;
 
-use crate::command::CommandError;
-use crate::command::budget::{Budget, Progress};
-use crate::config::work;
-use crate::server::execute::context::fail;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::long_running::Unfinished;
-use crate::server::session::{ConnectionId, Presence};
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::dispatch::log_if_slow;
-use crate::types::{Level, Timestamp};
+use crate::execute::context::fail;
+use crate::execute::engine::Engine;
+use crate::execute::long_running::Unfinished;
+use crate::session::{ConnectionId, Presence};
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use crate::worker::dispatch::log_if_slow;
+use annulus_command::CommandError;
+use annulus_core::config::work;
+use annulus_core::types::{Level, Timestamp};
+use annulus_value::budget::{Budget, Progress};
 
 /// The unfinished command of a connection.
 struct UnfinishedRequest {

@@ -8,18 +8,18 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::{Cell, HEADER_BYTES, Header, Shape, Wide, pointer_to};
-use crate::command::hash::times;
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::store::SPARE_SHARE;
-use crate::patch::Difference;
-use crate::types::{ValueType, Version, WallTime};
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::store::SPARE_SHARE;
+use annulus_core::patch::Difference;
+use annulus_core::types::{ValueType, Version, WallTime};
+use annulus_value::hash::times;
 
 impl Cell {
     /// Replaces version, expiry time and value in place; the new value is the first `kept_bytes` of the old one
     /// followed by `added`. Returns `false`, with nothing changed, if this needs another allocation, if a reader may
     /// share the cell, or if a hash gains or loses its expiry times, which the table counts.
     #[inline(always)]
-    pub(in crate::store) fn change_in_place(
+    pub(crate) fn change_in_place(
         &mut self,
         version: Version,
         expires_at: Option<WallTime>,
@@ -64,7 +64,7 @@ impl Cell {
 
     /// Takes a value that lies outside the cell, unless something shares it. The cell must then get it back, or be
     /// replaced.
-    pub(in crate::store) fn take_value(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn take_value(&mut self) -> Option<Vec<u8>> {
         let shape = Some(self.shape()).filter(|shape| shape.held && self.is_alone())?;
         // SAFETY: the shape says that a handle was written there; `&mut self` is the only reference to the cell.
         let handle = unsafe { self.base().add(shape.handle_offset()).cast::<Bytes>().as_mut() };
@@ -73,7 +73,7 @@ impl Cell {
     }
 
     /// Cuts a value, or fills it with zeros. Some spare memory keeps a value that grows from being moved each time.
-    pub(in crate::store) fn resize(value: &mut Vec<u8>, bytes: usize) {
+    pub fn resize(value: &mut Vec<u8>, bytes: usize) {
         let spare_bytes = bytes / SPARE_SHARE;
         if bytes > value.capacity() {
             value.reserve_exact(bytes - value.len() + spare_bytes);
@@ -86,7 +86,7 @@ impl Cell {
 
     /// Replaces version and expiry time, and applies a difference from the value, in place. Returns `false`, with
     /// nothing changed, if this needs another cell, or if a reply or message shares the value.
-    pub(in crate::store) fn patch_in_place(
+    pub(crate) fn patch_in_place(
         &mut self,
         version: Version,
         expires_at: Option<WallTime>,

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::cell_size::{EXPIRY_BYTES, HEADER_BYTES, WIDE_BYTES, is_wide, size_class_bytes};
+use annulus_core::cell_size::{EXPIRY_BYTES, HEADER_BYTES, WIDE_BYTES, is_wide, size_class_bytes};
 
 /// The layout of a cell.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -4,15 +4,15 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::config::mirror::DIGESTED_BYTES;
-use crate::protocol::record::Record;
-use crate::seeded_bug::seeded_bug;
-use crate::store::cell::Cell;
-use crate::store::compare::hash_of;
-use crate::store::load::{Followed, Loader, Purpose};
-use crate::store::peer_cell::describe;
-use crate::store::{Garbage, Records, Store};
-use crate::types::{KeyHash, Stamp, Token, TokenSpan, WallTime};
+use crate::cell::Cell;
+use crate::compare::hash_of;
+use crate::load::{Followed, Loader, Purpose};
+use crate::peer_cell::describe;
+use crate::{Garbage, Records, Store};
+use annulus_core::config::mirror::DIGESTED_BYTES;
+use annulus_core::protocol::record::Record;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WallTime};
 
 impl<'s> Loader<'s> {
     /// Goes on applying the groups of a primary. Records of keys from the token `missing_from` on are skipped, because

@@ -3,14 +3,14 @@
 //! Invariant: a key is never without a cell, in memory or on disk. A loader keeps the higher version, so the journal
 //! gets the removal of the old cell, in one group with the new one.
 
-use crate::cells::Source;
-use crate::message::peer::Cell as PeerCell;
-use crate::store::Store;
-use crate::store::cell::Cell;
-use crate::store::load::{cell_of, exchange_for};
-use crate::store::memory::OutOfMemory;
-use crate::store::peer_cell::describe;
-use crate::types::{Stamp, Version};
+use crate::Store;
+use crate::cell::Cell;
+use crate::load::{cell_of, exchange_for};
+use crate::memory::OutOfMemory;
+use crate::peer_cell::describe;
+use annulus_core::cells::Source;
+use annulus_core::message::peer::Cell as PeerCell;
+use annulus_core::types::{Stamp, Version};
 
 impl Store {
     /// Whether a cell that was loaded has a version above `limit`.

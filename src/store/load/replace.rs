@@ -2,15 +2,15 @@
 //!
 //! Invariant: neither the memory limit nor a slow disk refuses that, and the journal gets each change.
 
-use crate::message::peer::{Cell as PeerCell, Content};
-use crate::store::cell::Cell;
-use crate::store::load::cell_of;
-use crate::store::{Store, charged};
-use crate::types::{Stamp, Version};
+use crate::cell::Cell;
+use crate::load::cell_of;
+use crate::{Store, charged};
+use annulus_core::message::peer::{Cell as PeerCell, Content};
+use annulus_core::types::{Stamp, Version};
 
 impl Store {
     /// Gives a key that has a cell this content in the next version, or removes the cell.
-    pub(crate) fn replace_loaded(&self, key: &[u8], content: Option<Content<'_>>) {
+    pub fn replace_loaded(&self, key: &[u8], content: Option<Content<'_>>) {
         let entry = self.table.entry(self.hash(key), key);
         let Some(present) = entry.cell().map(Cell::version) else { return };
         let version = Version { stamp: Stamp(present.stamp.0 + 1), ..present };

@@ -3,9 +3,9 @@
 //! Invariant: a key that is wanted gets the cell that a complete load gives it. The stamps of all cells of a snapshot
 //! count, because they tell whether that snapshot is older than a given time.
 
-use crate::message::peer::{Cell, Content};
-use crate::protocol::record::Record;
-use crate::types::WallTime;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::protocol::record::Record;
+use annulus_core::types::WallTime;
 
 /// How much of a key is loaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,17 +7,17 @@
 use std::ops::ControlFlow;
 
 use super::{Table, cells_of};
-use crate::command::hash::REMOVED_AT_ONCE_MAX;
-use crate::command::hash::times::{self, Outlook};
-use crate::store::cell::{Cell, DeadCellKind};
-use crate::store::is_live;
-use crate::store::unresolved::is_locked;
-use crate::types::{ValueType, WallTime};
+use crate::cell::{Cell, DeadCellKind};
+use crate::is_live;
+use crate::unresolved::is_locked;
+use annulus_core::types::{ValueType, WallTime};
+use annulus_value::hash::REMOVED_AT_ONCE_MAX;
+use annulus_value::hash::times::{self, Outlook};
 
 impl Table {
     /// Notes the bytes of a hash with expiring fields.
     #[inline(never)]
-    pub(in crate::store) fn note_fields(&self, index: usize, value: &[u8]) {
+    pub(crate) fn note_fields(&self, index: usize, value: &[u8]) {
         self.journal.note_expiring_fields();
         if let Some(at) = times::soonest(value).filter(|at| *at < self.notes.soonest_field(index)) {
             self.notes.set_soonest_field(index, at);
@@ -26,7 +26,7 @@ impl Table {
 
     /// Passes each hash of a shard with fields that have expired by `now`, and the number that its next change
     /// removes, to `visit` until that breaks. Returns the number of cells that were examined.
-    pub(in crate::store) fn for_each_with_expired_fields(
+    pub(crate) fn for_each_with_expired_fields(
         &self,
         index: usize,
         now: WallTime,
@@ -58,7 +58,7 @@ impl Table {
     }
 
     /// The same for the keys that have expired by `now` and have no tombstone yet. Each counts as one field.
-    pub(in crate::store) fn for_each_expired_key(
+    pub(crate) fn for_each_expired_key(
         &self,
         index: usize,
         now: WallTime,

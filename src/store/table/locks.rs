@@ -1,4 +1,4 @@
-//! Locks the shards of the table, and reads those that have a [lease](crate::store::leases) without their locks.
+//! Locks the shards of the table, and reads those that have a [lease](crate::leases) without their locks.
 //!
 //! Invariant: every exclusive lock is taken here, because it would wait for a lease for ever. A thread that holds a
 //! [`Reading`] takes no other lock of a shard, so ending a lease waits only briefly.
@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use dashmap::{RwLock, RwLockWriteGuard};
 
 use super::{Shard, Table};
-use crate::config::store::RECENT_SAMPLES;
-use crate::store::leases::Visit;
+use crate::leases::Visit;
+use annulus_core::config::store::RECENT_SAMPLES;
 
 thread_local! {
     /// The number of this thread among the readers of leased shards; 0 until it has one.
@@ -60,7 +60,7 @@ pub struct RecentShards([Option<usize>; RECENT_SAMPLES]);
 
 impl Table {
     /// Grants a lease to the shard of a sampled request, if that is among the `recent` ones.
-    pub(crate) fn note_sample(&self, index: usize, RecentShards(recent): &mut RecentShards) {
+    pub fn note_sample(&self, index: usize, RecentShards(recent): &mut RecentShards) {
         if recent.contains(&Some(index))
             && !self.leases.has(index)
             && let Some(guard) = self.lock(index).try_read()
@@ -112,18 +112,18 @@ impl Table {
     /// Marks a point at which the simulator may switch threads. Without the feature `simulation` it does nothing.
     #[inline(always)]
     pub(super) fn let_others_run(&self) {
-        #[cfg(feature = "simulation")]
-        if crate::store::switching::is_used() {
+        #[cfg(all(feature = "simulation", debug_assertions))]
+        if crate::switching::is_used() {
             self.switch_if_unlocked();
         }
     }
 
     /// Other threads have stopped without locks, so any lock but that of a lease is the caller's.
-    #[cfg(feature = "simulation")]
+    #[cfg(all(feature = "simulation", debug_assertions))]
     #[cold]
     #[inline(never)]
     fn switch_if_unlocked(&self) {
-        if let Some(switch) = crate::store::switching::switch()
+        if let Some(switch) = crate::switching::switch()
             && (0..self.shards()).all(|index| !self.lock(index).is_locked() || self.leases.has(index))
         {
             switch();

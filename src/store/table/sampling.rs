@@ -1,21 +1,21 @@
 //! The table in cache mode: counts the uses of cells, and samples cells to find one to evict.
 //!
 //! Invariant: nothing here waits for the exclusive lock of a shard. A shard that is locked, perhaps by the caller, is
-//! left out. [`uses`](crate::store::uses) has the policy.
+//! left out. [`uses`](crate::uses) has the policy.
 
 use dashmap::RwLockWriteGuard;
 
 use super::locks::Reading;
 use super::{Shard, Table, cell_at, cells_from, cells_of, signed, take_at};
-use crate::message::notification::KeyEvent;
-use crate::store::cell::Cell;
-use crate::store::unresolved::is_locked;
-use crate::store::uses::Uses;
-use crate::types::{KeyHash, Token};
+use crate::cell::Cell;
+use crate::unresolved::is_locked;
+use crate::uses::Uses;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::{KeyHash, Token};
 
 /// Which cells may be evicted.
 #[derive(Clone, Copy)]
-pub(crate) struct Evictable {
+pub struct Evictable {
     pub(crate) must_expire: bool,
 }
 
@@ -32,14 +32,14 @@ impl Evictable {
 }
 
 /// A cell that was chosen for eviction, with the lock of its shard.
-pub(crate) struct Chosen<'t> {
+pub struct Chosen<'t> {
     index: usize,
     shard: RwLockWriteGuard<'t, Shard>,
     slot: usize,
 }
 
 impl Chosen<'_> {
-    pub(crate) fn cell(&self) -> &Cell {
+    pub fn cell(&self) -> &Cell {
         cell_at(&self.shard, self.slot).expect("it was found under this lock")
     }
 }
@@ -84,7 +84,7 @@ impl Table {
 
     /// Chooses an evictable cell that `may_go`, among neighbours in as many shards as it takes to have a choice. Adds
     /// the number of those to `shards`.
-    pub(crate) fn choose(
+    pub fn choose(
         &self,
         evictable: Evictable,
         random: u64,
@@ -117,7 +117,7 @@ impl Table {
     }
 
     /// Removes a cell; returns it with the change in the table's size.
-    pub(crate) fn evict(&self, Chosen { index, mut shard, slot }: Chosen<'_>) -> (Cell, i64) {
+    pub fn evict(&self, Chosen { index, mut shard, slot }: Chosen<'_>) -> (Cell, i64) {
         let cell = take_at(&mut shard, slot).expect("it was found under this lock");
         self.notes.note_removed(index, cell.version().stamp);
         self.notes.count(index, -i32::from(cell.expires()), 0);

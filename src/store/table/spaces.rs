@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 use dashmap::SharedValue;
 
 use super::{HeldShards, Shard, Table, cells_of, extract, signed, table_bytes};
-use crate::space::{Space, Spaces};
-use crate::store::cell::Cell;
-use crate::store::memory::hollow_bytes;
-use crate::store::space_counts::CellCounts;
-use crate::types::{KeyHash, Stamp, Token};
+use crate::cell::Cell;
+use crate::memory::hollow_bytes;
+use crate::space_counts::CellCounts;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{KeyHash, Stamp, Token};
 
 /// If a flush keeps less than this share of a shard's cells, they move to a new table.
 const MOVED_SHARE: usize = 16;
@@ -84,7 +84,7 @@ impl Table {
 
     /// Detaches all cells of these spaces atomically; the caller drops them after the locks are released. Only shards
     /// that have cells of other spaces too are walked, and each is unlocked as soon as it is done.
-    pub(crate) fn take(&self, spaces: Spaces) -> Vec<Taken> {
+    pub fn take(&self, spaces: Spaces) -> Vec<Taken> {
         let shards: Vec<_> = (0..self.shards()).map(|index| (index, self.write(index))).collect();
         let until = Stamp(self.issued.load(Ordering::Relaxed));
         let has =
@@ -142,7 +142,7 @@ impl Table {
 }
 
 /// Cells that were detached from a shard.
-pub(crate) struct Taken {
+pub struct Taken {
     table: Shard,
     loose: Vec<Cell>,
     /// Bytes by which the shard's table has shrunk.
@@ -150,21 +150,21 @@ pub(crate) struct Taken {
 }
 
 /// Bytes that detached cells are charged for.
-pub(crate) struct TakenBytes {
+pub struct TakenBytes {
     /// Of values and the table.
-    pub(crate) values: i64,
-    pub(crate) dead: i64,
+    pub values: i64,
+    pub dead: i64,
     /// What a replica has reserved for the dead cells that the values would leave when they expire.
-    pub(crate) reserved: i64,
+    pub reserved: i64,
 }
 
 impl Taken {
-    pub(crate) fn cells(&self) -> usize {
+    pub fn cells(&self) -> usize {
         self.table.len() + self.loose.len()
     }
 
     /// Bytes that are freed when it is dropped.
-    pub(crate) fn bytes(&self) -> TakenBytes {
+    pub fn bytes(&self) -> TakenBytes {
         let mut bytes = TakenBytes { values: self.table_bytes, dead: 0, reserved: 0 };
         for cell in cells_of(&self.table).chain(&self.loose) {
             *(if cell.is_dead() { &mut bytes.dead } else { &mut bytes.values }) +=

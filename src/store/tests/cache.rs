@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use super::{Writer, get, store};
-use crate::config::Eviction;
-use crate::store::Store;
-use crate::types::WallTime;
+use crate::Store;
+use annulus_core::config::Eviction;
+use annulus_core::types::WallTime;
 
 const NOW: WallTime = WallTime(1);
 /// About so many values fit into a cache of these tests.

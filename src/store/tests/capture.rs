@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::command::mutation::NewValue;
-use crate::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST};
-use crate::protocol::record::Record;
-use crate::space::{Space, Spaces};
-use crate::store::{Capture, CaptureKind, Overrun};
-use crate::types::ValueType;
+use crate::{Capture, CaptureKind, Overrun};
+use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST};
+use annulus_core::protocol::record::Record;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::ValueType;
+use annulus_value::mutation::NewValue;
 
 type Keys = BTreeMap<Vec<u8>, Vec<u8>>;
 

@@ -1,10 +1,10 @@
 //! The memory limit of dead cells.
 
 use super::{get, store};
-use crate::cells::Source;
-use crate::message::peer::{Cell, Content};
-use crate::store::{OutOfMemory, Store, Sweeper};
-use crate::types::{Stamp, Version, WallTime, WriterId};
+use crate::{OutOfMemory, Store, Sweeper};
+use annulus_core::cells::Source;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::types::{Stamp, Version, WallTime, WriterId};
 
 const NOW: WallTime = WallTime(50);
 const LIMIT: u64 = 64 << 10;

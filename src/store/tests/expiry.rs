@@ -1,10 +1,10 @@
 //! Expired cells are never returned, and are swept in bounded steps.
 
 use super::{Writer, get, store};
-use crate::command::keyspace;
-use crate::message::ExpiryChange;
-use crate::store::Sweeper;
-use crate::types::WallTime;
+use crate::Sweeper;
+use annulus_core::message::ExpiryChange;
+use annulus_core::types::WallTime;
+use annulus_value::keyspace;
 
 const KEYS: u64 = if cfg!(miri) { 40 } else { 20_000 };
 
@@ -74,7 +74,7 @@ fn a_step_of_a_sweep_is_bounded_and_the_steps_reach_all() {
         writer.put_expiring(&key(number), b"value", ExpiryChange::At(WallTime(10))).unwrap();
     }
     let table_slots = |store: &super::Store| {
-        let cells = store.len() * crate::cell_size::cell_bytes(key(0).len(), 5, true);
+        let cells = store.len() * annulus_core::cell_size::cell_bytes(key(0).len(), 5, true);
         (store.used_bytes() as usize).saturating_sub(cells) / 9
     };
     // Hashes are evenly distributed, so no shard has more than four times its share of the slots.

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{Writer, get, store};
-use crate::config::Eviction;
-use crate::message::ExpiryChange;
-use crate::store::{OutOfMemory, Store};
-use crate::types::WallTime;
+use crate::{OutOfMemory, Store};
+use annulus_core::config::Eviction;
+use annulus_core::message::ExpiryChange;
+use annulus_core::types::WallTime;
 
 const NOW: WallTime = WallTime(1);
 
@@ -57,7 +57,7 @@ fn a_refused_write_changes_nothing() {
 #[test]
 fn the_limit_holds_for_every_growth_of_a_table() {
     let keys = if cfg!(miri) { 40 } else { 300 };
-    let empty = crate::cell_size::cell_bytes(key(0).len(), 0, false) as u64;
+    let empty = annulus_core::cell_size::cell_bytes(key(0).len(), 0, false) as u64;
     for limit_bytes in (empty..keys * 2 * empty).step_by(if cfg!(miri) { 500 } else { 7 }) {
         let store = store(2, Some(limit_bytes));
         let mut writer = Writer::new(&store, 0);

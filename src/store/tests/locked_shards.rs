@@ -1,9 +1,9 @@
 //! Operations on several keys: no reader sees half of a change, and there are no deadlocks.
 
 use super::{Writer, store};
-use crate::command::mutation::{Mutation, NewValue};
-use crate::store::{LockedShards, Store};
-use crate::types::{KeyHash, WallTime};
+use crate::{LockedShards, Store};
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_value::mutation::{Mutation, NewValue};
 
 const NOW: WallTime = WallTime(1);
 

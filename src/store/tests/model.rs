@@ -10,11 +10,11 @@ use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;
 
 use super::{Entry, VALUE_BYTES_MAX, Writer, get, store};
-use crate::command::mutation::{Mutation, Rejection};
-use crate::command::{keyspace, string};
-use crate::message::{Condition, ExpiryChange};
-use crate::store::{OutOfMemory, Store, Sweeper};
-use crate::types::{Stamp, Version, WallTime, WriterId};
+use crate::{OutOfMemory, Store, Sweeper};
+use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::types::{Stamp, Version, WallTime, WriterId};
+use annulus_value::mutation::{Mutation, Rejection};
+use annulus_value::{keyspace, string};
 
 /// The slot and control byte of a bucket.
 const SLOT_BYTES: u64 = 9;
@@ -236,7 +236,8 @@ impl Model {
 
     fn cell_bytes(&self) -> u64 {
         let bytes = |(key, entry): (&Vec<u8>, &Entry)| {
-            crate::cell_size::cell_bytes(key.len(), entry.value.len(), entry.expires_at.is_some()) as u64
+            annulus_core::cell_size::cell_bytes(key.len(), entry.value.len(), entry.expires_at.is_some())
+                as u64
         };
         self.cells.iter().map(bytes).sum()
     }

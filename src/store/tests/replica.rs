@@ -1,11 +1,11 @@
 //! Merging: the order and number of arrivals of cells make no difference.
 
 use super::{Writer, get, store};
-use crate::cells::{Accepted, Cells, Merged, Source, Superseded};
-use crate::config::PROMISE_HOLDS_OFF_MS;
-use crate::message::peer::{Cell, Content, Supersession};
-use crate::store::{OutOfMemory, Store, Sweeper};
-use crate::types::{Stamp, Version, WallTime, WriterId};
+use crate::{OutOfMemory, Store, Sweeper};
+use annulus_core::cells::{Accepted, Cells, Merged, Source, Superseded};
+use annulus_core::config::PROMISE_HOLDS_OFF_MS;
+use annulus_core::message::peer::{Cell, Content, Supersession};
+use annulus_core::types::{Stamp, Version, WallTime, WriterId};
 
 const NOW: WallTime = WallTime(50);
 

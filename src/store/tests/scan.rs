@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{Writer, store};
-use crate::store::{Around, Store};
-use crate::types::WallTime;
+use crate::{Around, Store};
+use annulus_core::types::WallTime;
 
 const NOW: WallTime = WallTime(1);
 const CURSOR_MAX: u64 = (1 << 53) - 1;

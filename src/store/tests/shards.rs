@@ -1,7 +1,7 @@
 //! Shards are arcs of the ring, of different lengths.
 
 use super::{Writer, store};
-use crate::types::Token;
+use annulus_core::types::Token;
 
 #[test]
 fn shards_are_arcs_of_the_ring_in_order() {

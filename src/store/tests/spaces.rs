@@ -4,13 +4,13 @@ use std::array;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Writer, get, store};
-use crate::cells::Source;
-use crate::config::Eviction;
-use crate::message::ExpiryChange;
-use crate::message::peer::{Cell, Content};
-use crate::space::{Space, Spaces};
-use crate::store::{CellCounts, Loader, Records, Store, Sweeper};
-use crate::types::{Stamp, Token, Version, WallTime, WriterId};
+use crate::{CellCounts, Loader, Records, Store, Sweeper};
+use annulus_core::cells::Source;
+use annulus_core::config::Eviction;
+use annulus_core::message::ExpiryChange;
+use annulus_core::message::peer::{Cell, Content};
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{Stamp, Token, Version, WallTime, WriterId};
 
 fn database(number: i64) -> Space {
     Space::database(number).unwrap()

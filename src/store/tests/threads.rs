@@ -3,9 +3,9 @@
 use std::sync::Barrier;
 
 use super::{Writer, get, store};
-use crate::config::Eviction;
-use crate::store::{LiveCell, RecentShards, Store};
-use crate::types::{Version, WallTime};
+use crate::{LiveCell, RecentShards, Store};
+use annulus_core::config::Eviction;
+use annulus_core::types::{Version, WallTime};
 
 const NOW: WallTime = WallTime(1);
 const THREADS: u32 = 4;

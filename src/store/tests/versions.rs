@@ -1,15 +1,15 @@
 //! The versions of a key always rise, on every thread, also if the key was removed in between.
 
 use super::{Writer, store};
-use crate::message::ExpiryChange;
-use crate::store::Sweeper;
-use crate::types::WallTime;
+use crate::Sweeper;
+use annulus_core::message::ExpiryChange;
+use annulus_core::types::WallTime;
 
 const NOW: WallTime = WallTime(1_000);
 const LATER: WallTime = WallTime(2_000);
 
 /// Two writers at the same time; the counter of the first is far ahead.
-fn writers(store: &crate::store::Store) -> (Writer<'_>, Writer<'_>) {
+fn writers(store: &crate::Store) -> (Writer<'_>, Writer<'_>) {
     let (mut ahead, mut behind) = (Writer::new(store, 0), Writer::new(store, 1));
     ahead.clock.observe(NOW);
     behind.clock.observe(NOW);

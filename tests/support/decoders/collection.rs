@@ -8,8 +8,8 @@ use annulus::patch::{Draft, Edits, View};
 
 /// A large collection is longer than a fuzzer's inputs, so those can describe changes of these samples instead.
 const SAMPLES: [(&[u8], [Order; SEQUENCES]); 2] = [
-    (include_bytes!("../../../src/collection/tests/large-key-any.bin"), [Order::Key, Order::Any]),
-    (include_bytes!("../../../src/collection/tests/large-position.bin"), [Order::Position; SEQUENCES]),
+    (include_bytes!("../../../src/value/collection/tests/large-key-any.bin"), [Order::Key, Order::Any]),
+    (include_bytes!("../../../src/value/collection/tests/large-position.bin"), [Order::Position; SEQUENCES]),
 ];
 
 const CHANGES: usize = 8;

@@ -1,8 +1,8 @@
 //! Invariants of a worker's proposers, checked whenever one has acted.
 
 use super::Proposers;
-use crate::config::CoordinatorConfig;
-use crate::invariant::{assert_invariants, first_violation};
+use annulus_core::config::CoordinatorConfig;
+use annulus_core::invariant::{assert_invariants, first_violation};
 
 impl Proposers {
     #[inline]
@@ -36,8 +36,8 @@ impl Proposers {
 mod tests {
     use super::super::round::Proposer;
     use super::*;
-    use crate::cluster::coordinator::context::OperationContext;
-    use crate::types::KeyHash;
+    use crate::coordinator::context::OperationContext;
+    use annulus_core::types::KeyHash;
 
     #[test]
     fn each_invariant_of_the_proposers_is_checked() {

@@ -14,18 +14,18 @@ mod round;
 
 use std::collections::VecDeque;
 
-use crate::cluster::coordinator::ask::ClientTag;
-use crate::cluster::coordinator::effects::{Effect, Effects, EvaluatedAside};
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::Replicas;
-use crate::cluster::coordinator::timers::Timers;
-use crate::cluster::view::RoutingView;
-use crate::config::coordinator::HISTORY_BYTES_MAX;
-use crate::config::link::EXTENSION_MAX;
-use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{Proposed, ReplicaResponse, Report};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
+use crate::coordinator::ask::ClientTag;
+use crate::coordinator::effects::{Effect, Effects, EvaluatedAside};
+use crate::coordinator::env::Env;
+use crate::coordinator::replicas::Replicas;
+use crate::coordinator::timers::Timers;
+use crate::view::RoutingView;
+use annulus_core::config::coordinator::HISTORY_BYTES_MAX;
+use annulus_core::config::link::EXTENSION_MAX;
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::peer::{Proposed, ReplicaResponse, Report};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 use promised_ballots::{ByHash, PromisedBallots};
 use round::Proposer;

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-use crate::cluster::coordinator::replicas::Set;
-use crate::message::peer::Rank;
-use crate::types::{KeyHash, Version};
+use crate::coordinator::replicas::Set;
+use annulus_core::message::peer::Rank;
+use annulus_core::types::{KeyHash, Version};
 
 /// A map from key hashes.
 pub(super) type ByHash<V> = HashMap<KeyHash, V, BuildHasherDefault<Hashed>>;
@@ -76,7 +76,7 @@ impl PromisedBallots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Stamp, WriterId};
+    use annulus_core::types::{Stamp, WriterId};
 
     #[test]
     fn the_latest_are_kept_and_each_is_taken_once() {

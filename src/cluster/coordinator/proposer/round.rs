@@ -42,20 +42,20 @@ use bytes::Bytes;
 
 use super::Change;
 use super::promised_ballots::PromisedBallot;
-use crate::cluster::coordinator::ask::ClientTag;
-use crate::cluster::coordinator::effects::{Effect, Effects, Evaluated};
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
-use crate::cluster::coordinator::value::Value;
-use crate::config::coordinator::{PROMISE_IS_FRESH_FOR, ROUNDS_AT_ONCE};
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::notification::KeyEvent;
-use crate::message::peer::{
+use crate::coordinator::ask::ClientTag;
+use crate::coordinator::effects::{Effect, Effects, Evaluated};
+use crate::coordinator::env::Env;
+use crate::coordinator::replicas::{Quorum, Replicas, Set};
+use crate::coordinator::value::Value;
+use acceptances::{Acceptances, FormerAcceptance};
+use annulus_core::config::coordinator::{PROMISE_IS_FRESH_FOR, ROUNDS_AT_ONCE};
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::message::peer::{
     OperationId, Rank, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask, Summary,
 };
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
-use acceptances::{Acceptances, FormerAcceptance};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
 use history::PatchHistory;
 use lag::{Lag, Succession};
 use opening::Opening;

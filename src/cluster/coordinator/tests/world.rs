@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use crate::cluster::coordinator::effects::KeyReply;
-use crate::cluster::coordinator::*;
-use crate::cluster::replica::{Accepted, Cells, Full, Merged, Replica, ReplicaRole, Source, Superseded};
-use crate::cluster::ring::{Member, Ring};
-use crate::message::peer::{
+use crate::coordinator::effects::KeyReply;
+use crate::coordinator::*;
+use crate::replica::{Accepted, Cells, Full, Merged, Replica, ReplicaRole, Source, Superseded};
+use annulus_core::message::peer::{
     Cell, Content, OperationId, Rank, ReplicaRequest, ReplicaTask, Room, Supersession,
 };
-use crate::types::{Epoch, KeyHash, RequestContext, Version, WriterId, Zone};
+use annulus_core::ring::{Member, Ring};
+use annulus_core::types::{Epoch, KeyHash, RequestContext, Version, WriterId, Zone};
 
 /// A cell that owns its value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

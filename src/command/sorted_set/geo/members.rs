@@ -4,13 +4,13 @@
 
 use super::position::Position;
 use super::words::{self, write_distance, write_position};
-use crate::collection::CollectionResult;
-use crate::command::collections::algebra::Members;
-use crate::command::collections::{Call, Replies};
-use crate::command::error::CommandError;
-use crate::command::sorted_set::layout::{self, SortedSet};
-use crate::message::notification::KeyEvent;
-use crate::types::ValueType;
+use crate::collections::algebra::Members;
+use crate::collections::{Call, Replies};
+use crate::error::CommandError;
+use crate::sorted_set::layout::{self, SortedSet};
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::ValueType;
+use annulus_value::collection::CollectionResult;
 
 /// The position of a member, if it is there.
 pub(super) fn position_of(set: SortedSet<'_>, member: &[u8]) -> CollectionResult<Option<Position>> {

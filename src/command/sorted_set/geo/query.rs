@@ -7,13 +7,13 @@ use super::area::{Area, Outline, centroid};
 use super::members::position_of;
 use super::position::Position;
 use super::words::{position, unit_m};
-use crate::command::argument::integer;
-use crate::command::collections::refusal;
-use crate::command::error::{CommandError, WrongWord};
-use crate::command::sorted_set::layout::{Direction, SortedSet};
-use crate::command::sorted_set::score;
-use crate::command::string::parse_integer;
-use crate::protocol::resp::request::Arguments;
+use crate::argument::integer;
+use crate::collections::refusal;
+use crate::error::{CommandError, WrongWord};
+use crate::sorted_set::layout::{Direction, SortedSet};
+use crate::sorted_set::score;
+use crate::string::parse_integer;
+use annulus_core::protocol::resp::request::Arguments;
 
 /// Maximum number of vertices of a polygon. Each member near it is compared with all its edges.
 const VERTICES_MAX: usize = 1 << 16;

@@ -8,12 +8,12 @@ use super::area::Area;
 use super::position::Position;
 use super::query::{self, Form, Options};
 use super::words::{write_distance, write_position};
-use crate::collection::{CollectionResult, Meter};
-use crate::command::collections::partial_sort::{sort_part, steps_of_sorting};
-use crate::command::collections::{Call, Replies};
-use crate::command::error::CommandError;
-use crate::command::sorted_set::layout::{self, Direction, SortedSet};
-use crate::message::notification::KeyEvent;
+use crate::collections::partial_sort::{sort_part, steps_of_sorting};
+use crate::collections::{Call, Replies};
+use crate::error::CommandError;
+use crate::sorted_set::layout::{self, Direction, SortedSet};
+use annulus_core::message::notification::KeyEvent;
+use annulus_value::collection::{CollectionResult, Meter};
 
 /// Cost of writing the degrees of a position, in steps.
 const STEPS_PER_WRITTEN_POSITION: usize = 500;

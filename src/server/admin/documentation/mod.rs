@@ -8,10 +8,10 @@ mod syntax;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use crate::command::Reply;
-use crate::command::error::small_letters;
-use crate::command::spec::{COMMANDS, find};
-use crate::protocol::resp::request::Arguments;
+use annulus_command::Reply;
+use annulus_command::error::small_letters;
+use annulus_command::spec::{COMMANDS, find};
+use annulus_core::protocol::resp::request::Arguments;
 
 use syntax::Argument;
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the lines are those of `commands.txt`, which explains the notation. No bytes of a client are parsed.
 
-use crate::command::Reply;
+use annulus_command::Reply;
 
 /// The names of the arguments that are not plain strings, by their types.
 const TYPES: [(&str, &str); 5] = [

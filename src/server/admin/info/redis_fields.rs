@@ -6,13 +6,13 @@
 use std::sync::atomic::Ordering;
 
 use super::Facts;
-use crate::command::counted::{is_write, operation_name};
-use crate::config::Durability;
-use crate::metrics::Totals;
-use crate::server::admin::saving::{owes_snapshot, saved_at_s};
-use crate::server::execute::engine::Engine;
-use crate::server::machine::memory::machine_bytes;
-use crate::server::shared::client_pause::Paused;
+use crate::admin::saving::{owes_snapshot, saved_at_s};
+use crate::execute::engine::Engine;
+use crate::machine::memory::machine_bytes;
+use crate::shared::client_pause::Paused;
+use annulus_command::counted::{is_write, operation_name};
+use annulus_core::config::Durability;
+use annulus_core::metrics::Totals;
 
 /// Names and values.
 pub(super) type Fields = Vec<(&'static str, String)>;

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use crate::message::description::Cluster;
-use crate::message::topology::Topology;
-use crate::server::control::core::Core;
-use crate::server::shared::cluster::ClusterSnapshot;
-use crate::server::shared::description::{describe, own_state};
-use crate::server::shared::events::audit::AuditedChange;
-use crate::server::shared::events::history::Tone;
-use crate::types::{NodeNumber, Timestamp};
+use crate::control::core::Core;
+use crate::shared::cluster::ClusterSnapshot;
+use crate::shared::description::{describe, own_state};
+use crate::shared::events::audit::AuditedChange;
+use crate::shared::events::history::Tone;
+use annulus_core::message::description::Cluster;
+use annulus_core::message::topology::Topology;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// What was last seen.
 #[derive(Default)]

@@ -9,17 +9,17 @@ use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::config::control::{JOINING_SILENCE_MAX, PROBE_TIMEOUT};
-use crate::config::topology::NODES_MAX;
-use crate::protocol::addresses::{NodeAddress, decode_addresses, encode_address};
-use crate::protocol::handshake::{
+use crate::control::waiting::callers;
+use crate::machine::sockets::{BlockingStream, TcpListener, block_for};
+use crate::net::stream::{Blocking, accept_blocking};
+use annulus_core::config::control::{JOINING_SILENCE_MAX, PROBE_TIMEOUT};
+use annulus_core::config::topology::NODES_MAX;
+use annulus_core::protocol::addresses::{NodeAddress, decode_addresses, encode_address};
+use annulus_core::protocol::handshake::{
     HANDSHAKE_BYTES, Handshake, Purpose, decode_handshake, encode_extended, extension_bytes,
 };
-use crate::server::control::waiting::callers;
-use crate::server::machine::sockets::{BlockingStream, TcpListener, block_for};
-use crate::server::net::stream::{Blocking, accept_blocking};
-use crate::tls::Identity;
-use crate::types::{NodeNumber, ProcessId, Timestamp};
+use annulus_core::tls::Identity;
+use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 
 /// A member of a cluster that has opened a control link.
 #[derive(Clone, Copy, Debug)]

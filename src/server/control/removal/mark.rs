@@ -8,9 +8,9 @@ use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 
-use crate::message::consensus::Metadata;
-use crate::message::topology::Name;
-use crate::server::machine::files::{open_private, sync_data, sync_path};
+use crate::machine::files::{open_private, sync_data, sync_path};
+use annulus_core::message::consensus::Metadata;
+use annulus_core::message::topology::Name;
 
 const FILE: &str = "ended";
 const FORMAT: u8 = 1;

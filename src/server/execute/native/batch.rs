@@ -8,20 +8,20 @@ use std::mem;
 use bytes::Bytes;
 
 use super::{refuse_frame, run};
-use crate::command::budget::Progress;
-use crate::command::counted::operation_of;
-use crate::command::{CommandError, Dialect};
-use crate::config::turn::BATCH_KEYS_AHEAD;
-use crate::config::work;
-use crate::message::{Envelope, Request, RequestBatch, RequestId};
-use crate::protocol::FrameLimits;
-use crate::protocol::client::BatchWriter;
-use crate::server::execute::context::fail;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::long_running::{LongCommand, Unfinished};
-use crate::server::execute::pause::Pause;
-use crate::server::net::output::{Mark, Output};
-use crate::types::{Level, WallTime};
+use crate::execute::context::fail;
+use crate::execute::engine::Engine;
+use crate::execute::long_running::{LongCommand, Unfinished};
+use crate::execute::pause::Pause;
+use crate::net::output::{Mark, Output};
+use annulus_command::counted::operation_of;
+use annulus_command::{CommandError, Dialect};
+use annulus_core::config::turn::BATCH_KEYS_AHEAD;
+use annulus_core::config::work;
+use annulus_core::message::{Envelope, Request, RequestBatch, RequestId};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::client::BatchWriter;
+use annulus_core::types::{Level, WallTime};
+use annulus_value::budget::Progress;
 
 /// The incomplete response to a batch.
 struct Answer {

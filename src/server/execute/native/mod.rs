@@ -5,27 +5,27 @@
 
 mod batch;
 
-use crate::command::counted::{BAD_REQUEST, operation_of};
-use crate::command::users::DEFAULT_USER;
-use crate::command::{Command, CommandError, Dialect, Read};
-use crate::message::{Envelope, Outcome, Reply, Request, RequestId};
-use crate::metrics::ErrorKind;
-use crate::protocol::client::{decode_request, encode_protocol_error, encode_response, key_of};
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::preamble::{
+use crate::execute::context::{Standalone, fail};
+use crate::execute::engine::Engine;
+use crate::execute::login::log_in;
+use crate::execute::pause::Pause;
+use crate::execute::query::Query;
+use crate::execute::reads::read_one;
+use crate::net::output::Output;
+use crate::session::Session;
+use crate::shared::users::LoginReply;
+use annulus_command::counted::{BAD_REQUEST, operation_of};
+use annulus_command::users::DEFAULT_USER;
+use annulus_command::{Command, CommandError, Dialect, Read};
+use annulus_core::message::{Envelope, Outcome, Reply, Request, RequestId};
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::client::{decode_request, encode_protocol_error, encode_response, key_of};
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::preamble::{
     Greeting, PREAMBLE_BYTES, PROTOCOL_VERSION, decode_preamble, encode_greeting,
 };
-use crate::protocol::{Field, FrameLimits, ProtocolError};
-use crate::server::execute::context::{Standalone, fail};
-use crate::server::execute::engine::Engine;
-use crate::server::execute::login::log_in;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::query::Query;
-use crate::server::execute::reads::read_one;
-use crate::server::net::output::Output;
-use crate::server::session::Session;
-use crate::server::shared::users::LoginReply;
-use crate::types::{KeyHash, Level, WallTime};
+use annulus_core::protocol::{Field, FrameLimits, ProtocolError};
+use annulus_core::types::{KeyHash, Level, WallTime};
 
 /// Answers the preamble of a connection.
 pub(crate) fn greet(session: &mut Session, out: &mut Output, input: &[u8]) {

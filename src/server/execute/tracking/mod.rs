@@ -18,14 +18,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::command::tracking_error::TrackingError;
-use crate::config::tracking::{NAME_BYTES, TABLE_BYTES_MAX, WORKER_HELD_BYTES_MAX, WORKER_PREFIXES_MAX};
-use crate::server::execute::engine::Engine;
-use crate::server::session::ConnectionId;
-use crate::server::session::tracking::{Mode, Tracking};
-use crate::server::shared::tracking::{Invalidations, Recipient};
-use crate::store::{Changes, KeyChange};
-use crate::types::Version;
+use crate::execute::engine::Engine;
+use crate::session::ConnectionId;
+use crate::session::tracking::{Mode, Tracking};
+use crate::shared::tracking::{Invalidations, Recipient};
+use annulus_command::tracking_error::TrackingError;
+use annulus_core::config::tracking::{
+    NAME_BYTES, TABLE_BYTES_MAX, WORKER_HELD_BYTES_MAX, WORKER_PREFIXES_MAX,
+};
+use annulus_core::types::Version;
+use annulus_store::{Changes, KeyChange};
 
 use prefixes::Prefixes;
 use table::{Table, TrackingPeriod};
@@ -265,7 +267,7 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::session::tracking::Exception;
+    use crate::session::tracking::Exception;
 
     #[test]
     fn a_full_table_invalidates_the_keys_that_it_forgets() {

@@ -9,8 +9,8 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use crate::config::tracking::{KEY_BYTES, READER_BYTES};
-use crate::types::{Stamp, Version};
+use annulus_core::config::tracking::{KEY_BYTES, READER_BYTES};
+use annulus_core::types::{Stamp, Version};
 
 /// What a client knows of a key while its first read is under way: no report is above it.
 pub(super) const AWAITED: Version = Version::last_of(Stamp(u64::MAX));

@@ -171,7 +171,7 @@ impl TcpListener {
 }
 
 /// A queue of events.
-pub(crate) enum Poll {
+pub enum Poll {
     Real(mio::Poll),
     Simulated(Handle),
 }
@@ -270,11 +270,11 @@ impl Poll {
 }
 
 impl Event {
-    pub(crate) const fn token(&self) -> Token {
+    pub const fn token(&self) -> Token {
         self.token
     }
 
-    pub(crate) const fn is_readable(&self) -> bool {
+    pub const fn is_readable(&self) -> bool {
         self.is_readable
     }
 
@@ -315,7 +315,7 @@ impl<'e> IntoIterator for &'e Events {
 }
 
 impl Waker {
-    pub(crate) fn new(registry: &Registry, token: Token) -> io::Result<Self> {
+    pub fn new(registry: &Registry, token: Token) -> io::Result<Self> {
         match registry {
             Poll::Real(poll) => mio::Waker::new(poll.registry(), token).map(Self::Real),
             Poll::Simulated(poll) => Ok(Self::Simulated(*poll, token)),

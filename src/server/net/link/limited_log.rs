@@ -6,8 +6,8 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 
-use crate::config::link::LOG_LINES_A_SECOND_MAX;
-use crate::types::Timestamp;
+use annulus_core::config::link::LOG_LINES_A_SECOND_MAX;
+use annulus_core::types::Timestamp;
 
 /// What log lines call a client. Those of the Unix socket have no address.
 pub(crate) fn client_name(address: Option<SocketAddr>) -> String {

@@ -15,15 +15,15 @@ use std::time::Duration;
 
 use mio::{Interest, Token};
 
-use crate::cluster::link::{LinkLiveness, Retry, Staged};
-use crate::config::link::{HANDSHAKE_TIMEOUT, SILENCE_MAX};
-use crate::protocol::addresses::{NodeAddress, decode_addresses};
-use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake};
-use crate::protocol::peer::{Heartbeat, encode_heartbeat};
-use crate::server::machine::sockets::{Event, Registry, TcpStream};
-use crate::server::net::stream::Stream;
-use crate::tls::{CurrentIdentity, Principal};
-use crate::types::{NodeNumber, ProcessId, Timestamp};
+use crate::machine::sockets::{Event, Registry, TcpStream};
+use crate::net::stream::Stream;
+use annulus_cluster::link::{LinkLiveness, Retry, Staged};
+use annulus_core::config::link::{HANDSHAKE_TIMEOUT, SILENCE_MAX};
+use annulus_core::protocol::addresses::{NodeAddress, decode_addresses};
+use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake};
+use annulus_core::protocol::peer::{Heartbeat, encode_heartbeat};
+use annulus_core::tls::{CurrentIdentity, Principal};
+use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 
 pub(crate) use account::LinkBuffers;
 pub(crate) use limited_log::{LimitedLog, client_name};
@@ -74,7 +74,7 @@ pub(crate) enum LinkError {
     #[error("{0}")]
     Kernel(#[from] io::Error),
     #[error("it sent an invalid message: {0}")]
-    Protocol(#[from] crate::protocol::ProtocolError),
+    Protocol(#[from] annulus_core::protocol::ProtocolError),
     #[error("it uses TLS, and this node has neither --cluster-secret-file nor --tls-cert")]
     Encrypted,
     #[error("it sent a message that is not allowed on this link")]

@@ -8,17 +8,17 @@ use std::net::SocketAddr;
 
 use socket2::{SockRef, TcpKeepalive};
 
-use crate::cluster::link::{Incoming, Outgoing, ReceivedMessage, Taken};
-use crate::config::link::{
+use crate::machine::sockets::{Event, TcpStream, real};
+use crate::net::stream::{Read, Stream};
+use annulus_cluster::link::{Incoming, Outgoing, ReceivedMessage, Taken};
+use annulus_core::config::link::{
     KEEPALIVE_AFTER, KEEPALIVE_INTERVAL, KEEPALIVE_RETRIES, TURN_BYTES, UNCONFIRMED_MAX,
 };
-use crate::message::peer::OperationId;
-use crate::protocol::handshake::HANDSHAKE_BYTES;
-use crate::protocol::{FrameLimits, ProtocolError};
-use crate::server::machine::sockets::{Event, TcpStream, real};
-use crate::server::net::stream::{Read, Stream};
-use crate::tls::Principal;
-use crate::types::Timestamp;
+use annulus_core::message::peer::OperationId;
+use annulus_core::protocol::handshake::HANDSHAKE_BYTES;
+use annulus_core::protocol::{FrameLimits, ProtocolError};
+use annulus_core::tls::Principal;
+use annulus_core::types::Timestamp;
 
 /// One end of a connection.
 pub(crate) struct Wire {

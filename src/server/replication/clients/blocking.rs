@@ -3,16 +3,16 @@
 //! Invariant: a try is a program like any other. Its result goes to the worker's blocked clients, and not to the
 //! connection, because most results are no reply.
 
-use crate::command::{CommandError, Dialect};
-use crate::message::failure::{Cause, Failure};
-use crate::program::Program;
-use crate::program::waiter::Waiter;
-use crate::server::execute::engine::Engine;
-use crate::server::replication::Replication;
-use crate::server::replication::clients::programs::Tried;
-use crate::server::replication::clients::reply_to::{Owner, Recipient, ReplyTo};
-use crate::server::session::ConnectionId;
-use crate::types::{KeyHash, NodeNumber};
+use crate::execute::engine::Engine;
+use crate::replication::Replication;
+use crate::replication::clients::programs::Tried;
+use crate::replication::clients::reply_to::{Owner, Recipient, ReplyTo};
+use crate::session::ConnectionId;
+use annulus_command::{CommandError, Dialect};
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::types::{KeyHash, NodeNumber};
+use annulus_program::Program;
+use annulus_program::waiter::Waiter;
 
 impl Replication {
     /// Starts a try of a waiter. Its result names the key that it has `looked_at`.

@@ -8,17 +8,17 @@
 
 use std::ops::Range;
 
-use crate::cluster::coordinator::Action;
-use crate::command::codec::encode;
-use crate::command::spec::named;
-use crate::command::{Dialect, Update};
-use crate::config::coordinator::COMBINED_VALUE_BYTES_MAX;
-use crate::config::link::KEPT_BYTES_MAX;
-use crate::config::work::CHANGES_PER_ROUND_MAX;
-use crate::seeded_bug::seeded_bug;
-use crate::server::replication::clients::key_operation::{KeyOperation, Part};
-use crate::server::replication::clients::reply_to::ReplyTo;
-use crate::types::{KeyHash, Level, RequestContext, WallTime};
+use crate::replication::clients::key_operation::{KeyOperation, Part};
+use crate::replication::clients::reply_to::ReplyTo;
+use annulus_cluster::coordinator::Action;
+use annulus_command::codec::encode;
+use annulus_command::spec::named;
+use annulus_command::{Dialect, Update};
+use annulus_core::config::coordinator::COMBINED_VALUE_BYTES_MAX;
+use annulus_core::config::link::KEPT_BYTES_MAX;
+use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Level, RequestContext, WallTime};
 
 /// Number of a connection's latest writes that are searched for one of the same key.
 const LOOKED_AT_MAX: usize = 64;

@@ -1,7 +1,7 @@
 //! What is known of a request before it is divided into operations on keys.
 
-use crate::command::Dialect;
-use crate::types::{KeyHash, RequestContext};
+use annulus_command::Dialect;
+use annulus_core::types::{KeyHash, RequestContext};
 
 /// Properties of a request about keys.
 #[derive(Clone, Copy)]

@@ -2,13 +2,13 @@
 //!
 //! Invariant: commands that depend on the present value always use consensus, whatever the level of the client.
 
-use crate::cluster::coordinator::Action;
-use crate::command::codec::encode;
-use crate::command::decide::is_combinable;
-use crate::command::{Command, Dialect, Read, Update};
-use crate::message::Condition;
-use crate::server::replication::clients::given::Given;
-use crate::types::{KeyHash, Level, RequestContext};
+use crate::replication::clients::given::Given;
+use annulus_cluster::coordinator::Action;
+use annulus_command::codec::encode;
+use annulus_command::decide::is_combinable;
+use annulus_command::{Command, Dialect, Read, Update};
+use annulus_core::message::Condition;
+use annulus_core::types::{KeyHash, Level, RequestContext};
 
 /// An operation on a key.
 pub(crate) enum KeyOperation<'a> {
@@ -115,13 +115,13 @@ impl<'a> Part<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::PerKey;
-    use crate::command::codec::updates;
-    use crate::command::decide::encode_update;
-    use crate::message::{ExpiryChange, Request, RequestId};
-    use crate::protocol::resp::RespVersion;
-    use crate::types::Level::{Linearizable, Quorum};
-    use crate::types::WallTime;
+    use annulus_command::PerKey;
+    use annulus_command::codec::updates;
+    use annulus_command::decide::encode_update;
+    use annulus_core::message::{ExpiryChange, Request, RequestId};
+    use annulus_core::protocol::resp::RespVersion;
+    use annulus_core::types::Level::{Linearizable, Quorum};
+    use annulus_core::types::WallTime;
 
     #[test]
     fn a_proposer_gets_setv_as_it_gets_a_put_of_the_native_protocol() {

@@ -4,20 +4,20 @@
 //! effect in their order. Scripts, commands of collections and `MULTI` blocks always join. A command of a string or a
 //! message joins at `linearizable`, and otherwise only where it would often have to wait: by itself it costs far less.
 
-use crate::command::blocking::Shape;
-use crate::command::spec::{Spec, entry, find};
-use crate::command::{Command, CommandError, PerKey, Update};
-use crate::config::program::{
+use crate::replication::clients::given::Given;
+use crate::replication::clients::requests::{Dispatch, Dispatcher};
+use crate::session::readiness::Until;
+use annulus_command::blocking::Shape;
+use annulus_command::spec::{Spec, entry, find};
+use annulus_command::{Command, CommandError, PerKey, Update};
+use annulus_core::config::program::{
     JOINING_REQUEST_BYTES_MAX, SERIES_BYTES_MAX, SERIES_REQUESTS_MAX, STALL_EVERY_MAX, STALLS_MIN,
 };
-use crate::message::Condition;
-use crate::message::notification::KeyEvent;
-use crate::protocol::resp::request::Arguments;
-use crate::seeded_bug::seeded_bug;
-use crate::server::replication::clients::given::Given;
-use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
-use crate::server::session::readiness::Until;
-use crate::types::{KeyHash, Level};
+use annulus_core::message::Condition;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Level};
 
 /// The requests of a connection that were read and have not begun, from the present one on.
 #[derive(Clone, Copy, Default)]

@@ -5,20 +5,20 @@
 //! reads that begin together ask the same node, which answers in order, so they take effect in the order in which they
 //! were sent. If the cell of a read is not confirmed, this read and the later ones go to their proposers.
 
-use crate::cluster::coordinator::{Action, Ask};
-use crate::command::Read;
-use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_REPLY_BYTES_MAX};
-use crate::message::peer::{Cell, Rank};
-use crate::program::Outcome;
-use crate::seeded_bug::seeded_bug;
-use crate::server::replication::clients::key_operation::KeyOperation;
-use crate::server::replication::clients::reply_to::KeptReply;
-use crate::server::replication::clients::series::{CommandSeries, FEW_ALIKE, SeriesCommand};
-use crate::server::replication::coordinating::operations::Operations;
-use crate::server::replication::coordinating::waiting::Waiting;
-use crate::store::Store;
-use crate::transaction::decide::OneKey;
-use crate::types::{Level, RequestContext, WallTime};
+use crate::replication::clients::key_operation::KeyOperation;
+use crate::replication::clients::reply_to::KeptReply;
+use crate::replication::clients::series::{CommandSeries, FEW_ALIKE, SeriesCommand};
+use crate::replication::coordinating::operations::Operations;
+use crate::replication::coordinating::waiting::Waiting;
+use annulus_cluster::coordinator::{Action, Ask};
+use annulus_command::Read;
+use annulus_core::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_REPLY_BYTES_MAX};
+use annulus_core::message::peer::{Cell, Rank};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Level, RequestContext, WallTime};
+use annulus_program::Outcome;
+use annulus_program::transaction::decide::OneKey;
+use annulus_store::Store;
 
 /// The comparisons of one series that are in progress.
 #[derive(Default)]

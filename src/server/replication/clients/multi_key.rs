@@ -7,19 +7,19 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 
-use crate::command::budget::Budget;
-use crate::command::counted::operation_of;
-use crate::command::owned::OwnedCommand;
-use crate::command::{Command, Dialect, PerKey};
-use crate::config::work;
-use crate::message::RequestBatch;
-use crate::protocol::FrameLimits;
-use crate::protocol::resp::request::Arguments;
-use crate::server::replication::clients::given::Given;
-use crate::server::replication::clients::key_operation::Part;
-use crate::server::session::Presence;
-use crate::store::Store;
-use crate::types::{KeyHash, RequestContext, Timestamp, WallTime};
+use crate::replication::clients::given::Given;
+use crate::replication::clients::key_operation::Part;
+use crate::session::Presence;
+use annulus_command::counted::operation_of;
+use annulus_command::owned::OwnedCommand;
+use annulus_command::{Command, Dialect, PerKey};
+use annulus_core::config::work;
+use annulus_core::message::RequestBatch;
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::{KeyHash, RequestContext, Timestamp, WallTime};
+use annulus_store::Store;
+use annulus_value::budget::Budget;
 
 /// The set of keys that a command changes.
 #[derive(Default)]

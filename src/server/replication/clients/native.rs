@@ -6,20 +6,20 @@
 
 use std::collections::HashMap;
 
-use crate::command::counted::operation_of;
-use crate::command::{Command, CommandError, Dialect, Reply};
-use crate::message::{Envelope, Request, RequestBatch, RequestId};
-use crate::metrics::ErrorKind;
-use crate::protocol::FrameLimits;
-use crate::protocol::client::{BatchWriter, decode_request};
-use crate::protocol::frame::{Split, split_frame};
-use crate::server::execute::engine::Engine;
-use crate::server::replication::clients::given::Given;
-use crate::server::replication::clients::multi_key::{BatchParts, KeptParts, KeptRequest, Unstarted};
-use crate::server::replication::clients::pending_replies::{Combine, PartReply};
-use crate::server::replication::clients::reply_to::KeptReply;
-use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
-use crate::types::{KeyHash, Version};
+use crate::execute::engine::Engine;
+use crate::replication::clients::given::Given;
+use crate::replication::clients::multi_key::{BatchParts, KeptParts, KeptRequest, Unstarted};
+use crate::replication::clients::pending_replies::{Combine, PartReply};
+use crate::replication::clients::reply_to::KeptReply;
+use crate::replication::clients::requests::{Dispatch, Dispatcher};
+use annulus_command::counted::operation_of;
+use annulus_command::{Command, CommandError, Dialect, Reply};
+use annulus_core::message::{Envelope, Request, RequestBatch, RequestId};
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::client::{BatchWriter, decode_request};
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::types::{KeyHash, Version};
 
 /// Starts the frame at the beginning of `input` at the replicas of its keys, if it concerns keys.
 pub(crate) fn begin(

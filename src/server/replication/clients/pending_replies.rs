@@ -6,22 +6,22 @@
 
 use std::collections::VecDeque;
 
-use crate::command::{CommandError, Dialect, PerKey, refuse};
-use crate::config::buffers::OUTCOME_BYTES_MAX;
-use crate::config::coordinator::COMBINING_REQUESTS;
-use crate::config::work::SLOW_ARGUMENT_BYTES_MAX;
-use crate::message::RequestId;
-use crate::metrics::ErrorKind;
-use crate::protocol::client::BatchWriter;
-use crate::protocol::resp::{RespVersion, reply};
-use crate::server::net::output::Output;
-use crate::server::replication::clients::multi_key::KeptRequest;
-use crate::server::replication::clients::reply_to::{KeptReply, OperationResult};
-use crate::server::replication::clients::window::Window;
-use crate::server::session::Presence;
-use crate::server::session::readiness::Until;
-use crate::server::shared::slow_log::shown;
-use crate::types::{KeyHash, Timestamp};
+use crate::net::output::Output;
+use crate::replication::clients::multi_key::KeptRequest;
+use crate::replication::clients::reply_to::{KeptReply, OperationResult};
+use crate::replication::clients::window::Window;
+use crate::session::Presence;
+use crate::session::readiness::Until;
+use crate::shared::slow_log::shown;
+use annulus_command::{CommandError, Dialect, PerKey, refuse};
+use annulus_core::config::buffers::OUTCOME_BYTES_MAX;
+use annulus_core::config::coordinator::COMBINING_REQUESTS;
+use annulus_core::config::work::SLOW_ARGUMENT_BYTES_MAX;
+use annulus_core::message::RequestId;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::client::BatchWriter;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::types::{KeyHash, Timestamp};
 
 /// The requests in progress, the oldest first.
 #[derive(Default)]
@@ -415,9 +415,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::command::Reply;
-    use crate::message::failure::{Cause, Doubt, Failure};
-    use crate::types::{Stamp, Version, WriterId};
+    use annulus_command::Reply;
+    use annulus_core::message::failure::{Cause, Doubt, Failure};
+    use annulus_core::types::{Stamp, Version, WriterId};
 
     const RESP: Dialect = Dialect::Resp(RespVersion::Two);
     const VERSION: Version = Version { stamp: Stamp(7), writer: WriterId(9) };

@@ -7,51 +7,51 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use crate::cells::lock::Lock;
-use crate::cluster::coordinator::{Action, Ask};
-use crate::command::codec::encode;
-use crate::command::functions::concerns_libraries;
-use crate::command::mutation::Current;
-use crate::command::spec::{Code, CommandId, Flags, ProgramCommand, Subject, entry, find};
-use crate::command::update::SetReply;
-use crate::command::words::{Commands, Words};
-use crate::command::{CommandError, Dialect, Update};
-use crate::config::program::{
+use super::visitors::RingPlacement;
+use crate::execute::programs::{keys_to_watch, obstacle, prepare};
+use crate::machine::clock::Clock;
+use crate::net::output::Output;
+use crate::replication::clients::given::Given;
+use crate::replication::clients::key_operation::KeyOperation;
+use crate::replication::clients::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
+use crate::replication::clients::requests::{Dispatch, Dispatcher};
+use crate::replication::clients::scans::ClusterScans;
+use crate::replication::clients::series::{AllSeries, SeriesCommand};
+use crate::replication::clients::visitors::Visitors;
+use crate::replication::coordinating::evaluation::OwnCells;
+use crate::replication::coordinating::operations::Operations;
+use crate::replication::coordinating::waiting::Waiting;
+use crate::session::ConnectionId;
+use crate::session::readiness::Until;
+use crate::session::transaction::Stage;
+use crate::shared::Shared;
+use crate::shared::slow_log::cut;
+use annulus_cluster::coordinator::{Action, Ask};
+use annulus_command::codec::encode;
+use annulus_command::functions::concerns_libraries;
+use annulus_command::spec::{Code, CommandId, Flags, ProgramCommand, Subject, entry, find};
+use annulus_command::update::SetReply;
+use annulus_command::words::{Commands, Words};
+use annulus_command::{CommandError, Dialect, Update};
+use annulus_core::config::program::{
     EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, LOADED_SCRIPTS_MAX,
     SERIES_COMMANDS_MAX,
 };
-use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{Proposal, ProposalOutcome, ReplicaResult};
-use crate::message::trace::ConnectionStep;
-use crate::message::{Condition, ExpiryChange, Refusal};
-use crate::program::evaluate::Environment;
-use crate::program::scripts::{compile, concerns_cells, key_of};
-use crate::program::watch::Watch;
-use crate::program::{Outcome, Program};
-use crate::protocol::resp::RespVersion;
-use crate::protocol::resp::request::Arguments;
-use crate::script::Sha;
-use crate::server::execute::programs::{keys_to_watch, obstacle, prepare};
-use crate::server::machine::clock::Clock;
-use crate::server::net::output::Output;
-use crate::server::replication::clients::given::Given;
-use crate::server::replication::clients::key_operation::KeyOperation;
-use crate::server::replication::clients::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
-use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
-use crate::server::replication::clients::scans::ClusterScans;
-use crate::server::replication::clients::series::{AllSeries, SeriesCommand};
-use crate::server::replication::clients::visitors::Visitors;
-use crate::server::replication::coordinating::operations::Operations;
-use crate::server::replication::coordinating::waiting::Waiting;
-use crate::server::session::ConnectionId;
-use crate::server::session::readiness::Until;
-use crate::server::session::transaction::Stage;
-use crate::server::shared::Shared;
-use crate::server::shared::slow_log::cut;
-use crate::space::Space;
-use crate::store::Store;
-use crate::transaction::{self, LocalCells, LocalValue, ProgramTag, Surroundings, Transactions};
-use crate::types::{KeyHash, Level, RequestContext, Timestamp, Version, WallTime, WriterId};
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::peer::{Proposal, ProposalOutcome, ReplicaResult};
+use annulus_core::message::trace::ConnectionStep;
+use annulus_core::message::{Condition, ExpiryChange, Refusal};
+use annulus_core::protocol::resp::RespVersion;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::{Level, RequestContext, Timestamp, Version, WriterId};
+use annulus_program::evaluate::Environment;
+use annulus_program::script::Sha;
+use annulus_program::scripts::{compile, concerns_cells, key_of};
+use annulus_program::transaction::{self, ProgramTag, Surroundings, Transactions};
+use annulus_program::watch::Watch;
+use annulus_program::{Outcome, Program};
+use annulus_store::Store;
 
 /// How long the transactions of a worker are advanced in one turn.
 const TURN_MAX: Duration = Duration::from_millis(2);
@@ -308,22 +308,6 @@ fn propose(
     }
 }
 
-impl LocalCells for Store {
-    fn value(&self, hash: KeyHash, key: &[u8]) -> Option<LocalValue> {
-        self.get(hash, key, WallTime(0), |cell| {
-            let (cell, Current { version, expires_at, value, value_type }) = (cell?, cell?.current());
-            let lock = Lock::of(value, expires_at);
-            let (value, expires_at) = lock.map_or(Some((value, expires_at)), |lock| lock.under)?;
-            let (bytes, locked_by) = (cell.share_whole().slice(..value.len()), lock.map(|lock| lock.attempt));
-            Some(LocalValue { version, locked_by, bytes, expires_at, value_type })
-        })
-    }
-
-    fn is_locked(&self, hash: KeyHash, key: &[u8]) -> bool {
-        self.unlocked(hash, key).is_none()
-    }
-}
-
 impl Programs {
     /// Numbers attempts as `writer` from now on.
     pub(crate) fn become_writer(&mut self, writer: WriterId) {
@@ -354,7 +338,7 @@ impl Programs {
     ) {
         let (now, wall, store) = (operations.turn_at, operations.coordinator.latest(), &shared.store);
         let timeout = operations.coordinator.timeout_of_waiting();
-        let (flushed, local) = (operations.view.flushed, store as &Store);
+        let (flushed, local) = (operations.view.flushed, &OwnCells(store));
         // Without a writer it only resolves the attempts of others.
         let mut unused = Version::default();
         let last_number = self.last_number.as_mut().unwrap_or(&mut unused);
@@ -372,7 +356,7 @@ impl Programs {
             evaluator,
             environment,
             local,
-            placement: &operations.coordinator,
+            placement: &RingPlacement(&operations.coordinator),
         };
         act(&mut self.transactions, surroundings);
     }

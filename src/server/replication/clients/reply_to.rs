@@ -6,18 +6,18 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::command::keyspace::scan::Listing;
-use crate::command::mutation::Current;
-use crate::command::string::versions;
-use crate::command::{self, CommandError, Dialect, Read, Reply, begin_value, end_value, refuse, write_value};
-use crate::metrics::ErrorKind;
-use crate::program::Outcome;
-use crate::protocol::resp::reply;
-use crate::server::execute::walk::write_keys;
-use crate::server::net::output::Output;
-use crate::server::session::ConnectionId;
-use crate::store::is_long;
-use crate::types::{Level, NodeNumber, Timestamp, Version, WallTime};
+use crate::execute::walk::write_keys;
+use crate::net::output::Output;
+use crate::session::ConnectionId;
+use annulus_command::keyspace::scan::Listing;
+use annulus_command::string::versions;
+use annulus_command::{CommandError, Dialect, Read, Reply, begin_value, end_value, refuse, write_value};
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::reply;
+use annulus_core::types::{Level, NodeNumber, Timestamp, Version, WallTime};
+use annulus_program::Outcome;
+use annulus_store::is_long;
+use annulus_value::mutation::Current;
 
 /// The part of a client's request that an operation belongs to.
 #[derive(Clone, Copy, Debug)]
@@ -190,7 +190,7 @@ impl KeptReply {
                 end_value(dialect, out.bytes());
             }
             Self::Versioned { version, value } => write_versioned(version, value, out),
-            Self::Plain { reply, version } => command::write(dialect, &reply, version, out.bytes()),
+            Self::Plain { reply, version } => annulus_command::write(dialect, &reply, version, out.bytes()),
             Self::Keys(listing) => write_keys(*listing, out),
             Self::Program(_) => unreachable!("the worker has concluded the program"),
             Self::Resp(reply) if is_long(&reply) => out.give(reply),

@@ -3,35 +3,35 @@
 //! Invariant: a request is started, runs on this worker, or waits for earlier ones. Parts of a request with many keys
 //! may start later (`multi_key`).
 
-use crate::command::blocking::Shape;
-use crate::command::codec::OVERHEAD_BYTES_MAX;
-use crate::command::level::Leveled;
-use crate::command::parse::parse;
-use crate::command::spec::{CommandId, Spec, Subject, entry};
-use crate::command::words::Words;
-use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
-use crate::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
-use crate::protocol::resp::request::Arguments;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::context::fail;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::reads::read_one;
-use crate::server::net::output::Output;
-use crate::server::replication::clients::given::Given;
-use crate::server::replication::clients::key_operation::{KeyOperation, Part};
-use crate::server::replication::clients::lane::Outlook;
-use crate::server::replication::clients::multi_key::{KeptParts, KeptRequest, KeyParts, Unstarted};
-use crate::server::replication::clients::pending_replies::{Combine, PendingReplies};
-use crate::server::replication::clients::programs::Programs;
-use crate::server::replication::clients::reply_to::{Owner, ReplyTo};
-use crate::server::replication::clients::scans::ClusterScans;
-use crate::server::replication::coordinating::operations::Operations;
-use crate::server::replication::coordinating::waiting::Waiting;
-use crate::server::session::ConnectionId;
-use crate::server::session::Session;
-use crate::server::session::readiness::Until;
-use crate::space::Space;
-use crate::types::{KeyHash, Level, RequestContext, Timestamp};
+use crate::execute::context::fail;
+use crate::execute::engine::Engine;
+use crate::execute::reads::read_one;
+use crate::net::output::Output;
+use crate::replication::clients::given::Given;
+use crate::replication::clients::key_operation::{KeyOperation, Part};
+use crate::replication::clients::lane::Outlook;
+use crate::replication::clients::multi_key::{KeptParts, KeptRequest, KeyParts, Unstarted};
+use crate::replication::clients::pending_replies::{Combine, PendingReplies};
+use crate::replication::clients::programs::Programs;
+use crate::replication::clients::reply_to::{Owner, ReplyTo};
+use crate::replication::clients::scans::ClusterScans;
+use crate::replication::coordinating::operations::Operations;
+use crate::replication::coordinating::waiting::Waiting;
+use crate::session::ConnectionId;
+use crate::session::Session;
+use crate::session::readiness::Until;
+use annulus_command::blocking::Shape;
+use annulus_command::codec::OVERHEAD_BYTES_MAX;
+use annulus_command::level::Leveled;
+use annulus_command::parse::parse;
+use annulus_command::spec::{CommandId, Spec, Subject, entry};
+use annulus_command::words::Words;
+use annulus_command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
+use annulus_core::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp};
 
 /// The state of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -8,27 +8,27 @@ use std::collections::BTreeSet;
 
 use slab::Slab;
 
-use crate::cluster::scan::{ClusterPage, PageInProgress, ScanEntry, ScanPart, TooFew};
-use crate::command::budget::Budget;
-use crate::command::keyspace::scan::{Listing, Needs};
-use crate::command::{CommandError, Dialect, Reply, Scan, ScanEnd};
-use crate::config::link::TICK_INTERVAL;
-use crate::config::work;
-use crate::message::peer::{List, OperationId};
-use crate::protocol::page::{self, encode_list};
-use crate::protocol::peer::PeerMessage;
-use crate::server::replication::clients::reply_to::{KeptReply, Recipient, ReplyTo};
-use crate::server::replication::coordinating::operations::Operations;
-use crate::server::replication::coordinating::outbox::Outbox;
-use crate::server::replication::serving::pages::list;
-use crate::server::replication::serving::requests::next_message;
-use crate::server::session::ConnectionId;
-use crate::server::session::Presence;
-use crate::server::shared::Shared;
-use crate::server::shared::slots::ListedSlots;
-use crate::space::Space;
-use crate::store::Store;
-use crate::types::{CURSOR_SHIFT, NodeNumber, Timestamp, Version, WallTime};
+use crate::replication::clients::reply_to::{KeptReply, Recipient, ReplyTo};
+use crate::replication::coordinating::operations::Operations;
+use crate::replication::coordinating::outbox::Outbox;
+use crate::replication::serving::pages::list;
+use crate::replication::serving::requests::next_message;
+use crate::session::ConnectionId;
+use crate::session::Presence;
+use crate::shared::Shared;
+use crate::shared::slots::ListedSlots;
+use annulus_cluster::scan::{ClusterPage, PageInProgress, ScanEntry, ScanPart, TooFew};
+use annulus_command::keyspace::scan::{Listing, Needs};
+use annulus_command::{CommandError, Dialect, Reply, Scan, ScanEnd};
+use annulus_core::config::link::TICK_INTERVAL;
+use annulus_core::config::work;
+use annulus_core::message::peer::{List, OperationId};
+use annulus_core::protocol::page::{self, encode_list};
+use annulus_core::protocol::peer::PeerMessage;
+use annulus_core::space::Space;
+use annulus_core::types::{CURSOR_SHIFT, NodeNumber, Timestamp, Version, WallTime};
+use annulus_store::Store;
+use annulus_value::budget::Budget;
 
 /// The purpose of a scan.
 enum Purpose {
@@ -112,7 +112,7 @@ impl ClusterScans {
     /// Handles the list of keys of a node.
     pub(crate) fn handle_listing(&mut self, node: NodeNumber, listing: &page::Listing<'_>, store: &Store) {
         let Some((slot, task)) = self.asked(listing.operation) else { return };
-        let entry = |(key, cell): (&[u8], crate::message::peer::Cell<'_>)| ScanEntry {
+        let entry = |(key, cell): (&[u8], annulus_core::message::peer::Cell<'_>)| ScanEntry {
             token: store.hash(key).token(),
             key: key.into(),
             rank: cell.rank(),

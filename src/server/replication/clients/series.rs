@@ -12,23 +12,23 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::command::CommandError;
-use crate::config::program::{
+use crate::replication::clients::local_reads::LocalReads;
+use crate::replication::clients::reply_to::ReplyTo;
+use crate::replication::coordinating::operations::Operations;
+use annulus_command::CommandError;
+use annulus_core::config::program::{
     SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN, SERIES_SCRIPTS_MAX, SLOW_GROUP_PARTS,
 };
-use crate::invariant::{assert_invariants, first_violation};
-use crate::message::failure::{Doubt, Failure};
-use crate::message::peer::Rank;
-use crate::metrics::ErrorKind;
-use crate::program::evaluate::SLOW_GROUP;
-use crate::program::{Effect, Microseconds, Outcome, Program, Setting};
-use crate::protocol::resp::reply::array_head;
-use crate::seeded_bug::seeded_bug;
-use crate::server::replication::clients::local_reads::LocalReads;
-use crate::server::replication::clients::reply_to::ReplyTo;
-use crate::server::replication::coordinating::operations::Operations;
-use crate::store::Store;
-use crate::types::{KeyHash, WallTime};
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::failure::{Doubt, Failure};
+use annulus_core::message::peer::Rank;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::reply::array_head;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_program::evaluate::SLOW_GROUP;
+use annulus_program::{Effect, Microseconds, Outcome, Program, Setting};
+use annulus_store::Store;
 
 /// So many commands in a row with the same key, or the same replicas, are worth a round of their own.
 pub(super) const FEW_ALIKE: usize = SERIES_ACROSS_KEYS_MIN / 4;

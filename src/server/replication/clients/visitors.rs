@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use crate::cluster::coordinator::Coordinator;
-use crate::config::link::{EXTENSION_MAX, TICK_INTERVAL};
-use crate::config::program::{VISITOR_BYTES_MAX, VISITORS_MAX};
-use crate::message::peer::{ProposalOutcome, ReplicaResult};
-use crate::message::topology::ProtocolVersions;
-use crate::seeded_bug::seeded_bug;
-use crate::server::replication::coordinating::outbox::Outbox;
-use crate::server::replication::coordinating::waiting::Waiting;
-use crate::transaction::{Placement, ProgramTag};
-use crate::types::{KeyHash, NodeNumber, Timestamp};
+use crate::replication::coordinating::outbox::Outbox;
+use crate::replication::coordinating::waiting::Waiting;
+use annulus_cluster::coordinator::Coordinator;
+use annulus_core::config::link::{EXTENSION_MAX, TICK_INTERVAL};
+use annulus_core::config::program::{VISITOR_BYTES_MAX, VISITORS_MAX};
+use annulus_core::message::peer::{ProposalOutcome, ReplicaResult};
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, NodeNumber, Timestamp};
+use annulus_program::transaction::{Placement, ProgramTag};
 
 struct Visitor {
     sender: Waiting,
@@ -80,25 +80,28 @@ fn extend_if_due(Visitor { sender, due_at, .. }: &mut Visitor, now: Timestamp, o
     }
 }
 
-impl Placement for Coordinator {
+/// The places of keys in the view of a coordinator.
+pub(super) struct RingPlacement<'a>(pub(super) &'a Coordinator);
+
+impl Placement for RingPlacement<'_> {
     fn own(&self) -> NodeNumber {
-        self.view().own
+        self.0.view().own
     }
 
     fn replicas(&self, hash: KeyHash) -> Vec<NodeNumber> {
-        let (view, owners) = (self.view(), self.view().ring.preference_list(hash.token()));
+        let (view, owners) = (self.0.view(), self.0.view().ring.preference_list(hash.token()));
         owners.iter().copied().filter(|node| view.is_reachable(*node) && view.in_quorum(*node)).collect()
     }
 
     fn is_local(&self, hash: KeyHash) -> bool {
-        self.view().ring.preference_list(hash.token()).contains(&self.own())
+        self.0.view().ring.preference_list(hash.token()).contains(&self.own())
     }
 
     fn proposer(&self, hash: KeyHash) -> Option<NodeNumber> {
-        self.proposer_of(hash)
+        self.0.proposer_of(hash)
     }
 
     fn has_homes(&self) -> bool {
-        self.view().protocol >= ProtocolVersions::V20
+        self.0.view().protocol >= ProtocolVersions::V20
     }
 }

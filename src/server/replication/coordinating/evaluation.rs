@@ -6,20 +6,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cells::change::{ChangeInput, EvaluatedAside};
-use crate::cluster::view::RoutingView;
-use crate::config::program::{STEPS_ON_WORKER_MAX, TIME_MAX_IN_CLUSTER, TIME_MAX_TENTHS};
-use crate::message::peer::OperationId;
-use crate::program::evaluate::Evaluator;
-use crate::server::execute::environment::Node;
-use crate::server::machine::clock::Clock;
-use crate::server::shared::Shared;
-use crate::server::shared::aside::Aside;
-use crate::server::shared::waiters::notices::Notices;
-use crate::store::Store;
-use crate::transaction::LargeAttempt;
-use crate::transaction::decide::decide_aside;
-use crate::types::Epoch;
+use crate::execute::environment::Node;
+use crate::machine::clock::Clock;
+use crate::shared::Shared;
+use crate::shared::aside::Aside;
+use crate::shared::waiters::notices::Notices;
+use annulus_cluster::view::RoutingView;
+use annulus_core::cells::change::{ChangeInput, EvaluatedAside};
+use annulus_core::cells::lock::Lock;
+use annulus_core::config::program::{STEPS_ON_WORKER_MAX, TIME_MAX_IN_CLUSTER, TIME_MAX_TENTHS};
+use annulus_core::message::peer::OperationId;
+use annulus_core::types::Epoch;
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_program::evaluate::Evaluator;
+use annulus_program::transaction::LargeAttempt;
+use annulus_program::transaction::decide::decide_aside;
+use annulus_program::transaction::{LocalCells, LocalValue};
+use annulus_store::Store;
+use annulus_value::mutation::Current;
 
 /// What a helper has evaluated.
 pub(crate) enum Returned {
@@ -107,7 +111,7 @@ impl Evaluation {
     pub(crate) fn put_attempt_aside(&mut self, mut attempt: LargeAttempt, clock: Clock) {
         let begun = clock.now();
         self.put_aside(move |evaluator, node, store| {
-            attempt.evaluate(evaluator, node, store);
+            attempt.evaluate(evaluator, node, &OwnCells(store));
             Returned::Attempt(attempt, Duration::from_nanos(clock.now().nanos_since(begun)))
         });
     }
@@ -122,5 +126,24 @@ impl Evaluation {
         let mut returned = Vec::new();
         self.aside.retain(|aside| aside.take().map(|one| returned.push(one)).is_none());
         returned
+    }
+}
+
+/// The cells of this node's replica.
+pub(crate) struct OwnCells<'a>(pub(crate) &'a Store);
+
+impl LocalCells for OwnCells<'_> {
+    fn value(&self, hash: KeyHash, key: &[u8]) -> Option<LocalValue> {
+        self.0.get(hash, key, WallTime(0), |cell| {
+            let (cell, Current { version, expires_at, value, value_type }) = (cell?, cell?.current());
+            let lock = Lock::of(value, expires_at);
+            let (value, expires_at) = lock.map_or(Some((value, expires_at)), |lock| lock.under)?;
+            let (bytes, locked_by) = (cell.share_whole().slice(..value.len()), lock.map(|lock| lock.attempt));
+            Some(LocalValue { version, locked_by, bytes, expires_at, value_type })
+        })
+    }
+
+    fn is_locked(&self, hash: KeyHash, key: &[u8]) -> bool {
+        self.0.unlocked(hash, key).is_none()
     }
 }

@@ -5,21 +5,21 @@
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::Effects;
-use crate::cluster::forwarding::OwnedProposal;
-use crate::command::budget::Budget;
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::peer::{
+use crate::machine::clock::Clock;
+use crate::replication::coordinating::operations::Operations;
+use crate::replication::coordinating::waiting::OwnAnswer;
+use crate::replication::serving::lookahead::Lookahead;
+use crate::replication::serving::requests::{LocalReplica, next_message, serve_request};
+use annulus_cluster::coordinator::Effects;
+use annulus_cluster::forwarding::OwnedProposal;
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::message::peer::{
     Proposal, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
 };
-use crate::protocol::peer::PeerMessage;
-use crate::server::machine::clock::Clock;
-use crate::server::replication::coordinating::operations::Operations;
-use crate::server::replication::coordinating::waiting::OwnAnswer;
-use crate::server::replication::serving::lookahead::Lookahead;
-use crate::server::replication::serving::requests::{LocalReplica, next_message, serve_request};
-use crate::store::{Shareable, Store};
-use crate::types::NodeNumber;
+use annulus_core::protocol::peer::PeerMessage;
+use annulus_core::types::NodeNumber;
+use annulus_store::{Shareable, Store};
+use annulus_value::budget::Budget;
 
 impl LocalReplica<'_> {
     /// Serves requests until there are none or the budget is spent; an answer may lead to further requests. Returns

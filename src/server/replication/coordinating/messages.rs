@@ -4,13 +4,13 @@
 //! is shared, and is staged apart from the short messages so that they can overtake it. A collection may be longer than
 //! that bound, so one huge value for each node does not count.
 
-use crate::cluster::link::{Long, Staged};
-use crate::config::link::{LONG_VALUE_BYTES_MIN, OUTPUT_BYTES_MAX, OUTPUT_VALUES_MAX};
-use crate::message::peer::{OperationId, Proposal, ReplicaRequest, ReplicaTask};
-use crate::protocol::peer::{encode_proposal, encode_replica_request};
-use crate::server::replication::coordinating::replica_requests::ReplicaRequests;
-use crate::server::replication::coordinating::turn::Turn;
-use crate::types::{NodeNumber, Timestamp};
+use crate::replication::coordinating::replica_requests::ReplicaRequests;
+use crate::replication::coordinating::turn::Turn;
+use annulus_cluster::link::{Long, Staged};
+use annulus_core::config::link::{LONG_VALUE_BYTES_MIN, OUTPUT_BYTES_MAX, OUTPUT_VALUES_MAX};
+use annulus_core::message::peer::{OperationId, Proposal, ReplicaRequest, ReplicaTask};
+use annulus_core::protocol::peer::{encode_proposal, encode_replica_request};
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// Messages that were not sent yet.
 #[derive(Default)]
@@ -171,8 +171,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::message::peer::{Cell, Content};
-    use crate::types::Version;
+    use annulus_core::message::peer::{Cell, Content};
+    use annulus_core::types::Version;
 
     #[test]
     fn one_value_beyond_the_bound_may_wait_beside_short_messages() {

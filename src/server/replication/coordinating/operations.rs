@@ -12,37 +12,37 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
-use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal, split_worker};
-use crate::cluster::link::Long;
-use crate::cluster::replica::{Replica, ReplicaRole};
-use crate::cluster::view::RoutingView;
-use crate::command::budget::Budget;
-use crate::config::coordinator::READERS_MAX;
-use crate::message::Refusal;
-use crate::message::peer::{
+use crate::replication::clients::combining::CombinedWrites;
+use crate::replication::clients::key_operation::{KeyOperation, Part};
+use crate::replication::clients::multi_key::Unstarted;
+use crate::replication::clients::pending_replies::PendingReplies;
+use crate::replication::clients::reply_to::{Owner, Recipient, ReplyTo};
+use crate::replication::coordinating::outbox::Outbox;
+use crate::replication::coordinating::waiting::{Destination, OwnAnswer, ProposalRequester, Waiting};
+use crate::replication::links::inbound_links::InboundLinks;
+use crate::replication::serving::requests::next_message;
+use crate::replication::upkeep::cache::{Cache, ClientWrite, ClusterSize};
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::messages::ToWorker;
+use crate::shared::until_saved::UntilSaved;
+use annulus_cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
+use annulus_cluster::forwarding::{Forwarded, Forwarding, OwnedProposal, split_worker};
+use annulus_cluster::link::Long;
+use annulus_cluster::replica::{Replica, ReplicaRole};
+use annulus_cluster::view::RoutingView;
+use annulus_core::config::coordinator::READERS_MAX;
+use annulus_core::message::Refusal;
+use annulus_core::message::peer::{
     OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
 };
-use crate::protocol::FrameLimits;
-use crate::protocol::peer::PeerMessage;
-use crate::seeded_bug::seeded_bug;
-use crate::server::replication::clients::combining::CombinedWrites;
-use crate::server::replication::clients::key_operation::{KeyOperation, Part};
-use crate::server::replication::clients::multi_key::Unstarted;
-use crate::server::replication::clients::pending_replies::PendingReplies;
-use crate::server::replication::clients::reply_to::{Owner, Recipient, ReplyTo};
-use crate::server::replication::coordinating::outbox::Outbox;
-use crate::server::replication::coordinating::waiting::{Destination, OwnAnswer, ProposalRequester, Waiting};
-use crate::server::replication::links::inbound_links::InboundLinks;
-use crate::server::replication::serving::requests::next_message;
-use crate::server::replication::upkeep::cache::{Cache, ClientWrite, ClusterSize};
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::messages::ToWorker;
-use crate::server::shared::until_saved::UntilSaved;
-use crate::store::{Store, is_long};
-use crate::transaction::step::Step;
-use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::peer::PeerMessage;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
+use annulus_program::transaction::step::Step;
+use annulus_store::{Store, is_long};
+use annulus_value::budget::Budget;
 
 /// The operations of one worker.
 pub(crate) struct Operations {

@@ -6,33 +6,33 @@
 use bytes::Bytes;
 use slab::Slab;
 
-use crate::cluster::coordinator::{CellAction, ChangeInput, ClientTag, Effect, Effects, Evaluated, KeyReply};
-use crate::cluster::forwarding::{OwnedProposal, with_worker};
-use crate::cluster::link::Long;
-use crate::command::codec::{ChangeReply, Unknown, replies, updates};
-use crate::command::decide::decide;
-use crate::command::{CommandError, Reply, Update};
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::program::STEPS_ON_WORKER_MAX;
-use crate::config::work::BYTES_PER_STEP;
-use crate::message::failure::{Doubt, Failure};
-use crate::message::notification::{EventList, KeyEvent};
-use crate::message::peer::{
+use crate::replication::clients::reply_to::ReplyTo;
+use crate::replication::coordinating::evaluation::Evaluation;
+use crate::replication::coordinating::messages::Messages;
+use crate::replication::coordinating::replies::Replies;
+use crate::replication::coordinating::turn::Turn;
+use crate::replication::coordinating::waiting::{Destination, OwnOperation, ProposalRequester, Waiting};
+use annulus_cluster::coordinator::{
+    CellAction, ChangeInput, ClientTag, Effect, Effects, Evaluated, KeyReply,
+};
+use annulus_cluster::forwarding::{OwnedProposal, with_worker};
+use annulus_cluster::link::Long;
+use annulus_command::codec::{ChangeReply, Unknown, replies, updates};
+use annulus_command::decide::decide;
+use annulus_command::{CommandError, Reply, Update};
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::config::program::STEPS_ON_WORKER_MAX;
+use annulus_core::config::work::BYTES_PER_STEP;
+use annulus_core::message::failure::{Doubt, Failure};
+use annulus_core::message::notification::{EventList, KeyEvent};
+use annulus_core::message::peer::{
     LastAcceptance, OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult, Summary,
 };
-use crate::protocol::peer::{encode_answer, encode_last_acceptance};
-use crate::server::replication::clients::reply_to::ReplyTo;
-use crate::server::replication::coordinating::evaluation::Evaluation;
-use crate::server::replication::coordinating::messages::Messages;
-use crate::server::replication::coordinating::replies::Replies;
-use crate::server::replication::coordinating::turn::Turn;
-use crate::server::replication::coordinating::waiting::{
-    Destination, OwnOperation, ProposalRequester, Waiting,
-};
-use crate::store::Store;
-use crate::transaction::step::Step;
-use crate::transaction::{self, Ticket};
-use crate::types::{KeyHash, NodeNumber, Version};
+use annulus_core::protocol::peer::{encode_answer, encode_last_acceptance};
+use annulus_core::types::{KeyHash, NodeNumber, Version};
+use annulus_program::transaction::step::Step;
+use annulus_program::transaction::{self, Ticket};
+use annulus_store::Store;
 
 /// Room for the frame of a usual answer to a proposal, so that it need not grow.
 const FRAME_BYTES: usize = 128;

@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use crate::config::link::KEPT_BYTES_MAX;
-use crate::message::peer::ReplicaRequest;
+use annulus_core::config::link::KEPT_BYTES_MAX;
+use annulus_core::message::peer::ReplicaRequest;
 
 /// The queue.
 #[derive(Default)]
@@ -77,8 +77,8 @@ impl ReplicaRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::peer::{Cell, Content, OperationId, ReplicaTask};
-    use crate::types::{Epoch, Version};
+    use annulus_core::message::peer::{Cell, Content, OperationId, ReplicaTask};
+    use annulus_core::types::{Epoch, Version};
 
     #[test]
     fn what_was_asked_comes_out_as_it_went_in() {

@@ -4,17 +4,17 @@
 
 use std::ops::Range;
 
-use crate::cluster::coordinator;
-use crate::command::codec::{ChangeReply, Unknown};
-use crate::command::mutation::Current;
-use crate::command::spec::named;
-use crate::command::string::versions;
-use crate::command::{CommandError, Dialect, Read, Reply};
-use crate::message::peer::{Kind, Summary};
-use crate::server::replication::clients::reply_to::{Finished, KeptReply, ReplyTo};
-use crate::server::replication::coordinating::turn::Turn;
-use crate::store::is_long;
-use crate::types::{Version, WallTime};
+use crate::replication::clients::reply_to::{Finished, KeptReply, ReplyTo};
+use crate::replication::coordinating::turn::Turn;
+use annulus_cluster::coordinator;
+use annulus_command::codec::{ChangeReply, Unknown};
+use annulus_command::spec::named;
+use annulus_command::string::versions;
+use annulus_command::{CommandError, Dialect, Read, Reply};
+use annulus_core::message::peer::{Kind, Summary};
+use annulus_core::types::{Version, WallTime};
+use annulus_store::is_long;
+use annulus_value::mutation::Current;
 
 /// The commands that are carried out as native requests are, and differ from them only in their replies.
 const SETV: u16 = named("setv").0;

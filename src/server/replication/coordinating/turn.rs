@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::command::budget::Budget;
-use crate::config::work;
-use crate::store::Shareable;
-use crate::types::{NodeNumber, Timestamp};
+use annulus_core::config::work;
+use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_store::Shareable;
+use annulus_value::budget::Budget;
 
 #[derive(Default)]
 pub(crate) struct Turn {

@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::ClientTag;
-use crate::message::peer::{OperationId, ReplicaResponse};
-use crate::server::replication::clients::reply_to::ReplyTo;
-use crate::transaction::Ticket;
-use crate::types::{KeyHash, NodeNumber, Timestamp};
+use crate::replication::clients::reply_to::ReplyTo;
+use annulus_cluster::coordinator::ClientTag;
+use annulus_core::message::peer::{OperationId, ReplicaResponse};
+use annulus_core::types::{KeyHash, NodeNumber, Timestamp};
+use annulus_program::transaction::Ticket;
 
 /// The requester of a proposal.
 #[derive(Clone, Copy, Debug)]

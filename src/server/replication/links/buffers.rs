@@ -4,11 +4,11 @@
 //! the largest link. It refuses long messages that have not been started, and closes the link only if there are none.
 //! A collection may be longer than the limit, so one message of each worker that is longer than any string is exempt.
 
-use crate::config::settings::PEER_MESSAGES_MIN;
-use crate::server::net::link::{Link, LinkError, LinkEvent};
-use crate::server::replication::Replication;
-use crate::server::shared::events::ClusterEvent;
-use crate::types::{NodeNumber, Timestamp};
+use crate::net::link::{Link, LinkError, LinkEvent};
+use crate::replication::Replication;
+use crate::shared::events::ClusterEvent;
+use annulus_core::config::settings::PEER_MESSAGES_MIN;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 impl Replication {
     /// Reports the memory of the links, and frees some if it is too much.

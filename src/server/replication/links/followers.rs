@@ -9,14 +9,14 @@ use std::mem;
 
 use bytes::Bytes;
 
-use crate::config::tracking::{CHANGES_BYTES_MAX, WORKER_PREFIXES_MAX};
-use crate::message::peer::Relayed;
-use crate::protocol::peer::encode_relayed;
-use crate::server::execute::tracking::prefixes::Prefixes;
-use crate::server::replication::Replication;
-use crate::server::replication::links::inbound_links::Carrier;
-use crate::store::{Changes, KeyChange};
-use crate::types::Epoch;
+use crate::execute::tracking::prefixes::Prefixes;
+use crate::replication::Replication;
+use crate::replication::links::inbound_links::Carrier;
+use annulus_core::config::tracking::{CHANGES_BYTES_MAX, WORKER_PREFIXES_MAX};
+use annulus_core::message::peer::Relayed;
+use annulus_core::protocol::peer::encode_relayed;
+use annulus_core::types::Epoch;
+use annulus_store::{Changes, KeyChange};
 
 /// A worker of another node that has asked for reports.
 #[derive(Default)]

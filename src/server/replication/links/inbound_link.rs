@@ -8,37 +8,37 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
-use crate::cluster::anti_entropy::{answer, answer_copy};
-use crate::cluster::forwarding::OwnedProposal;
-use crate::cluster::link::{Long, Outgoing, PostponedReads, ReceivedMessage};
-use crate::cluster::replica::Replica;
-use crate::cluster::view::RoutingView;
-use crate::config::link::{BULKY_VALUE_BYTES_MIN, HANDSHAKE_TIMEOUT, LONG_VALUE_BYTES_MIN};
-use crate::message::peer::{
+use crate::machine::sockets::Event;
+use crate::net::link::{LinkError, Wire};
+use crate::net::stream::Stream;
+use crate::replication::links::unsaved::{UnsavedAnswers, write_answer};
+use crate::replication::serving::lookahead::Lookahead;
+use crate::replication::serving::pages::list_for;
+use crate::replication::serving::requests::{LocalReplica, serve_request};
+use crate::shared::cluster::ClusterHandle;
+use annulus_cluster::anti_entropy::{answer, answer_copy};
+use annulus_cluster::forwarding::OwnedProposal;
+use annulus_cluster::link::{Long, Outgoing, PostponedReads, ReceivedMessage};
+use annulus_cluster::replica::Replica;
+use annulus_cluster::view::RoutingView;
+use annulus_core::config::link::{BULKY_VALUE_BYTES_MIN, HANDSHAKE_TIMEOUT, LONG_VALUE_BYTES_MIN};
+use annulus_core::message::peer::{
     CollectionFloor, Fetch, HeldSpan, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse,
     ReplicaResult, ReplicaTask,
 };
-use crate::protocol::FrameLimits;
-use crate::protocol::acknowledgement::AnswerWriter;
-use crate::protocol::addresses::{NodeAddress, decode_addresses};
-use crate::protocol::chunk::operation_of;
-use crate::protocol::handshake::{
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::acknowledgement::AnswerWriter;
+use annulus_core::protocol::addresses::{NodeAddress, decode_addresses};
+use annulus_core::protocol::chunk::operation_of;
+use annulus_core::protocol::handshake::{
     HANDSHAKE_BYTES, Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
 };
-use crate::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat, encode_relayed};
-use crate::protocol::range_copy::CopyStep;
-use crate::protocol::{Field, ProtocolError};
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::sockets::Event;
-use crate::server::net::link::{LinkError, Wire};
-use crate::server::net::stream::Stream;
-use crate::server::replication::links::unsaved::{UnsavedAnswers, write_answer};
-use crate::server::replication::serving::lookahead::Lookahead;
-use crate::server::replication::serving::pages::list_for;
-use crate::server::replication::serving::requests::{LocalReplica, serve_request};
-use crate::server::shared::cluster::ClusterHandle;
-use crate::store::{Journal, Shareable, Store};
-use crate::types::{NodeNumber, Timestamp, Version, WallTime};
+use annulus_core::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat, encode_relayed};
+use annulus_core::protocol::range_copy::CopyStep;
+use annulus_core::protocol::{Field, ProtocolError};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp, Version, WallTime};
+use annulus_store::{Journal, Shareable, Store};
 
 /// The first byte of a TLS connection (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;

@@ -11,25 +11,25 @@ use std::io;
 use mio::{Interest, Token};
 use slab::Slab;
 
-use crate::cluster::forwarding::OwnedProposal;
-use crate::cluster::link::Long;
-use crate::config::link::INBOUND_MAX;
-use crate::message::peer::ReplicaResponse;
-use crate::protocol::handshake::LinkRefusal;
-use crate::protocol::peer::{Heartbeat, encode_heartbeat};
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::process::spares_files;
-use crate::server::machine::sockets::{Event, Registry, TcpListener};
-use crate::server::net::handshakes::HandshakeBudget;
-use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
-use crate::server::net::stream::Stream;
-use crate::server::replication::coordinating::waiting::Destination;
-use crate::server::replication::links::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
-use crate::server::replication::serving::pages::{WantedPage, WantedPages};
-use crate::server::shared::messages::ToControl;
-use crate::store::Journal;
-use crate::tls::CurrentIdentity;
-use crate::types::{NodeNumber, Timestamp};
+use crate::machine::process::spares_files;
+use crate::machine::sockets::{Event, Registry, TcpListener};
+use crate::net::handshakes::HandshakeBudget;
+use crate::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
+use crate::net::stream::Stream;
+use crate::replication::coordinating::waiting::Destination;
+use crate::replication::links::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
+use crate::replication::serving::pages::{WantedPage, WantedPages};
+use crate::shared::messages::ToControl;
+use annulus_cluster::forwarding::OwnedProposal;
+use annulus_cluster::link::Long;
+use annulus_core::config::link::INBOUND_MAX;
+use annulus_core::message::peer::ReplicaResponse;
+use annulus_core::protocol::handshake::LinkRefusal;
+use annulus_core::protocol::peer::{Heartbeat, encode_heartbeat};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::tls::CurrentIdentity;
+use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_store::Journal;
 
 /// An inbound link that carries a stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

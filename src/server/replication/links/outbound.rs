@@ -7,34 +7,34 @@ use std::time::Duration;
 
 use mio::Token;
 
-use crate::cluster::coordinator::Effects;
-use crate::cluster::link::{ReceivedMessage, Staged};
-use crate::cluster::view::RoutingView;
-use crate::command::budget::Budget;
-use crate::command::codec::OVERHEAD_BYTES_MAX;
-use crate::config::background::QUIET_PAGE_BYTES;
-use crate::config::link::TOGETHER_MAX;
-use crate::config::{Limits, VALUE_BYTES_MAX_BOUND};
-use crate::message::peer::{OperationId, Receipt, Relayed, ReplicaResponse};
-use crate::protocol::FrameLimits;
-use crate::protocol::handshake::{Handshake, LinkRefusal, encode_handshake};
-use crate::protocol::peer::{
+use crate::machine::clock::Clock;
+use crate::machine::sockets::Registry;
+use crate::net::link::{LINKS, Link, LinkError, LinkEvent};
+use crate::replication::clients::scans::ClusterScans;
+use crate::replication::coordinating::operations::Operations;
+use crate::replication::upkeep::anti_entropy::Rounds;
+use crate::replication::upkeep::recovery::{ReceivedPage, Recoveries};
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::published_view::PublishedView;
+use annulus_cluster::coordinator::Effects;
+use annulus_cluster::link::{ReceivedMessage, Staged};
+use annulus_cluster::view::RoutingView;
+use annulus_command::codec::OVERHEAD_BYTES_MAX;
+use annulus_core::config::background::QUIET_PAGE_BYTES;
+use annulus_core::config::link::TOGETHER_MAX;
+use annulus_core::config::{Limits, VALUE_BYTES_MAX_BOUND};
+use annulus_core::message::peer::{OperationId, Receipt, Relayed, ReplicaResponse};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::handshake::{Handshake, LinkRefusal, encode_handshake};
+use annulus_core::protocol::peer::{
     Heartbeat, PEER_OVERHEAD_BYTES_MAX, PeerMessage, decode_peer, summarized_operation,
 };
-use crate::protocol::range_copy::CopyStep;
-use crate::server::machine::clock::Clock;
-use crate::server::machine::sockets::Registry;
-use crate::server::net::link::{LINKS, Link, LinkError, LinkEvent};
-use crate::server::replication::clients::scans::ClusterScans;
-use crate::server::replication::coordinating::operations::Operations;
-use crate::server::replication::upkeep::anti_entropy::Rounds;
-use crate::server::replication::upkeep::recovery::{ReceivedPage, Recoveries};
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::published_view::PublishedView;
-use crate::space::PREFIX_BYTES;
-use crate::store::{Changes, KeyChange, Shareable, Store};
-use crate::tls::Principal;
-use crate::types::{KeyHash, NodeNumber, Timestamp, WallTime};
+use annulus_core::protocol::range_copy::CopyStep;
+use annulus_core::space::PREFIX_BYTES;
+use annulus_core::tls::Principal;
+use annulus_core::types::{KeyHash, NodeNumber, Timestamp, WallTime};
+use annulus_store::{Changes, KeyChange, Shareable, Store};
+use annulus_value::budget::Budget;
 
 /// Links that were established or broke.
 pub(crate) type LinkEvents = Vec<(NodeNumber, LinkEvent)>;
@@ -321,8 +321,8 @@ impl Links {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::link::Long;
-    use crate::server::machine::sockets::TcpStream;
+    use crate::machine::sockets::TcpStream;
+    use annulus_cluster::link::Long;
     use bytes::Bytes;
 
     #[test]

@@ -7,20 +7,20 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use crate::cluster::link::{Arrival, Staged, StreamReceiver, StreamSender};
-use crate::command::budget::Budget;
-use crate::message::peer::{Receipt, Relayed, StreamId};
-use crate::protocol::FrameLimits;
-use crate::protocol::peer::{PeerMessage, encode_relayed};
-use crate::server::execute::engine::Engine;
-use crate::server::net::link::{LinkError, LinkEvent};
-use crate::server::replication::Replication;
-use crate::server::replication::links::followers::Followers;
-use crate::server::replication::links::inbound_links::Carrier;
-use crate::server::replication::serving::requests::next_message;
-use crate::server::shared::messages::ToWorker;
-use crate::store::Changes;
-use crate::types::NodeNumber;
+use crate::execute::engine::Engine;
+use crate::net::link::{LinkError, LinkEvent};
+use crate::replication::Replication;
+use crate::replication::links::followers::Followers;
+use crate::replication::links::inbound_links::Carrier;
+use crate::replication::serving::requests::next_message;
+use crate::shared::messages::ToWorker;
+use annulus_cluster::link::{Arrival, Staged, StreamReceiver, StreamSender};
+use annulus_core::message::peer::{Receipt, Relayed, StreamId};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::peer::{PeerMessage, encode_relayed};
+use annulus_core::types::NodeNumber;
+use annulus_store::Changes;
+use annulus_value::budget::Budget;
 
 /// The state of a worker's streams, apart from their sending ends, which its engine has.
 #[derive(Default)]

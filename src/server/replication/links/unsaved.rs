@@ -3,14 +3,14 @@
 //! Invariant: an answer waits only for what its request has changed or seen, so reads of other keys are answered at
 //! once. Without a commit log no answer waits. Answers of a link that breaks are dropped with it.
 
-use crate::cluster::link::{Long, Outgoing};
-use crate::config::link::{ANSWERS_BYTES_HIGH, LONG_VALUE_BYTES_MIN};
-use crate::message::peer::{OperationId, ReplicaResponse};
-use crate::protocol::acknowledgement::AnswerWriter;
-use crate::protocol::peer::encode_answer;
-use crate::seeded_bug::seeded_bug;
-use crate::server::shared::until_saved::UntilSaved;
-use crate::store::{Journal, Shareable};
+use crate::shared::until_saved::UntilSaved;
+use annulus_cluster::link::{Long, Outgoing};
+use annulus_core::config::link::{ANSWERS_BYTES_HIGH, LONG_VALUE_BYTES_MIN};
+use annulus_core::message::peer::{OperationId, ReplicaResponse};
+use annulus_core::protocol::acknowledgement::AnswerWriter;
+use annulus_core::protocol::peer::encode_answer;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::{Journal, Shareable};
 
 /// Answers that can be sent when a group of changes is saved.
 #[derive(Default)]

@@ -2,11 +2,11 @@
 //!
 //! Invariant: all messages are returned in the order in which they were added. Prefetching has no effect on them.
 
-use crate::config::link::TOGETHER_MAX;
-use crate::message::peer::ReplicaTask;
-use crate::protocol::peer::PeerMessage;
-use crate::store::Store;
-use crate::types::KeyHash;
+use annulus_core::config::link::TOGETHER_MAX;
+use annulus_core::message::peer::ReplicaTask;
+use annulus_core::protocol::peer::PeerMessage;
+use annulus_core::types::KeyHash;
+use annulus_store::Store;
 
 /// Messages whose cells are prefetched; their number is limited by the cache misses that the CPU can have in flight.
 pub(crate) struct Lookahead<'a> {

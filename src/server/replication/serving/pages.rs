@@ -7,25 +7,27 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::background::{Background, Job};
-use crate::cluster::replica::{Replica, ReplicaRole};
-use crate::cluster::view::RoutingView;
-use crate::config::background::QUIET_PAGE_BYTES;
-use crate::config::recovery::PAGE_BYTES;
-use crate::config::streaming::BUSY_VALUE_BYTES_MIN;
-use crate::config::turn;
-use crate::message::peer::{Fetch, HeldSpan, List, ReplicaRefusal, ReplicaResponse, ReplicaResult, Summary};
-use crate::protocol::page::PageWriter;
-use crate::protocol::peer::encode_answer;
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::clock::Clock;
-use crate::server::replication::links::inbound_links::InboundLinks;
-use crate::server::replication::serving::busy_values::Noted;
-use crate::server::replication::serving::requests::LocalReplica;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::space::Space;
-use crate::store::Store;
-use crate::types::{Epoch, NodeNumber, Timestamp, Token, Version};
+use crate::machine::clock::Clock;
+use crate::replication::links::inbound_links::InboundLinks;
+use crate::replication::serving::busy_values::Noted;
+use crate::replication::serving::requests::LocalReplica;
+use crate::shared::cluster::ClusterHandle;
+use annulus_cluster::background::{Background, Job};
+use annulus_cluster::replica::{Replica, ReplicaRole};
+use annulus_cluster::view::RoutingView;
+use annulus_core::config::background::QUIET_PAGE_BYTES;
+use annulus_core::config::recovery::PAGE_BYTES;
+use annulus_core::config::streaming::BUSY_VALUE_BYTES_MIN;
+use annulus_core::config::turn;
+use annulus_core::message::peer::{
+    Fetch, HeldSpan, List, ReplicaRefusal, ReplicaResponse, ReplicaResult, Summary,
+};
+use annulus_core::protocol::page::PageWriter;
+use annulus_core::protocol::peer::encode_answer;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Space;
+use annulus_core::types::{Epoch, NodeNumber, Timestamp, Token, Version};
+use annulus_store::Store;
 
 /// A request for a page, and the link that it came from.
 pub(crate) struct WantedPage {

@@ -1,15 +1,15 @@
 //! Serves single requests on the replica of this node.
 
-use crate::cluster::replica::Replica;
-use crate::cluster::view::RoutingView;
-use crate::message::peer::{ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult};
-use crate::protocol::FrameLimits;
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::peer::{PeerMessage, decode_peer};
-use crate::server::shared::cluster::ClusterHandle;
-use crate::store::sharing_cells::SharingCells;
-use crate::store::{Shareable, Store};
-use crate::types::WallTime;
+use crate::shared::cluster::ClusterHandle;
+use annulus_cluster::replica::Replica;
+use annulus_cluster::view::RoutingView;
+use annulus_core::message::peer::{ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::peer::{PeerMessage, decode_peer};
+use annulus_core::types::WallTime;
+use annulus_store::sharing_cells::SharingCells;
+use annulus_store::{Shareable, Store};
 
 /// The state that is needed to serve requests.
 #[derive(Clone, Copy)]

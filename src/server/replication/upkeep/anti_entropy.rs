@@ -6,27 +6,27 @@
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::anti_entropy::{AntiEntropy, RoundOrder, answer, answer_copy};
-use crate::cluster::background::Job;
-use crate::cluster::coordinator::Action;
-use crate::cluster::expiry::ExpiryGrace;
-use crate::cluster::replica::Replica;
-use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::{CROWDED_INTERVAL, DESCRIPTION_INTERVAL, PART_BITS, SOON};
-use crate::message::peer::CollectionFloor;
-use crate::protocol::page::encode_range_request;
-use crate::protocol::peer::PeerMessage;
-use crate::server::machine::clock::Clock;
-use crate::server::replication::clients::key_operation::KeyOperation;
-use crate::server::replication::coordinating::operations::Operations;
-use crate::server::replication::coordinating::waiting::{OwnOperation, Waiting};
-use crate::server::replication::serving::requests::next_message;
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::description::describe_rounds;
-use crate::server::shared::until_saved::UntilSaved;
-use crate::store::Store;
-use crate::types::{Epoch, Level, NodeNumber, RequestContext, Stamp, Timestamp, WallTime};
+use crate::machine::clock::Clock;
+use crate::replication::clients::key_operation::KeyOperation;
+use crate::replication::coordinating::operations::Operations;
+use crate::replication::coordinating::waiting::{OwnOperation, Waiting};
+use crate::replication::serving::requests::next_message;
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::description::describe_rounds;
+use crate::shared::until_saved::UntilSaved;
+use annulus_cluster::anti_entropy::{AntiEntropy, RoundOrder, answer, answer_copy};
+use annulus_cluster::background::Job;
+use annulus_cluster::coordinator::Action;
+use annulus_cluster::expiry::ExpiryGrace;
+use annulus_cluster::replica::Replica;
+use annulus_cluster::view::RoutingView;
+use annulus_core::config::anti_entropy::{CROWDED_INTERVAL, DESCRIPTION_INTERVAL, PART_BITS, SOON};
+use annulus_core::message::peer::CollectionFloor;
+use annulus_core::protocol::page::encode_range_request;
+use annulus_core::protocol::peer::PeerMessage;
+use annulus_core::types::{Epoch, Level, NodeNumber, RequestContext, Stamp, Timestamp, WallTime};
+use annulus_store::Store;
 
 /// The latest floor that the local clock allows: every operation with a version up to it has ended, and every value
 /// that expired up to it is expired by all clocks.

@@ -9,23 +9,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cell_size::cell_bytes;
-use crate::cluster::coordinator::{Action, Effects};
-use crate::cluster::replica::ReplicaRole;
-use crate::cluster::tombstone_pace::TombstonePace;
-use crate::command::Update;
-use crate::command::codec::{encode, updates};
-use crate::config::cache::{
+use crate::replication::clients::key_operation::KeyOperation;
+use crate::replication::coordinating::outbox::Outbox;
+use crate::replication::coordinating::waiting::{OwnOperation, Waiting};
+use annulus_cluster::coordinator::{Action, Effects};
+use annulus_cluster::replica::ReplicaRole;
+use annulus_cluster::tombstone_pace::TombstonePace;
+use annulus_command::Update;
+use annulus_command::codec::{encode, updates};
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::config::cache::{
     EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, SHARDS_PER_TURN_MAX, WAIT_MAX, WANTED_FOR,
 };
-use crate::config::{Eviction, VALUE_BYTES_MAX_BOUND};
-use crate::message::Condition;
-use crate::server::replication::clients::key_operation::KeyOperation;
-use crate::server::replication::coordinating::outbox::Outbox;
-use crate::server::replication::coordinating::waiting::{OwnOperation, Waiting};
-use crate::store::{Pressure, Store, Victim};
-use crate::transaction::step::Step;
-use crate::types::{KeyHash, Level, RequestContext, Timestamp, WallTime};
+use annulus_core::config::{Eviction, VALUE_BYTES_MAX_BOUND};
+use annulus_core::message::Condition;
+use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp, WallTime};
+use annulus_program::transaction::step::Step;
+use annulus_store::{Pressure, Store, Victim};
 
 /// An operation that has not begun, with its own copy of its bytes.
 pub(crate) struct Postponed {

@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cluster::replica::ReplicaRole;
-use crate::config::turn::{HOUSEKEEPING_INTERVAL, SWEEP_SLOTS};
-use crate::program::Program;
-use crate::server::replication::Replication;
-use crate::server::replication::clients::key_operation::KeyOperation;
-use crate::server::replication::coordinating::waiting::Waiting;
-use crate::store::expired_fields::{DueHash, DueHashes, Expiring};
-use crate::store::{Store, Sweeper};
-use crate::transaction::step::Step;
-use crate::types::{KeyHash, Level, RequestContext, Timestamp, Version, WallTime};
+use crate::replication::Replication;
+use crate::replication::clients::key_operation::KeyOperation;
+use crate::replication::coordinating::waiting::Waiting;
+use annulus_cluster::replica::ReplicaRole;
+use annulus_core::config::turn::{HOUSEKEEPING_INTERVAL, SWEEP_SLOTS};
+use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp, Version, WallTime};
+use annulus_program::Program;
+use annulus_program::transaction::step::Step;
+use annulus_store::expired_fields::{DueHash, DueHashes, Expiring};
+use annulus_store::{Store, Sweeper};
 
 /// A worker begins no further step while so many of its removals are under way.
 const UNDER_WAY_MAX: usize = 256;

@@ -6,27 +6,27 @@ mod doubted;
 
 use std::sync::atomic::Ordering;
 
-use crate::cluster::background::Job;
-use crate::cluster::coordinator::Effects;
-use crate::cluster::recovery::{MergedPage, Recovery};
-use crate::cluster::replica::ReplicaRole;
-use crate::config::CLOCK_AHEAD_MAX;
-use crate::config::control::WAIT_LOG_INTERVAL;
-use crate::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
-use crate::message::topology::ProtocolVersions;
-use crate::protocol::page::{Page, encode_fetch, encode_fetch_beside};
-use crate::seeded_bug::seeded_bug;
-use crate::server::machine::clock::Clock;
-use crate::server::net::link::LimitedLog;
-use crate::server::replication::Replication;
-use crate::server::replication::coordinating::operations::Operations;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::events::ClusterEvent;
-use crate::server::shared::messages::{ToControl, Whole};
-use crate::server::shared::published_view::PublishedView;
-use crate::server::shared::saving::Doubt;
-use crate::store::{Shareable, Store};
-use crate::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
+use crate::machine::clock::Clock;
+use crate::net::link::LimitedLog;
+use crate::replication::Replication;
+use crate::replication::coordinating::operations::Operations;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::events::ClusterEvent;
+use crate::shared::messages::{ToControl, Whole};
+use crate::shared::published_view::PublishedView;
+use crate::shared::saving::Doubt;
+use annulus_cluster::background::Job;
+use annulus_cluster::coordinator::Effects;
+use annulus_cluster::recovery::{MergedPage, Recovery};
+use annulus_cluster::replica::ReplicaRole;
+use annulus_core::config::CLOCK_AHEAD_MAX;
+use annulus_core::config::control::WAIT_LOG_INTERVAL;
+use annulus_core::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::page::{Page, encode_fetch, encode_fetch_beside};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
+use annulus_store::{Shareable, Store};
 
 use doubted::{Doubted, Verdict};
 
@@ -349,12 +349,12 @@ impl Recoveries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::peer::{Cell, Content, OperationId};
-    use crate::protocol::FrameLimits;
-    use crate::protocol::page::PageWriter;
-    use crate::protocol::peer::PeerMessage;
-    use crate::server::replication::serving::requests::next_message;
-    use crate::types::{Stamp, Version, WriterId};
+    use crate::replication::serving::requests::next_message;
+    use annulus_core::message::peer::{Cell, Content, OperationId};
+    use annulus_core::protocol::FrameLimits;
+    use annulus_core::protocol::page::PageWriter;
+    use annulus_core::protocol::peer::PeerMessage;
+    use annulus_core::types::{Stamp, Version, WriterId};
 
     #[test]
     fn a_page_is_rejected_if_a_version_or_what_is_told_is_beyond_the_bound() {

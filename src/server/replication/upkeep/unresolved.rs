@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use crate::cells::lock::{AttemptId, Lock};
-use crate::config::program::LOOK_PAUSE_PER_LOCK;
-use crate::message::peer::Content;
-use crate::server::shared::Shared;
-use crate::transaction::Transactions;
-use crate::transaction::step::attempt_of_record;
-use crate::types::{Timestamp, WallTime};
+use crate::shared::Shared;
+use annulus_core::cells::lock::{AttemptId, Lock};
+use annulus_core::config::program::LOOK_PAUSE_PER_LOCK;
+use annulus_core::message::peer::Content;
+use annulus_core::types::{Timestamp, WallTime};
+use annulus_program::transaction::Transactions;
+use annulus_program::transaction::step::attempt_of_record;
 
 /// Counts the locks and records, and begins to resolve those that are overdue at `wall`. It does nothing
 /// before `next_look`, so that looking at the locks of a large transaction leaves time to finish it.

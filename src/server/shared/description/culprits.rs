@@ -2,12 +2,12 @@
 //!
 //! Invariant: it takes a bounded time, because every survey asks for it. Names of keys are cut, and are only text.
 
-use crate::config::metrics::{CULPRITS_SHOWN, LOCK_STAYS_MS};
-use crate::message::description::survey::{AwaitedKey, Culprits, KeyName, LargeKey, StayingLock};
-use crate::server::shared::Shared;
-use crate::server::shared::slow_log::cut;
-use crate::space::Space;
-use crate::types::ValueType;
+use crate::shared::Shared;
+use crate::shared::slow_log::cut;
+use annulus_core::config::metrics::{CULPRITS_SHOWN, LOCK_STAYS_MS};
+use annulus_core::message::description::survey::{AwaitedKey, Culprits, KeyName, LargeKey, StayingLock};
+use annulus_core::space::Space;
+use annulus_core::types::ValueType;
 
 fn name_of(key: &[u8]) -> KeyName {
     let (space, name) = Space::of(key);

@@ -4,12 +4,12 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::message::description::{FollowerDescription, MemberDescription, MirrorDescription};
-use crate::message::topology::{NodeState, Standing, Topology};
-use crate::server::shared::Shared;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::mirror::{FollowerStatus, MirrorHandle, WorkerRole};
-use crate::types::NodeNumber;
+use crate::shared::Shared;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::mirror::{FollowerStatus, MirrorHandle, WorkerRole};
+use annulus_core::message::description::{FollowerDescription, MemberDescription, MirrorDescription};
+use annulus_core::message::topology::{NodeState, Standing, Topology};
+use annulus_core::types::NodeNumber;
 
 /// The mirror of this topology; `None` for a ring.
 pub(super) fn describe_mirror(shared: &Shared, topology: &Topology) -> Option<MirrorDescription> {

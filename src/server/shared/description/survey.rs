@@ -6,19 +6,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::survey::STALLED;
-use crate::cluster::survey::health::Health;
-use crate::config::Durability;
-use crate::config::metrics::COLLECTION_TIMEOUT;
-use crate::message::control::ControlMessage;
-use crate::message::description::ClusterNode;
-use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
-use crate::server::shared::Shared;
-use crate::server::shared::census::{ClusterSearch, Sought};
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::description::culprits::own_culprits;
-use crate::server::shared::description::{describe, own_state};
-use crate::types::{NodeNumber, Timestamp};
+use crate::shared::Shared;
+use crate::shared::census::{ClusterSearch, Sought};
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::description::culprits::own_culprits;
+use crate::shared::description::{describe, own_state};
+use annulus_core::config::Durability;
+use annulus_core::config::metrics::COLLECTION_TIMEOUT;
+use annulus_core::message::control::ControlMessage;
+use annulus_core::message::description::ClusterNode;
+use annulus_core::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
+use annulus_core::survey::STALLED;
+use annulus_core::survey::health::Health;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 /// A survey that waits for the answers of the other nodes.
 pub(crate) struct Surveying {

@@ -5,9 +5,9 @@
 
 use std::net::SocketAddr;
 
-use crate::command::CommandError;
-use crate::metrics::ErrorKind;
-use crate::server::net::link::client_name;
+use crate::net::link::client_name;
+use annulus_command::CommandError;
+use annulus_core::metrics::ErrorKind;
 
 /// A change, and who requests it.
 #[derive(Clone, Debug)]

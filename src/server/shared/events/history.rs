@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 
 use serde::Serialize;
 
-use crate::config::metrics::EVENTS_KEPT;
-use crate::message::description::{Cluster, ClusterNode};
-use crate::message::trace::EventKind;
-use crate::types::{Timestamp, WallTime};
+use annulus_core::config::metrics::EVENTS_KEPT;
+use annulus_core::message::description::{Cluster, ClusterNode};
+use annulus_core::message::trace::EventKind;
+use annulus_core::types::{Timestamp, WallTime};
 
 /// How the console colours an event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]

@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::cluster::mirror::GroupBacklog;
-use crate::config::store::DOMAINS;
-use crate::seeded_bug::seeded_bug;
-use crate::store::{Journal, Records};
+use annulus_cluster::mirror::GroupBacklog;
+use annulus_core::config::store::DOMAINS;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::{Journal, Records};
 
 /// What the saver does with the files that it has left.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -8,10 +8,10 @@ use std::mem;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::blocking::BATCH_BYTES;
-use crate::program::waiter::Waiter;
-use crate::transaction::step::Blob;
-use crate::types::{NodeNumber, Version};
+use annulus_core::config::blocking::BATCH_BYTES;
+use annulus_core::types::{NodeNumber, Version};
+use annulus_program::transaction::step::Blob;
+use annulus_program::waiter::Waiter;
 
 /// A notice about the waiters of a stored key.
 #[derive(Debug, Serialize, Deserialize)]
@@ -81,7 +81,7 @@ impl Notices {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::blocking::Lane;
+    use annulus_command::blocking::Lane;
 
     #[test]
     fn each_notice_has_its_bytes_and_a_cut_one_is_dropped() {

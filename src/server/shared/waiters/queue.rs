@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 
 use super::notices::{Notice, Notices};
 use super::reservations::Reservation;
-use crate::command::blocking::Lane;
-use crate::config::blocking::LEASE;
-use crate::program::waiter::Waiter;
-use crate::transaction::step::Blob;
-use crate::types::{Timestamp, ValueType, Version};
+use annulus_command::blocking::Lane;
+use annulus_core::config::blocking::LEASE;
+use annulus_core::types::{Timestamp, ValueType, Version};
+use annulus_program::transaction::step::Blob;
+use annulus_program::waiter::Waiter;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -149,7 +149,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{NodeNumber, Stamp};
+    use annulus_core::types::{NodeNumber, Stamp};
 
     fn waiter(lane: Lane, since: u64) -> Waiter {
         Waiter { lane, since, node: NodeNumber(0), worker: 0, session: since }

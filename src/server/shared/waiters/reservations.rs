@@ -6,9 +6,9 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::config::blocking::BUCKETS;
-use crate::seeded_bug::seeded_bug;
-use crate::types::KeyHash;
+use annulus_core::config::blocking::BUCKETS;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::KeyHash;
 
 /// The reservations of a node.
 pub(crate) struct Reservations {

@@ -6,31 +6,31 @@ use std::sync::atomic::Ordering;
 
 use super::Parked;
 use super::notices::leave;
-use crate::command::budget::Budget;
-use crate::command::spec::entry;
-use crate::command::users::error::{Forbidden, UserError};
-use crate::command::users::forbidden_of_command;
-use crate::command::{CommandError, Dialect};
-use crate::config::blocking::CLIENTS_PER_TURN_MAX;
-use crate::config::passing::LEASE_CHECK_INTERVAL;
-use crate::config::work;
-use crate::metrics::Timing;
-use crate::program::Outcome;
-use crate::program::wait::{Next, Unblocking, Wait};
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::blocking::{Tried, next_try, try_here};
-use crate::server::execute::context::fail;
-use crate::server::execute::deferred::Deferred;
-use crate::server::execute::engine::Engine;
-use crate::server::net::transport::Transport;
-use crate::server::replication::{Replication, Tried as Ended};
-use crate::server::session::{ConnectionId, Presence, Session};
-use crate::server::shared::slow_log::excerpt;
-use crate::server::shared::users::refused;
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::dispatch::log_if_slow;
-use crate::types::{Level, Timestamp};
+use crate::execute::blocking::{Tried, next_try, try_here};
+use crate::execute::context::fail;
+use crate::execute::deferred::Deferred;
+use crate::execute::engine::Engine;
+use crate::net::transport::Transport;
+use crate::replication::{Replication, Tried as Ended};
+use crate::session::{ConnectionId, Presence, Session};
+use crate::shared::slow_log::excerpt;
+use crate::shared::users::refused;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use crate::worker::dispatch::log_if_slow;
+use annulus_command::spec::entry;
+use annulus_command::users::error::{Forbidden, UserError};
+use annulus_command::users::forbidden_of_command;
+use annulus_command::{CommandError, Dialect};
+use annulus_core::config::blocking::CLIENTS_PER_TURN_MAX;
+use annulus_core::config::passing::LEASE_CHECK_INTERVAL;
+use annulus_core::config::work;
+use annulus_core::metrics::Timing;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Level, Timestamp};
+use annulus_program::Outcome;
+use annulus_program::wait::{Next, Unblocking, Wait};
+use annulus_value::budget::Budget;
 
 impl Connections {
     /// Adds a blocking command, whose connection already waits.
@@ -93,7 +93,7 @@ impl Connections {
     }
 
     /// Goes on with a command whose try has ended.
-    pub(in crate::server::worker) fn conclude_try(
+    pub(in crate::worker) fn conclude_try(
         &mut self,
         engine: &mut Engine,
         replication: Option<&mut Replication>,

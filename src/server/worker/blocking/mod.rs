@@ -14,10 +14,10 @@ mod notices;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::program::wait::Wait;
-use crate::server::execute::engine::Engine;
-use crate::server::session::ConnectionId;
-use crate::types::Timestamp;
+use crate::execute::engine::Engine;
+use crate::session::ConnectionId;
+use annulus_core::types::Timestamp;
+use annulus_program::wait::Wait;
 
 /// A blocking command whose connection waits.
 struct Parked {

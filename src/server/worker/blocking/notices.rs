@@ -5,17 +5,17 @@
 
 use std::mem;
 
-use crate::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
-use crate::program::wait::WaitedKey;
-use crate::program::waiter::Waiter;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::replication::Replication;
-use crate::server::shared::messages::ToWorker;
-use crate::server::shared::waiters::notices::Notice;
-use crate::server::worker::connections::Connections;
-use crate::transaction::step::Blob;
-use crate::types::{Stamp, Version};
+use crate::execute::engine::Engine;
+use crate::replication::Replication;
+use crate::shared::messages::ToWorker;
+use crate::shared::waiters::notices::Notice;
+use crate::worker::connections::Connections;
+use annulus_core::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Stamp, Version};
+use annulus_program::transaction::step::Blob;
+use annulus_program::wait::WaitedKey;
+use annulus_program::waiter::Waiter;
 
 impl Connections {
     /// Handles the results of tries and the notices for this worker, and passes on those for others.

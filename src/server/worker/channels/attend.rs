@@ -2,23 +2,23 @@
 
 use super::subscribers::Confirmations;
 use super::{Awaited, ChannelRequest, Delayed, WorkerChannels};
-use crate::command::budget::Budget;
-use crate::command::users::error::UserError;
-use crate::command::{CommandError, Dialect, refuse};
-use crate::config::channels::{STEPS_PER_SUBSCRIPTION, WAIT_MAX};
-use crate::config::work;
-use crate::metrics::ErrorKind;
-use crate::protocol::resp::reply;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::publishing::ChannelQuery;
-use crate::server::net::output::Output;
-use crate::server::replication::Replication;
-use crate::server::session::{ConnectionId, Presence};
-use crate::server::shared::messages::ToWorker;
-use crate::server::shared::users::refused;
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::execute::publishing::ChannelQuery;
+use crate::net::output::Output;
+use crate::replication::Replication;
+use crate::session::{ConnectionId, Presence};
+use crate::shared::messages::ToWorker;
+use crate::shared::users::refused;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use annulus_command::users::error::UserError;
+use annulus_command::{CommandError, Dialect, refuse};
+use annulus_core::config::channels::{STEPS_PER_SUBSCRIPTION, WAIT_MAX};
+use annulus_core::config::work;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::reply;
+use annulus_value::budget::Budget;
 
 impl Connections {
     /// Delivers messages, changes subscriptions, serves the streams, and answers the clients that need not wait longer.

@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::command::budget::Budget;
-use crate::config::channels::{DELIVERED_BYTES_PER_STEP, MESSAGE_BYTES, STEPS_PER_DELIVERY};
-use crate::message::peer::Publication;
-use crate::protocol::resp::{RespVersion, reply};
-use crate::server::execute::engine::Engine;
-use crate::server::net::output::Output;
-use crate::server::worker::connections::Connections;
-use crate::store::is_long;
+use crate::execute::engine::Engine;
+use crate::net::output::Output;
+use crate::worker::connections::Connections;
+use annulus_core::config::channels::{DELIVERED_BYTES_PER_STEP, MESSAGE_BYTES, STEPS_PER_DELIVERY};
+use annulus_core::message::peer::Publication;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_store::is_long;
+use annulus_value::budget::Budget;
 
 impl Connections {
     /// Hands a message to all its subscribers on this worker.

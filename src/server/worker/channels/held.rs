@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::message::peer::Publication;
+use annulus_core::message::peer::Publication;
 
 /// The messages of a connection that waits for a reply, each with the pattern that it has matched.
 #[derive(Default)]

@@ -18,13 +18,13 @@ mod tracking;
 
 use std::collections::VecDeque;
 
-use crate::cluster::link::{Backlog, StreamMark};
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::publishing::ChannelQuery;
-use crate::server::session::ConnectionId;
-use crate::server::shared::channels::Route;
-use crate::types::{NodeNumber, Timestamp};
+use crate::execute::engine::Engine;
+use crate::execute::publishing::ChannelQuery;
+use crate::session::ConnectionId;
+use crate::shared::channels::Route;
+use annulus_cluster::link::{Backlog, StreamMark};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 use held::Deliveries;
 use monitors::WorkerMonitors;

@@ -8,17 +8,17 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::cluster::link::StreamSender;
-use crate::command::channels::audience::Audience;
-use crate::command::channels::{ChannelError, subscription_bytes};
-use crate::command::users::User;
-use crate::config::channels::CONNECTION_BYTES_MAX;
-use crate::message::peer::Subscription;
-use crate::protocol::resp::{RespVersion, reply};
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::session::subscriptions::SubscriptionCounts;
-use crate::server::shared::channels::Load;
+use crate::execute::engine::Engine;
+use crate::session::subscriptions::SubscriptionCounts;
+use crate::shared::channels::Load;
+use annulus_cluster::link::StreamSender;
+use annulus_command::channels::audience::Audience;
+use annulus_command::channels::{ChannelError, subscription_bytes};
+use annulus_command::users::User;
+use annulus_core::config::channels::CONNECTION_BYTES_MAX;
+use annulus_core::message::peer::Subscription;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::seeded_bug::seeded_bug;
 
 /// Number of changes for which room is kept.
 const UNTOLD_KEPT: usize = 16;

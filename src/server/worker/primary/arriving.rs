@@ -10,32 +10,32 @@ use std::sync::atomic::Ordering;
 use mio::Token;
 
 use super::tolerate_full_buffers;
-use crate::cluster::link::{Breach, HeldLease};
-use crate::command::CommandError;
-use crate::command::users::DEFAULT_USER;
-use crate::config::passing::ENDING_MAX;
-use crate::protocol::handshake::Handshake;
-use crate::protocol::passed_session::decode_session;
-use crate::protocol::trunk::{CircuitId, TrunkFrame};
-use crate::server::execute::engine::Engine;
-use crate::server::machine::sockets::Registry;
-use crate::server::net::stream::Stream;
-use crate::server::net::transport::Transport;
-use crate::server::session::Session;
-use crate::server::session::binding::Binding;
-use crate::server::session::passed::Credentials;
-use crate::server::session::readiness::Readiness;
-use crate::server::shared::trunk_places::TrunkPlace;
-use crate::server::worker::accept::{BOTH_WAYS, FIRST_CONNECTION, connections_max_for, host_of};
-use crate::server::worker::connection::{Connection, Received};
-use crate::server::worker::connections::{Connections, refuse_connection};
-use crate::server::worker::passage::{Inbound, Passage, Side, Trunk};
-use crate::types::Timestamp;
+use crate::execute::engine::Engine;
+use crate::machine::sockets::Registry;
+use crate::net::stream::Stream;
+use crate::net::transport::Transport;
+use crate::session::Session;
+use crate::session::binding::Binding;
+use crate::session::passed::Credentials;
+use crate::session::readiness::Readiness;
+use crate::shared::trunk_places::TrunkPlace;
+use crate::worker::accept::{BOTH_WAYS, FIRST_CONNECTION, connections_max_for, host_of};
+use crate::worker::connection::{Connection, Received};
+use crate::worker::connections::{Connections, refuse_connection};
+use crate::worker::passage::{Inbound, Passage, Side, Trunk};
+use annulus_cluster::link::{Breach, HeldLease};
+use annulus_command::CommandError;
+use annulus_command::users::DEFAULT_USER;
+use annulus_core::config::passing::ENDING_MAX;
+use annulus_core::protocol::handshake::Handshake;
+use annulus_core::protocol::passed_session::decode_session;
+use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
+use annulus_core::types::Timestamp;
 
 impl Connections {
     /// Serves one client of a ring's node, or of a follower before protocol 24. It is counted for this worker.
     #[cold]
-    pub(in crate::server::worker) fn serve_passed(
+    pub(in crate::worker) fn serve_passed(
         &mut self,
         engine: &mut Engine,
         registry: &Registry,
@@ -55,7 +55,7 @@ impl Connections {
 
     /// Serves a trunk that was welcomed.
     #[cold]
-    pub(in crate::server::worker) fn serve_trunk(
+    pub(in crate::worker) fn serve_trunk(
         &mut self,
         registry: &Registry,
         (mut stream, follower): (Stream, Handshake),

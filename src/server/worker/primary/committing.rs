@@ -2,19 +2,19 @@
 //!
 //! Invariant: a worker asks to be woken before it looks at what is committed, so it misses no commit.
 
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::shared::messages::ToWorker;
-use crate::server::worker::confirming::{Confirming, ForAll};
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
-use crate::types::Level;
+use crate::execute::engine::Engine;
+use crate::shared::messages::ToWorker;
+use crate::worker::confirming::{Confirming, ForAll};
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Level;
 
 impl Connections {
     /// Has the groups sent that replies wait for, and asks to be woken when they are committed. `first` is the first of
     /// those groups.
     #[inline(never)]
-    pub(in crate::server::worker) fn ask_to_commit(&mut self, engine: &mut Engine, first: Option<u64>) {
+    pub(in crate::worker) fn ask_to_commit(&mut self, engine: &mut Engine, first: Option<u64>) {
         if first.is_none() && self.confirming.for_all.is_empty() {
             return;
         }

@@ -8,21 +8,21 @@ use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use crate::config::passing::{
+use crate::execute::engine::Engine;
+use crate::machine::sockets::Event;
+use crate::net::input::Input;
+use crate::net::transport::Transport;
+use crate::session::readiness::Readiness;
+use crate::shared::mirror::{PrimaryAddress, WorkerRole};
+use crate::worker::connection::{BySession, Connection, Received};
+use crate::worker::connections::Connections;
+use crate::worker::passage::{Passage, Primary, Sending, Side, Trunk, Upstream};
+use annulus_core::config::passing::{
     ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX, TRUNK_SILENCE,
 };
-use crate::config::turn::WRITTEN_BYTES;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::machine::sockets::Event;
-use crate::server::net::input::Input;
-use crate::server::net::transport::Transport;
-use crate::server::session::readiness::Readiness;
-use crate::server::shared::mirror::{PrimaryAddress, WorkerRole};
-use crate::server::worker::connection::{BySession, Connection, Received};
-use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::{Passage, Primary, Sending, Side, Trunk, Upstream};
-use crate::types::Timestamp;
+use annulus_core::config::turn::WRITTEN_BYTES;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 impl Upstream {
     pub(super) fn new(stream: Transport, primary: PrimaryAddress, session: Vec<u8>) -> Self {

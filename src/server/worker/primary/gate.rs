@@ -5,25 +5,25 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::command::blocking::Shape;
-use crate::command::level::Leveled;
-use crate::command::saving_error::SavingError;
-use crate::command::spec::{CommandId, Flags, NodeCommand, Subject, entry};
-use crate::command::{CommandError, refuse};
-use crate::message::{Envelope, Request as NativeRequest};
-use crate::protocol::FrameLimits;
-use crate::protocol::client::decode_request;
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::resp::request::Arguments;
-use crate::server::admin::{self, unknown};
-use crate::server::execute::engine::Engine;
-use crate::server::net::output::Output;
-use crate::server::session::Session;
-use crate::server::session::binding::{Binding, Verdict};
-use crate::server::worker::batch::{Kind, Request};
-use crate::server::worker::execute::Ran;
-use crate::server::worker::transactions;
-use crate::types::Level;
+use crate::admin::{self, unknown};
+use crate::execute::engine::Engine;
+use crate::net::output::Output;
+use crate::session::Session;
+use crate::session::binding::{Binding, Verdict};
+use crate::worker::batch::{Kind, Request};
+use crate::worker::execute::Ran;
+use crate::worker::transactions;
+use annulus_command::blocking::Shape;
+use annulus_command::level::Leveled;
+use annulus_command::saving_error::SavingError;
+use annulus_command::spec::{CommandId, Flags, NodeCommand, Subject, entry};
+use annulus_command::{CommandError, refuse};
+use annulus_core::message::{Envelope, Request as NativeRequest};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::client::decode_request;
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::Level;
 
 /// What a request needs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -37,7 +37,7 @@ enum Need {
 impl Ran<'_> {
     /// Judges a request of a session that [is gated](Session::is_gated).
     #[inline(never)]
-    pub(in crate::server::worker) fn pass_gate(
+    pub(in crate::worker) fn pass_gate(
         &self,
         engine: &mut Engine,
         session: &mut Session,
@@ -170,8 +170,8 @@ fn need_of_native(envelope: &Envelope<'_>, limits: &FrameLimits, level: Level) -
 
 #[test]
 fn only_commands_about_the_connection_or_the_node_need_no_primary() {
-    use crate::command::spec::find;
-    use crate::protocol::resp::request;
+    use annulus_command::spec::find;
+    use annulus_core::protocol::resp::request;
     let need = |line: &str, level| {
         let (line, mut list, mut scratch) = (format!("{line}\r\n"), Vec::new(), Vec::new());
         request::parse(line.as_bytes(), line.len(), &mut list, &mut scratch).expect("it is a request");

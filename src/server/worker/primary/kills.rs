@@ -7,19 +7,19 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::config::passing::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
-use crate::protocol::trunk::TrunkFrame;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::net::link::LinkError;
-use crate::server::session::ConnectionId;
-use crate::server::session::client_filter::ClientFilter;
-use crate::server::shared::kills::Kill;
-use crate::server::shared::messages::ToWorker;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::killing::answer_kill;
-use crate::server::worker::passage::{KillReply, SentKill, Side, Trunk};
-use crate::types::Timestamp;
+use crate::execute::engine::Engine;
+use crate::net::link::LinkError;
+use crate::session::ConnectionId;
+use crate::session::client_filter::ClientFilter;
+use crate::shared::kills::Kill;
+use crate::shared::messages::ToWorker;
+use crate::worker::connections::Connections;
+use crate::worker::killing::answer_kill;
+use crate::worker::passage::{KillReply, SentKill, Side, Trunk};
+use annulus_core::config::passing::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
+use annulus_core::protocol::trunk::TrunkFrame;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// Makes a kill known to all workers. It has an age if another node has sent it.
 fn publish(engine: &Engine, id: u64, filter: ClientFilter, age_ns: Option<u64>) -> Arc<Kill> {
@@ -34,7 +34,7 @@ fn publish(engine: &Engine, id: u64, filter: ClientFilter, age_ns: Option<u64>) 
 }
 
 /// In a mirror, has the other members carry out a kill. This must precede the census on this node.
-pub(in crate::server::worker) fn spread_kill(engine: &Engine, filter: &ClientFilter) -> Option<Arc<Kill>> {
+pub(in crate::worker) fn spread_kill(engine: &Engine, filter: &ClientFilter) -> Option<Arc<Kill>> {
     seeded_bug!(KillStaysOnPrimary => return None);
     engine.shared.mirror.as_ref().map(|_| publish(engine, fastrand::u64(..), filter.clone(), None))
 }
@@ -122,7 +122,7 @@ impl Connections {
     }
 
     /// Has the reply to a kill wait for the other members. This node has `closed` so many connections.
-    pub(in crate::server::worker) fn await_kill(
+    pub(in crate::worker) fn await_kill(
         &mut self,
         now: Timestamp,
         client: ConnectionId,

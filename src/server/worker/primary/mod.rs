@@ -20,14 +20,14 @@ mod roles;
 mod trunks;
 mod waiting;
 
-use crate::server::execute::engine::Engine;
-use crate::server::machine::sockets::Event;
-use crate::server::net::stream::Stream;
-use crate::server::session::binding::Binding;
-use crate::server::session::readiness::Readiness;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::Passage;
-use crate::types::Timestamp;
+use crate::execute::engine::Engine;
+use crate::machine::sockets::Event;
+use crate::net::stream::Stream;
+use crate::session::binding::Binding;
+use crate::session::readiness::Readiness;
+use crate::worker::connections::Connections;
+use crate::worker::passage::Passage;
+use annulus_core::types::Timestamp;
 
 /// The token of the connection to the primary for the client in slot 0. Those of links are far above.
 const PASSAGES: usize = 1 << 40;
@@ -98,7 +98,7 @@ impl Connections {
 /// client is blocked. Keepalive still detects a machine that has vanished.
 fn tolerate_full_buffers(stream: &mut Stream) {
     #[cfg(target_os = "linux")]
-    if let Some(socket) = crate::server::machine::sockets::real(stream.socket()) {
+    if let Some(socket) = crate::machine::sockets::real(stream.socket()) {
         let _ = socket2::SockRef::from(socket).set_tcp_user_timeout(None);
     }
     #[cfg(not(target_os = "linux"))]

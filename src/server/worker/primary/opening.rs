@@ -10,26 +10,28 @@ use std::sync::atomic::Ordering;
 use mio::Token;
 
 use super::{OPENING, PASSAGES, tolerate_full_buffers};
-use crate::cluster::link::GrantedLease;
-use crate::config::link::HANDSHAKE_TIMEOUT;
-use crate::message::topology::ProtocolVersions;
-use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake};
-use crate::protocol::passed_session::encode_session;
-use crate::protocol::trunk::TrunkFrame;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::machine::process::spares_files_and_links;
-use crate::server::machine::sockets::{Registry, TcpStream};
-use crate::server::net::link::{LinkError, Wire};
-use crate::server::net::stream::Stream;
-use crate::server::net::transport::Transport;
-use crate::server::session::readiness::Readiness;
-use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::mirror::{PrimaryAddress, WorkerRole};
-use crate::server::worker::accept::BOTH_WAYS;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::{Opening, Outbound, Passage, Side, Upstream};
-use crate::types::Timestamp;
+use crate::execute::engine::Engine;
+use crate::machine::process::spares_files_and_links;
+use crate::machine::sockets::{Registry, TcpStream};
+use crate::net::link::{LinkError, Wire};
+use crate::net::stream::Stream;
+use crate::net::transport::Transport;
+use crate::session::readiness::Readiness;
+use crate::shared::cluster::ClusterHandle;
+use crate::shared::mirror::{PrimaryAddress, WorkerRole};
+use crate::worker::accept::BOTH_WAYS;
+use crate::worker::connections::Connections;
+use crate::worker::passage::{Opening, Outbound, Passage, Side, Upstream};
+use annulus_cluster::link::GrantedLease;
+use annulus_core::config::link::HANDSHAKE_TIMEOUT;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::handshake::{
+    Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
+};
+use annulus_core::protocol::passed_session::encode_session;
+use annulus_core::protocol::trunk::TrunkFrame;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
 
 /// Whether a primary's release accepts trunks.
 pub(super) fn has_trunks(engine: &Engine, primary: PrimaryAddress) -> bool {

@@ -8,22 +8,22 @@ use std::mem;
 use mio::Token;
 
 use super::{PASSAGES, tolerate_full_buffers};
-use crate::command::Dialect;
-use crate::command::saving_error::SavingError;
-use crate::protocol::resp::{RespVersion, reply};
-use crate::server::execute::engine::Engine;
-use crate::server::machine::sockets::Registry;
-use crate::server::net::transport::Transport;
-use crate::server::session::ConnectionId;
-use crate::server::shared::mirror::PrimaryAddress;
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::{Opening, Passage};
+use crate::execute::engine::Engine;
+use crate::machine::sockets::Registry;
+use crate::net::transport::Transport;
+use crate::session::ConnectionId;
+use crate::shared::mirror::PrimaryAddress;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use crate::worker::passage::{Opening, Passage};
+use annulus_command::Dialect;
+use annulus_command::saving_error::SavingError;
+use annulus_core::protocol::resp::{RespVersion, reply};
 
 impl Connections {
     /// Begins to connect to another node, for a client that is paused.
     #[cold]
-    pub(in crate::server::worker) fn open_relay(
+    pub(in crate::worker) fn open_relay(
         &mut self,
         engine: &Engine,
         registry: &Registry,
@@ -65,7 +65,7 @@ impl Connections {
     }
 
     /// Answers the clients whose relay has failed or is overdue, and ends the relays of a node that stops.
-    pub(in crate::server::worker) fn attend_relays(&mut self, engine: &mut Engine) {
+    pub(in crate::worker) fn attend_relays(&mut self, engine: &mut Engine) {
         if engine.shared.mirror.is_some() {
             return;
         }

@@ -3,21 +3,21 @@
 //! Invariant: a worker reports a role other than `Serves` as adopted only when it can change the store no more, and
 //! holds no reply. A role is adopted at the start of a turn, before any held reply is released.
 
-use crate::config::passing::ADOPTION_INTERVAL;
-use crate::server::execute::engine::Engine;
-use crate::server::session::binding::Binding;
-use crate::server::session::readiness::Readiness;
-use crate::server::session::transaction::Stage;
-use crate::server::shared::mirror::WorkerRole;
-use crate::server::worker::Worker;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::NEVER;
-use crate::server::worker::saving::HeldReplies;
+use crate::execute::engine::Engine;
+use crate::session::binding::Binding;
+use crate::session::readiness::Readiness;
+use crate::session::transaction::Stage;
+use crate::shared::mirror::WorkerRole;
+use crate::worker::Worker;
+use crate::worker::connections::Connections;
+use crate::worker::passage::NEVER;
+use crate::worker::saving::HeldReplies;
+use annulus_core::config::passing::ADOPTION_INTERVAL;
 
 impl Worker {
     /// Runs the part of a turn that only the member of a mirror has.
     #[inline]
-    pub(in crate::server::worker) fn attend_primary(&mut self) {
+    pub(in crate::worker) fn attend_primary(&mut self) {
         let (shared, primary) = (&self.engine.shared, &self.connections.primary);
         if let Some(mirror) = &shared.mirror
             && (mirror.role_changes() != primary.change

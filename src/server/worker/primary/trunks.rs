@@ -8,15 +8,15 @@ use std::mem;
 use mio::Token;
 
 use super::TRUNKS;
-use crate::cluster::link::{Breach, CircuitEvent};
-use crate::protocol::trunk::{TrunkFrame, decode_trunk_frame};
-use crate::server::execute::engine::Engine;
-use crate::server::net::link::LinkError;
-use crate::server::net::stream::Stream;
-use crate::server::net::trunk::TrunkEnd;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::{Passage, SentKill, Side, Trunk};
-use crate::types::Timestamp;
+use crate::execute::engine::Engine;
+use crate::net::link::LinkError;
+use crate::net::stream::Stream;
+use crate::net::trunk::TrunkEnd;
+use crate::worker::connections::Connections;
+use crate::worker::passage::{Passage, SentKill, Side, Trunk};
+use annulus_cluster::link::{Breach, CircuitEvent};
+use annulus_core::protocol::trunk::{TrunkFrame, decode_trunk_frame};
+use annulus_core::types::Timestamp;
 
 impl From<Breach> for LinkError {
     fn from(_: Breach) -> Self {
@@ -38,7 +38,7 @@ impl Connections {
 
     /// Handles the frames that have arrived, at the start of a turn.
     #[inline(never)]
-    pub(in crate::server::worker) fn receive_trunks(&mut self, engine: &mut Engine) {
+    pub(in crate::worker) fn receive_trunks(&mut self, engine: &mut Engine) {
         for key in 0..self.primary.trunks.capacity() {
             let Some(trunk) = self.primary.trunks.get(key) else { continue };
             let is_done = matches!(&trunk.side, Side::Follower(it) if it.lease.is_withdrawn())
@@ -142,7 +142,7 @@ impl Connections {
 
     /// Sends what a turn has queued. Returns whether a trunk has more to read.
     #[inline(never)]
-    pub(in crate::server::worker) fn flush_trunks(&mut self) -> bool {
+    pub(in crate::worker) fn flush_trunks(&mut self) -> bool {
         let (Self { primary, slab, queued, .. }, mut has_more) = (self, false);
         for (_, Trunk { end, .. }) in &mut primary.trunks {
             end.flush();
@@ -158,7 +158,7 @@ impl Connections {
 
     /// On a node that stops and has no client left, returns whether the followers have read all replies. If the process
     /// ended before, their next frame would reset the trunk, and destroy the replies that are on their way.
-    pub(in crate::server::worker) fn has_finished_trunks(&mut self, now: Timestamp) -> bool {
+    pub(in crate::worker) fn has_finished_trunks(&mut self, now: Timestamp) -> bool {
         self.flush_trunks();
         let mut are_finished = true;
         for (_, Trunk { end, side, .. }) in &self.primary.trunks {

@@ -9,17 +9,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::opening::has_trunks;
-use crate::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
-use crate::server::execute::engine::Engine;
-use crate::server::machine::sockets::Registry;
-use crate::server::session::binding::Binding;
-use crate::server::session::readiness::Readiness;
-use crate::server::shared::Shared;
-use crate::server::shared::mirror::WorkerRole;
-use crate::server::worker::connection::BySession;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::passage::Passage;
-use crate::types::Timestamp;
+use crate::execute::engine::Engine;
+use crate::machine::sockets::Registry;
+use crate::session::binding::Binding;
+use crate::session::readiness::Readiness;
+use crate::shared::Shared;
+use crate::shared::mirror::WorkerRole;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use crate::worker::passage::Passage;
+use annulus_core::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
+use annulus_core::types::Timestamp;
 
 /// How long a request waits for a primary.
 fn wait_max(shared: &Shared) -> Duration {
@@ -31,7 +31,7 @@ fn wait_max(shared: &Shared) -> Duration {
 impl Connections {
     /// Decides on a connection whose request has just stopped at the gate. Returns whether the request can run now.
     #[cold]
-    pub(in crate::server::worker) fn admit(&mut self, engine: &Engine, slot: usize) -> bool {
+    pub(in crate::worker) fn admit(&mut self, engine: &Engine, slot: usize) -> bool {
         let connection = &mut self.slab[slot];
         let session = &mut connection.session;
         session.readiness = Readiness::Ready;

@@ -9,16 +9,16 @@ use bytes::Bytes;
 use super::super::Change;
 use super::copies::Copies;
 use super::{Proposer, RoundReplies};
-use crate::cluster::coordinator::effects::{Effect, Effects};
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
-use crate::cluster::view::RoutingView;
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::peer::{
+use crate::coordinator::effects::{Effect, Effects};
+use crate::coordinator::env::Env;
+use crate::coordinator::replicas::{Quorum, Replicas, Set};
+use crate::view::RoutingView;
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::message::peer::{
     LastAcceptance, OperationId, Proposed, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession,
 };
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Timestamp, Version};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Timestamp, Version};
 
 /// The state of the last acceptance.
 #[derive(Default)]

@@ -5,9 +5,9 @@
 //! evaluation takes. The other requests of the key stay in the queue, and cannot outdate the result.
 
 use super::{Phase, Proposer};
-use crate::cluster::coordinator::effects::{Effects, EvaluatedAside};
-use crate::cluster::coordinator::env::Env;
-use crate::config::link::EXTENSION_MAX;
+use crate::coordinator::effects::{Effects, EvaluatedAside};
+use crate::coordinator::env::Env;
+use annulus_core::config::link::EXTENSION_MAX;
 
 impl Proposer {
     /// Waits for the result of the present change, whose evaluation has begun.
@@ -20,7 +20,7 @@ impl Proposer {
     }
 
     /// Goes on with the result that was asked for in the round with this number, unless the change has ended.
-    pub(in crate::cluster::coordinator::proposer) fn take_evaluated<O: Effects>(
+    pub(in crate::coordinator::proposer) fn take_evaluated<O: Effects>(
         &mut self,
         round: u32,
         result: Box<EvaluatedAside>,

@@ -9,22 +9,22 @@ use bytes::Bytes;
 
 use super::Proposer;
 use super::lag::{Lag, Transfer};
-use crate::cluster::coordinator::effects::{Effect, Effects};
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::Set;
-use crate::config::coordinator::HISTORY_SLACK_BYTES;
-use crate::message::peer::{Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Timestamp, Version};
+use crate::coordinator::effects::{Effect, Effects};
+use crate::coordinator::env::Env;
+use crate::coordinator::replicas::Set;
+use annulus_core::config::coordinator::HISTORY_SLACK_BYTES;
+use annulus_core::message::peer::{Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Timestamp, Version};
 
 impl Proposer {
     /// Bytes of the patches that it keeps.
-    pub(in crate::cluster::coordinator::proposer) const fn history_bytes(&self) -> usize {
+    pub(in crate::coordinator::proposer) const fn history_bytes(&self) -> usize {
         self.history.bytes()
     }
 
     /// Drops the oldest patches, until at most `bytes_max` bytes are left. Returns the bytes that were freed.
-    pub(in crate::cluster::coordinator::proposer) fn shorten_history(&mut self, bytes_max: usize) -> usize {
+    pub(in crate::coordinator::proposer) fn shorten_history(&mut self, bytes_max: usize) -> usize {
         let before = self.history.bytes();
         self.history.shorten_to(bytes_max);
         before - self.history.bytes()

@@ -3,9 +3,9 @@
 //! Invariant: a replica answers each copy at most once. So one that has declined as many copies as it was sent has
 //! stored none, and will not. A single refusal proves less, because the answer to another copy may have been lost.
 
-use crate::config::coordinator::PLACES_MAX;
-use crate::message::peer::{ReplicaResult, Supersession};
-use crate::seeded_bug::seeded_bug;
+use annulus_core::config::coordinator::PLACES_MAX;
+use annulus_core::message::peer::{ReplicaResult, Supersession};
+use annulus_core::seeded_bug::seeded_bug;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Copies {

@@ -11,18 +11,18 @@ use super::made::Made;
 use super::promises::ample_bytes;
 use super::values::Sent;
 use super::{AcceptAttempt, NextBallot, Opening, Phase, Proposer, RoundReplies, Shown};
-use crate::cell_size::cell_bytes;
-use crate::cells::change::Known;
-use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::Set;
-use crate::config::AMPLE_BYTES;
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::failure::{Cause, Doubt, Failure};
-use crate::message::notification::KeyEvent;
-use crate::message::peer::{Kind, OperationId, Proposed, Rank, Room, Summary};
-use crate::seeded_bug::seeded_bug;
-use crate::types::Version;
+use crate::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
+use crate::coordinator::env::Env;
+use crate::coordinator::replicas::Set;
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::cells::change::Known;
+use annulus_core::config::AMPLE_BYTES;
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::message::failure::{Cause, Doubt, Failure};
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::message::peer::{Kind, OperationId, Proposed, Rank, Room, Summary};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Version;
 
 impl Proposer {
     /// Completes an earlier attempt if the key has its version `top`, or gives up if that hides what became of the

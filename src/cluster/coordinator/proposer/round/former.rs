@@ -7,11 +7,11 @@
 use super::super::Change;
 use super::acceptances::FormerAcceptance;
 use super::{Phase, Proposer};
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::env::Env;
-use crate::message::peer::ReplicaResult;
-use crate::seeded_bug::seeded_bug;
-use crate::types::NodeNumber;
+use crate::coordinator::effects::Effects;
+use crate::coordinator::env::Env;
+use annulus_core::message::peer::ReplicaResult;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::NodeNumber;
 
 impl Proposer {
     /// Keeps what is known of the present round, before it starts over in another epoch.

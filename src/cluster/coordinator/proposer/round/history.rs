@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::types::Version;
+use annulus_core::types::Version;
 
 struct KeptPatch {
     base: Version,
@@ -90,7 +90,7 @@ impl PatchHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Stamp, WriterId};
+    use annulus_core::types::{Stamp, WriterId};
 
     #[test]
     fn it_has_the_patches_that_lead_to_the_last_version() {

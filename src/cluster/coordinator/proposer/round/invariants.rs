@@ -2,8 +2,8 @@
 
 use super::acceptances::Acceptances;
 use super::{Phase, Proposer, Round};
-use crate::cluster::coordinator::replicas::Set;
-use crate::invariant::{assert_invariants, first_violation};
+use crate::coordinator::replicas::Set;
+use annulus_core::invariant::{assert_invariants, first_violation};
 
 impl Proposer {
     pub(super) fn check_invariants(&self) {
@@ -46,14 +46,14 @@ mod tests {
     use super::super::super::{Change, Traces};
     use super::super::{AcceptAttempt, RoundReplies};
     use super::*;
-    use crate::cluster::coordinator::ask::ClientTag;
-    use crate::cluster::coordinator::context::OperationContext;
-    use crate::message::peer::{Kind, Proposed, Rank, Summary};
-    use crate::types::{Stamp, Timestamp, Version, WriterId};
+    use crate::coordinator::ask::ClientTag;
+    use crate::coordinator::context::OperationContext;
+    use annulus_core::message::peer::{Kind, Proposed, Rank, Summary};
+    use annulus_core::types::{Stamp, Timestamp, Version, WriterId};
 
     impl Proposer {
         /// Puts the proposer into the state with `changes` queued, working on one of them or not.
-        pub(in crate::cluster::coordinator::proposer) fn pretend(&mut self, changes: usize, works: bool) {
+        pub(in crate::coordinator::proposer) fn pretend(&mut self, changes: usize, works: bool) {
             let change = || {
                 let (client, proposed, traces) = (ClientTag(0), Proposed::Confirm, Traces::default());
                 let (deadline, latest) = (Timestamp(1), Timestamp(1));

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::config::coordinator::{CATCH_UP_PAUSE, CATCH_UP_PAUSE_DOUBLINGS_MAX};
-use crate::message::peer::{Kind, ReplicaRefusal, ReplicaResult, Summary};
-use crate::types::{NodeNumber, Timestamp, Version};
+use annulus_core::config::coordinator::{CATCH_UP_PAUSE, CATCH_UP_PAUSE_DOUBLINGS_MAX};
+use annulus_core::message::peer::{Kind, ReplicaRefusal, ReplicaResult, Summary};
+use annulus_core::types::{NodeNumber, Timestamp, Version};
 
 /// A message that brings a replica up to date.
 #[derive(Clone, Copy)]

@@ -5,11 +5,11 @@
 
 use super::promises::ample_bytes;
 use super::{Phase, Proposer};
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::Set;
-use crate::message::peer::{Promise, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
-use crate::seeded_bug::seeded_bug;
+use crate::coordinator::effects::Effects;
+use crate::coordinator::env::Env;
+use crate::coordinator::replicas::Set;
+use annulus_core::message::peer::{Promise, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
+use annulus_core::seeded_bug::seeded_bug;
 
 impl Proposer {
     /// Sends the accepted cell to the replicas that were not asked; those that hold it promise the next ballot too.

@@ -2,12 +2,12 @@
 //!
 //! Invariant: edits always belong to the value that the round is decided on. Any other new value is whole.
 
-use crate::cluster::coordinator::effects::{CellAction, Evaluated};
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::peer::{Cell, Kind, Summary};
-use crate::patch::Edits;
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Version, WallTime};
+use crate::coordinator::effects::{CellAction, Evaluated};
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::message::peer::{Cell, Kind, Summary};
+use annulus_core::patch::Edits;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Version, WallTime};
 
 #[derive(Default)]
 pub(super) struct Made {

@@ -13,15 +13,15 @@ use std::time::Duration;
 use super::super::Change;
 use super::Proposer;
 use super::promises::ample_bytes;
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::Set;
-use crate::cluster::view::RoutingView;
-use crate::config::coordinator::{PROMISE_IS_FRESH_FOR, PROMISED_BALLOT_AGE_MAX};
-use crate::config::work::CHANGES_PER_ROUND_MAX;
-use crate::message::peer::{Proposed, Rank, Room, Summary};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{Stamp, Version};
+use crate::coordinator::effects::Effects;
+use crate::coordinator::env::Env;
+use crate::coordinator::replicas::Set;
+use crate::view::RoutingView;
+use annulus_core::config::coordinator::{PROMISE_IS_FRESH_FOR, PROMISED_BALLOT_AGE_MAX};
+use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_core::message::peer::{Proposed, Rank, Room, Summary};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Stamp, Version};
 
 /// Where the promises of a round come from. `own` is the place of the local replica, if no other is asked.
 #[derive(Clone, Copy, Default)]
@@ -62,7 +62,7 @@ impl Opening {
 
 impl Proposer {
     /// Whether any two replicas are a majority.
-    pub(in crate::cluster::coordinator::proposer) const fn has_pairs(&self) -> bool {
+    pub(in crate::coordinator::proposer) const fn has_pairs(&self) -> bool {
         self.quorum.is_met_by_pairs()
     }
 

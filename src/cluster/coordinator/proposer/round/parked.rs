@@ -5,13 +5,13 @@
 //! after the others. Another proposer or a plain write may remove the lock too, so they are also tried at each timer.
 
 use super::{Change, Opening, Phase, Proposer};
-use crate::cluster::coordinator::effects::KeyReply;
-use crate::cluster::coordinator::effects::{Effect, Effects};
-use crate::cluster::coordinator::env::Env;
-use crate::config::coordinator::GATHERED_MAX;
-use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{Kind, Proposed, Summary};
-use crate::types::Timestamp;
+use crate::coordinator::effects::KeyReply;
+use crate::coordinator::effects::{Effect, Effects};
+use crate::coordinator::env::Env;
+use annulus_core::config::coordinator::GATHERED_MAX;
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::peer::{Kind, Proposed, Summary};
+use annulus_core::types::Timestamp;
 
 impl Proposer {
     /// Whether the cell on which the next decision is based has a lock.
@@ -79,7 +79,7 @@ impl Proposer {
     }
 
     /// Refuses the parked requests whose deadline is not after `until`.
-    pub(in crate::cluster::coordinator::proposer) fn refuse_parked<O: Effects>(
+    pub(in crate::coordinator::proposer) fn refuse_parked<O: Effects>(
         &mut self,
         until: Timestamp,
         cause: Cause,

@@ -6,17 +6,17 @@
 use super::super::Change;
 use super::acceptances::Acceptances;
 use super::{Phase, Proposer};
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::newest::Newest;
-use crate::cluster::coordinator::replicas::Set;
-use crate::config::AMPLE_BYTES;
-use crate::config::coordinator::PLACES_MAX;
-use crate::config::link::UNANSWERED_TENTHS;
-use crate::config::work::CHANGES_PER_ROUND_MAX;
-use crate::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
-use crate::seeded_bug::seeded_bug;
-use crate::types::Version;
+use crate::coordinator::effects::Effects;
+use crate::coordinator::env::Env;
+use crate::coordinator::newest::Newest;
+use crate::coordinator::replicas::Set;
+use annulus_core::config::AMPLE_BYTES;
+use annulus_core::config::coordinator::PLACES_MAX;
+use annulus_core::config::link::UNANSWERED_TENTHS;
+use annulus_core::config::work::CHANGES_PER_ROUND_MAX;
+use annulus_core::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Version;
 
 /// So much free memory that the next change need not ask for it. A replica's room includes that of the present value.
 pub(super) fn ample_bytes(value_bytes: usize) -> u32 {

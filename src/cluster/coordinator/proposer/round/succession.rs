@@ -7,12 +7,12 @@
 
 use super::super::{Change, PassedOn};
 use super::{Phase, Proposer};
-use crate::cluster::coordinator::effects::{Effect, Effects};
-use crate::cluster::coordinator::env::Env;
-use crate::config::coordinator::RESTS_FOR_PATCHES_MAX;
-use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
-use crate::seeded_bug::seeded_bug;
-use crate::types::{NodeNumber, Stamp};
+use crate::coordinator::effects::{Effect, Effects};
+use crate::coordinator::env::Env;
+use annulus_core::config::coordinator::RESTS_FOR_PATCHES_MAX;
+use annulus_core::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Stamp};
 
 impl Proposer {
     /// Passes on all that waits, if another node has become the proposer. No round may be in progress.

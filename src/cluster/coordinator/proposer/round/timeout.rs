@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use super::acceptances::Acceptances;
 use super::{Change, Phase, Proposer};
-use crate::cluster::coordinator::effects::{Effect, Effects};
-use crate::cluster::coordinator::env::Env;
-use crate::cluster::coordinator::replicas::Set;
-use crate::config::CoordinatorConfig;
-use crate::config::coordinator::{ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT};
-use crate::config::link::{LONG_VALUE_BYTES_MIN, UNANSWERED_TENTHS};
-use crate::message::failure::{Cause, Failure};
-use crate::message::peer::OperationId;
-use crate::seeded_bug::seeded_bug;
+use crate::coordinator::effects::{Effect, Effects};
+use crate::coordinator::env::Env;
+use crate::coordinator::replicas::Set;
+use annulus_core::config::CoordinatorConfig;
+use annulus_core::config::coordinator::{ACCEPT_REPEATED_AFTER, HANDOVER_PAUSE, HEDGES_IN_TIMEOUT};
+use annulus_core::config::link::{LONG_VALUE_BYTES_MIN, UNANSWERED_TENTHS};
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::peer::OperationId;
+use annulus_core::seeded_bug::seeded_bug;
 
 impl Proposer {
     /// Asks silent replicas again or begins another round, and replies to clients whose deadline has passed.
-    pub(in crate::cluster::coordinator::proposer) fn hedge<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+    pub(in crate::coordinator::proposer) fn hedge<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let now = env.now;
         let in_transfer = self.is_in_transfer(env);
         if in_transfer || self.spares_transfer(env) {
@@ -121,7 +121,7 @@ impl Proposer {
     }
 
     /// Bytes of the present value or patch.
-    pub(in crate::cluster::coordinator::proposer) fn value_bytes(&self) -> usize {
+    pub(in crate::coordinator::proposer) fn value_bytes(&self) -> usize {
         self.value.bytes().len().max(self.acceptances.patch.len())
     }
 

@@ -5,12 +5,12 @@
 //! answer by a transfer. The requests of the key get that time too. A broken link ends the wait.
 
 use super::{Phase, Proposer};
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::env::Env;
-use crate::config::link::EXTENSION_MAX;
-use crate::config::streaming::BUSY_VALUE_BYTES_MIN;
-use crate::message::peer::{Kind, Promise, ReplicaResult, Summary};
-use crate::seeded_bug::seeded_bug;
+use crate::coordinator::effects::Effects;
+use crate::coordinator::env::Env;
+use annulus_core::config::link::EXTENSION_MAX;
+use annulus_core::config::streaming::BUSY_VALUE_BYTES_MIN;
+use annulus_core::message::peer::{Kind, Promise, ReplicaResult, Summary};
+use annulus_core::seeded_bug::seeded_bug;
 
 impl Proposer {
     /// The length of the local replica's value, if it is long.

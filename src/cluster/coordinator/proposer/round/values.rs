@@ -6,12 +6,12 @@
 use bytes::Bytes;
 
 use super::Proposer;
-use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::env::Env;
-use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::peer::{Kind, Rank, Series, Summary};
-use crate::patch::{PATCHED_BYTES_ABOVE, View};
-use crate::types::ValueType;
+use crate::coordinator::effects::Effects;
+use crate::coordinator::env::Env;
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
+use annulus_core::message::peer::{Kind, Rank, Series, Summary};
+use annulus_core::patch::{PATCHED_BYTES_ABOVE, View};
+use annulus_core::types::ValueType;
 
 /// How the new cell of a round is sent.
 pub(super) enum Sent {

@@ -10,12 +10,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::view::RoutingView;
-use crate::config::durability::VERSION_AHEAD_MIN;
-use crate::message::peer::Cell;
-use crate::server::shared::saving::Doubt;
-use crate::store::{OutOfMemory, Store};
-use crate::types::{NodeNumber, Stamp, Token, WallTime};
+use crate::shared::saving::Doubt;
+use annulus_cluster::view::RoutingView;
+use annulus_core::config::durability::VERSION_AHEAD_MIN;
+use annulus_core::message::peer::Cell;
+use annulus_core::types::{NodeNumber, Stamp, Token, WallTime};
+use annulus_store::{OutOfMemory, Store};
 
 /// Whether the node can go on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,23 +2,23 @@
 //!
 //! Invariant: lines stand between replies, and leave their backlog only when all earlier output is sent.
 
-use crate::command::budget::Budget;
-use crate::command::monitor::{Origin, write_gap};
-use crate::command::spec::{CommandId, named};
-use crate::command::users::forbidden_of_command;
-use crate::command::words::Words;
-use crate::config::work::STEPS_OF_PERMISSION;
-use crate::server::execute::engine::Engine;
-use crate::server::session::Session;
-use crate::server::shared::monitors::Backlog;
-use crate::server::worker::connections::Connections;
-use crate::space::Space;
+use crate::execute::engine::Engine;
+use crate::session::Session;
+use crate::shared::monitors::Backlog;
+use crate::worker::connections::Connections;
+use annulus_command::monitor::{Origin, write_gap};
+use annulus_command::spec::{CommandId, named};
+use annulus_command::users::forbidden_of_command;
+use annulus_command::words::Words;
+use annulus_core::config::work::STEPS_OF_PERMISSION;
+use annulus_core::space::Space;
+use annulus_value::budget::Budget;
 
 const MONITOR: CommandId = named("monitor");
 
 impl Connections {
     /// Sends the lines that wait; returns `true` if some must wait longer.
-    pub(in crate::server::worker) fn send_monitor_lines(&mut self, engine: &mut Engine) -> bool {
+    pub(in crate::worker) fn send_monitor_lines(&mut self, engine: &mut Engine) -> bool {
         let mut has_more = false;
         for (slot, monitor) in self.channels.monitors.0.clone() {
             let connection = &self.slab[slot];

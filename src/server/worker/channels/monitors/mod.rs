@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use crate::command::channels::ChannelError;
-use crate::server::execute::engine::Engine;
-use crate::server::session::Session;
-use crate::server::shared::monitors::Monitor;
+use crate::execute::engine::Engine;
+use crate::session::Session;
+use crate::shared::monitors::Monitor;
+use annulus_command::channels::ChannelError;
 
 /// The monitors of a worker, by the slots of their connections.
 #[derive(Default)]

@@ -5,28 +5,28 @@
 
 use std::num::NonZeroU32;
 
-use crate::command::monitor::{Origin, is_shown, words_of, write_command, write_words};
-use crate::command::parse::database;
-use crate::command::spec::{CommandId, entry, find, named};
-use crate::message::Request as NativeRequest;
-use crate::message::address::Address;
-use crate::program::calls::Calls;
-use crate::protocol::client::decode_request;
-use crate::protocol::frame::{Split, split_frame};
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::execute::programs::obstacle;
-use crate::server::net::output::Output;
-use crate::server::replication::Replication;
-use crate::server::session::Session;
-use crate::server::session::monitoring::ShownTransaction;
-use crate::server::session::transaction::Stage;
-use crate::server::worker::batch::{Kind, Request};
-use crate::server::worker::connection::Connection;
-use crate::server::worker::execute::{Later, Ran};
-use crate::server::worker::transactions::behind_level;
-use crate::space::Space;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::execute::programs::obstacle;
+use crate::net::output::Output;
+use crate::replication::Replication;
+use crate::session::Session;
+use crate::session::monitoring::ShownTransaction;
+use crate::session::transaction::Stage;
+use crate::worker::batch::{Kind, Request};
+use crate::worker::connection::Connection;
+use crate::worker::execute::{Later, Ran};
+use crate::worker::transactions::behind_level;
+use annulus_command::monitor::{Origin, is_shown, words_of, write_command, write_words};
+use annulus_command::parse::database;
+use annulus_command::spec::{CommandId, entry, find, named};
+use annulus_core::message::Request as NativeRequest;
+use annulus_core::message::address::Address;
+use annulus_core::protocol::client::decode_request;
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_program::calls::Calls;
 
 const SELECT: CommandId = named("select");
 const EXEC: CommandId = named("exec");
@@ -34,7 +34,7 @@ const EXEC: CommandId = named("exec");
 impl Ran<'_> {
     /// Runs a request while the node has a monitor.
     #[cold]
-    pub(in crate::server::worker) fn run_monitored(
+    pub(in crate::worker) fn run_monitored(
         &self,
         engine: &mut Engine,
         replication: Option<&mut Replication>,

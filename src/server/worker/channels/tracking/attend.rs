@@ -6,19 +6,19 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::command::tracking_error::TrackingError;
-use crate::server::execute::engine::Engine;
-use crate::server::replication::Replication;
-use crate::server::session::ConnectionId;
-use crate::server::session::tracking::Tracking;
-use crate::server::session::transaction::Stage;
-use crate::server::shared::tracking::{Recipient, Search};
-use crate::server::worker::channels::WorkerChannels;
-use crate::server::worker::connections::Connections;
+use crate::execute::engine::Engine;
+use crate::replication::Replication;
+use crate::session::ConnectionId;
+use crate::session::tracking::Tracking;
+use crate::session::transaction::Stage;
+use crate::shared::tracking::{Recipient, Search};
+use crate::worker::channels::WorkerChannels;
+use crate::worker::connections::Connections;
+use annulus_command::tracking_error::TrackingError;
 
 impl Connections {
     /// Removes closed clients, answers the searches of all workers, and lets the queries go on whose search has ended.
-    pub(in crate::server::worker::channels) fn prepare_tracking(&mut self, engine: &mut Engine) {
+    pub(in crate::worker::channels) fn prepare_tracking(&mut self, engine: &mut Engine) {
         let WorkerChannels { tracking, asked, .. } = &mut self.channels;
         tracking.closed.drain(..).for_each(|slot| engine.tracker.remove(slot));
         let searches = mem::take(&mut engine.shared.tracking.notices(self.index).searches);
@@ -41,7 +41,7 @@ impl Connections {
     ///
     /// # Errors
     /// The recipient does not exist, or the worker has too many prefixes.
-    pub(in crate::server::worker::channels) fn begin_tracking(
+    pub(in crate::worker::channels) fn begin_tracking(
         &mut self,
         engine: &mut Engine,
         slot: usize,
@@ -61,7 +61,7 @@ impl Connections {
     }
 
     /// Handles the changes of this node and of others, and reports the former to other nodes.
-    pub(in crate::server::worker::channels) fn follow_changes(
+    pub(in crate::worker::channels) fn follow_changes(
         &mut self,
         engine: &mut Engine,
         replication: Option<&mut Replication>,

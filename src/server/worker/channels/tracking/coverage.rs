@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use crate::cluster::link::StreamMark;
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::types::{Epoch, NodeNumber};
+use crate::execute::engine::Engine;
+use annulus_cluster::link::StreamMark;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, NodeNumber};
 
 /// What the other nodes know of this worker's prefixes.
 #[derive(Default)]

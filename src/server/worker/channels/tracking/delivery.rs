@@ -8,22 +8,22 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::config::tracking::{UNREAD_BYTES_HIGH, WORKER_HELD_BYTES_MAX};
-use crate::protocol::resp::{RespVersion, reply};
-use crate::seeded_bug::seeded_bug;
-use crate::server::execute::engine::Engine;
-use crate::server::net::output::Output;
-use crate::server::session::ConnectionId;
-use crate::server::session::Session;
-use crate::server::shared::tracking::{Invalidations, lock};
-use crate::server::worker::connections::Connections;
+use crate::execute::engine::Engine;
+use crate::net::output::Output;
+use crate::session::ConnectionId;
+use crate::session::Session;
+use crate::shared::tracking::{Invalidations, lock};
+use crate::worker::connections::Connections;
+use annulus_core::config::tracking::{UNREAD_BYTES_HIGH, WORKER_HELD_BYTES_MAX};
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::seeded_bug::seeded_bug;
 
 /// The channel that a message names for a subscriber of RESP2.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 impl Connections {
     /// Writes the invalidations of all connections that are between two replies.
-    pub(in crate::server::worker::channels) fn send_invalidations(&mut self, engine: &mut Engine) {
+    pub(in crate::worker::channels) fn send_invalidations(&mut self, engine: &mut Engine) {
         let mut held_bytes = 0;
         for slot in mem::take(&mut engine.tracker.due) {
             let Some(connection) = self.slab.get(slot) else { continue };
@@ -78,7 +78,7 @@ impl Connections {
     /// Adds a client's invalidations to the replies that have just arrived, if these are its last ones. Sent together,
     /// they take effect before the client acts on the reply to its own write.
     #[inline]
-    pub(in crate::server::worker) fn append_invalidations(&mut self, engine: &mut Engine, slot: usize) {
+    pub(in crate::worker) fn append_invalidations(&mut self, engine: &mut Engine, slot: usize) {
         if engine.tracker.due.contains(&slot) && self.takes_invalidations(slot, false) {
             self.release_invalidations(engine, slot);
         }

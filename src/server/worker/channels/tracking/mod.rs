@@ -13,9 +13,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use super::ChannelRequest;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::publishing::ChannelQuery;
-use crate::server::shared::tracking::{Recipient, Search};
+use crate::execute::engine::Engine;
+use crate::execute::publishing::ChannelQuery;
+use crate::shared::tracking::{Recipient, Search};
 
 use coverage::Coverage;
 

@@ -3,24 +3,24 @@
 //! Invariant: a key is recorded in the turn in which its read begins, before any change is handled. On a standalone
 //! node a client is told of all earlier changes before each reply, and of its own ones right behind it.
 
-use crate::command::spec::{CommandId, Flags, ProgramCommand, SET, Spec, Subject, entry, find, named};
-use crate::config::tracking::COMMAND_KEYS_MAX;
-use crate::config::work::STEPS_PER_KEY;
-use crate::protocol::resp::request::Arguments;
-use crate::server::execute::engine::Engine;
-use crate::server::execute::pause::Pause;
-use crate::server::net::output::Output;
-use crate::server::replication::{Finished, KeptReply, Replication};
-use crate::server::session::ConnectionId;
-use crate::server::session::Session;
-use crate::server::session::tracking::{Exception, Mode};
-use crate::server::session::transaction::Stage;
-use crate::server::worker::batch::{Kind, Request};
-use crate::server::worker::connection::Connection;
-use crate::server::worker::connections::Connections;
-use crate::server::worker::execute::{Later, Ran};
-use crate::server::worker::transactions::behind_level;
-use crate::store::Store;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::net::output::Output;
+use crate::replication::{Finished, KeptReply, Replication};
+use crate::session::ConnectionId;
+use crate::session::Session;
+use crate::session::tracking::{Exception, Mode};
+use crate::session::transaction::Stage;
+use crate::worker::batch::{Kind, Request};
+use crate::worker::connection::Connection;
+use crate::worker::connections::Connections;
+use crate::worker::execute::{Later, Ran};
+use crate::worker::transactions::behind_level;
+use annulus_command::spec::{CommandId, Flags, ProgramCommand, SET, Spec, Subject, entry, find, named};
+use annulus_core::config::tracking::COMMAND_KEYS_MAX;
+use annulus_core::config::work::STEPS_PER_KEY;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_store::Store;
 
 use super::delivery::release;
 
@@ -31,7 +31,7 @@ const MULTI: CommandId = named("multi");
 impl Ran<'_> {
     /// Runs a request of a client that tracks.
     #[inline(never)]
-    pub(in crate::server::worker) fn run_tracked(
+    pub(in crate::worker) fn run_tracked(
         &self,
         engine: &mut Engine,
         replication: Option<&mut Replication>,
@@ -81,10 +81,7 @@ impl Ran<'_> {
 impl Connections {
     /// Records the version of the key that a reply in a cluster is made from.
     #[inline]
-    pub(in crate::server::worker) fn note_version(
-        engine: &mut Engine,
-        Finished { reply_to, reply, .. }: &Finished,
-    ) {
+    pub(in crate::worker) fn note_version(engine: &mut Engine, Finished { reply_to, reply, .. }: &Finished) {
         if !engine.tracker.has_clients() {
             return;
         }

@@ -1,0 +1,420 @@
+//! The configuration of a node, and the constants of each subject.
+//!
+//! Invariant: a value of these types is valid. Code that builds one from text (`cli`) uses the constructors here, so
+//! nothing is validated later. Units are the last part of a name.
+
+pub mod anti_entropy;
+pub mod background;
+pub mod blocking;
+pub mod cache;
+pub mod capture;
+pub mod channels;
+pub mod client;
+pub mod control;
+pub mod coordinator;
+pub mod durability;
+pub mod gossip;
+pub mod link;
+pub mod local;
+mod memory;
+pub mod metrics;
+pub mod mirror;
+pub mod monitor;
+pub mod passing;
+pub mod process;
+pub mod program;
+pub mod script;
+pub mod sentinel;
+pub mod settings;
+pub mod streaming;
+pub mod topology;
+pub mod trace;
+pub mod tracking;
+pub mod turn;
+pub mod users;
+mod values;
+pub mod work;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::message::address::SocketPath;
+use crate::message::endpoint::Endpoint;
+use crate::message::notification::EventClasses;
+use crate::message::settings::OPERATION_TIMEOUT_MS_MAX;
+use crate::message::topology::{Name, Setting, Settings, UserTable};
+use crate::tls::Identity;
+use crate::types::WORKERS_MAX;
+
+pub use crate::message::settings::{
+    DRIFT_MAX_DEFAULT, REPLICAS_MAX, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT,
+};
+pub use coordinator::{CoordinatorConfig, PROMISE_HOLDS_OFF_MS, PROMISES_MAX};
+pub use durability::Durability;
+pub use gossip::MembershipConfig;
+pub use memory::{
+    AMPLE_BYTES, CRAMPED_FOR, DEAD_BYTES_MAX_LEAST, DEAD_SHARE_DEFAULT, Eviction, HugePages,
+    MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT, RESERVE_BYTES_MAX, RESERVE_ON_FULL_DISK_BYTES_MAX,
+    RESERVE_SHARE, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig, buffers, huge_pages, purge,
+};
+pub use settings::{BUFFERED_SHARE, KEY_BYTES_MAX, Limits};
+pub use values::{LogLevel, parse_duration, parse_size};
+
+/// Default address for clients.
+pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
+
+/// Default number of shards of the store.
+pub const SHARDS_DEFAULT: usize = 4096;
+
+/// Maximum time of busy polling of an event loop, in microseconds.
+pub const SPIN_US_MAX: i64 = 1_000_000;
+
+/// Maximum number of requests in one native batch.
+pub const BATCH_COUNT_MAX: u32 = 4096;
+
+/// Number of shards: a power of two from 2 to 2^16.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShardCount(usize);
+
+impl ShardCount {
+    /// Returns `None` unless `shards` is a power of two from 2 to 65,536.
+    #[must_use]
+    pub const fn new(shards: usize) -> Option<Self> {
+        if shards.is_power_of_two() && shards >= 2 && shards <= 1 << 16 { Some(Self(shards)) } else { None }
+    }
+
+    /// The number of shards.
+    #[must_use]
+    pub const fn get(self) -> usize {
+        self.0
+    }
+}
+
+impl Default for ShardCount {
+    fn default() -> Self {
+        Self(SHARDS_DEFAULT)
+    }
+}
+
+/// Number of workers: 1 to [`WORKERS_MAX`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WorkerCount(NonZeroUsize);
+
+impl WorkerCount {
+    /// Returns `None` unless `workers` is from 1 to [`WORKERS_MAX`].
+    #[must_use]
+    pub fn new(workers: usize) -> Option<Self> {
+        NonZeroUsize::new(workers).filter(|workers| workers.get() <= WORKERS_MAX as usize).map(Self)
+    }
+
+    /// The number of workers.
+    #[must_use]
+    pub const fn get(self) -> usize {
+        self.0.get()
+    }
+}
+
+impl Default for WorkerCount {
+    /// One worker for each core that the process may run on.
+    fn default() -> Self {
+        let cores = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
+        Self::new(cores.get()).unwrap_or(Self(NonZeroUsize::MIN))
+    }
+}
+
+/// Maximum length of a password, in bytes.
+pub const PASSWORD_BYTES_MAX: usize = 512;
+
+/// Maximum length of a request of an unauthenticated client, in bytes.
+pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 << 10;
+
+/// Delay of the reply to a wrong password.
+pub const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(500);
+
+/// Maximum total delay of the replies to wrong passwords from one address. Above it, passwords from that address are
+/// refused unchecked, unless it is a loopback address.
+pub const WRONG_PASSWORDS_BACKLOG: Duration = Duration::from_secs(10);
+
+/// Maximum number of addresses whose wrong passwords are counted.
+pub const WRONG_PASSWORD_ADDRESSES_MAX: usize = 4096;
+
+/// Connections reserved for clients on the node's own machine; at most an eighth of all connections.
+pub const LOOPBACK_CONNECTIONS: usize = 16;
+
+/// The password of clients: 1 to [`PASSWORD_BYTES_MAX`] bytes. Its `Debug` output does not contain it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Password(Box<[u8]>);
+
+impl Password {
+    /// Returns `None` if it is empty or too long.
+    #[must_use]
+    pub fn new(bytes: &[u8]) -> Option<Self> {
+        (1..=PASSWORD_BYTES_MAX).contains(&bytes.len()).then(|| Self(bytes.into()))
+    }
+
+    /// The password itself.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl std::fmt::Debug for Password {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Password(hidden)")
+    }
+}
+
+/// Default address for other nodes.
+pub const PEER_LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7500);
+
+/// Default number of virtual nodes per node.
+pub const VIRTUAL_NODES_DEFAULT: u16 = 256;
+
+/// Versions and times from other nodes that are ahead of this node's clock by more than this are rejected as wrong. It
+/// exceeds the highest drift that can be configured.
+pub const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(300);
+
+/// After `drift-max-ms` or `operation-timeout-ms` is lowered, the values of expired cells are kept by the old settings
+/// for this long. By then, all operations that began with those have ended, also on nodes that learned of the change
+/// late.
+pub const EXPIRY_SETTINGS_HELD: Duration = Duration::from_secs(120);
+const _: () = assert!(EXPIRY_SETTINGS_HELD.as_millis() >= 2 * OPERATION_TIMEOUT_MS_MAX as u128);
+
+/// The zone of nodes for which none is configured.
+pub const ZONE_DEFAULT: &str = "default";
+
+/// The HTTP endpoint for the console, metrics and health checks.
+#[derive(Clone)]
+pub struct HttpConfig {
+    /// The address.
+    pub listen: SocketAddr,
+    /// The token that is required for metrics.
+    pub token: Option<Box<str>>,
+}
+
+impl std::fmt::Debug for HttpConfig {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("HttpConfig").field("listen", &self.listen).finish_non_exhaustive()
+    }
+}
+
+/// A port with TLS for clients.
+#[derive(Clone, Debug)]
+pub struct ClientTls {
+    /// The address.
+    pub listen: SocketAddr,
+    /// The certificate that is presented, and the authorities of clients' certificates.
+    pub identity: Identity,
+}
+
+/// The default permissions of the Unix socket: only the node's user may connect.
+pub const UNIX_PERMISSIONS_DEFAULT: u32 = 0o600;
+
+/// A Unix socket for clients.
+#[derive(Clone, Copy, Debug)]
+pub struct UnixConfig {
+    /// Where its file is made.
+    pub path: SocketPath,
+    /// The mode of that file. A client needs the permission to write.
+    pub permissions: u32,
+}
+
+/// The configuration of a cluster node.
+#[derive(Clone, Debug)]
+pub struct ClusterConfig {
+    /// The node's name.
+    pub name: Name,
+    /// Directory of the metadata, locked against a second process.
+    pub data_dir: PathBuf,
+    /// Listening address for other nodes.
+    pub peer_listen: SocketAddr,
+    /// Address that other nodes connect to, if it differs from the listening address.
+    pub peer_advertise: Option<Endpoint>,
+    /// Address that clients connect to, if it differs from the listening address.
+    pub advertise: Option<Endpoint>,
+    /// Nodes to join through, as host and port. If empty and there is no metadata, the node creates a new cluster.
+    pub join: Vec<String>,
+    /// Whether the nodes in `join`, including this one, create a new cluster if none of them belongs to one.
+    pub forms_cluster: bool,
+    /// Whether it replaces the dead node of the same name.
+    pub replace: bool,
+    /// Whether the persisted clock bound (a time on disk; the node issues and stores no version beyond it) is lowered
+    /// if it is far ahead of the cluster's time.
+    pub lower_clock_bound: bool,
+    /// Certificate and trusted authorities; without them, links are neither authenticated nor encrypted.
+    pub identity: Option<Identity>,
+    /// The node's failure domain.
+    pub zone: Name,
+    /// The node's weight: its number of positions on the ring.
+    pub virtual_nodes: u16,
+    /// The layout, if it was chosen explicitly. A new cluster is a ring by default.
+    pub layout: Option<crate::message::topology::ClusterLayout>,
+    /// The settings of a new cluster.
+    pub settings: Settings,
+    /// The users of a new cluster: those that the node had when it was standalone.
+    pub users: UserTable,
+    /// Those settings that were configured explicitly.
+    pub chosen: Vec<Setting>,
+    /// How operations are coordinated.
+    pub coordinator: CoordinatorConfig,
+}
+
+/// The settings of a new cluster with this replication factor. It opens with `bootstrap_expect` nodes, by default as
+/// many as there are replicas.
+#[must_use]
+pub fn settings(replication_factor: u8, bootstrap_expect: Option<u16>) -> Settings {
+    Settings { replication_factor, ..Settings::new(bootstrap_expect.unwrap_or(replication_factor.into())) }
+}
+
+/// The configuration of a node.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Listening address for clients.
+    pub listen: SocketAddr,
+    /// Number of event loops.
+    pub workers: WorkerCount,
+    /// How long an event loop polls before it sleeps.
+    pub spin: Duration,
+    /// Configuration of the store.
+    pub store: StoreConfig,
+    /// Limits.
+    pub limits: Limits,
+    /// The password of clients; `None` if they need none.
+    pub password: Option<Password>,
+    /// Directory in which a standalone node stores its users and values; `None` if they are kept in memory.
+    pub data_dir: Option<PathBuf>,
+    /// What acknowledged writes survive.
+    pub durability: Durability,
+    /// Whether the node starts although saved values are damaged or missing.
+    pub accepts_loss: bool,
+    /// Configuration of a cluster node; `None` for a standalone node.
+    pub cluster: Option<ClusterConfig>,
+    /// The port with TLS for clients.
+    pub tls: Option<ClientTls>,
+    /// The Unix socket for clients.
+    pub unix: Option<UnixConfig>,
+    /// The HTTP endpoint.
+    pub http: Option<HttpConfig>,
+    /// The port for clients of Redis Sentinel.
+    pub sentinel: Option<sentinel::SentinelConfig>,
+    /// When memory is backed by huge pages.
+    pub huge_pages: HugePages,
+    /// The keyspace notifications of a standalone node. A cluster has them among its settings.
+    pub notify_keyspace_events: EventClasses,
+    /// Whether the process runs only this node, so that its resident memory can be attributed to it.
+    pub owns_process: bool,
+}
+
+impl Config {
+    /// The number of promises that the store keeps, which is a multiple of those that one worker remembers.
+    pub fn promises_max(&self) -> usize {
+        self.cluster.as_ref().map_or(PROMISES_MAX, |cluster| 4 * cluster.coordinator.promised_ballots_max)
+    }
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            listen: LISTEN_DEFAULT,
+            workers: WorkerCount::default(),
+            spin: Duration::ZERO,
+            store: StoreConfig::default(),
+            limits: Limits::default(),
+            password: None,
+            tls: None,
+            unix: None,
+            http: None,
+            sentinel: None,
+            data_dir: None,
+            durability: Durability::default(),
+            accepts_loss: false,
+            cluster: None,
+            huge_pages: HugePages::default(),
+            notify_keyspace_events: EventClasses::default(),
+            owns_process: false,
+        }
+    }
+}
+
+/// Limits and times of nodes that recover their data.
+pub mod recovery {
+    use std::time::Duration;
+
+    /// Size of a page, approximately.
+    pub const PAGE_BYTES: usize = 64 << 10;
+    /// How long a page may take before it is requested again.
+    pub const PAGE_TIMEOUT: Duration = Duration::from_millis(500);
+    /// Pause before the state of an unreachable source is looked at again.
+    pub const RETRY_PAUSE: Duration = Duration::from_millis(1);
+    /// Shards of the store in which a worker looks for old cells of the keys that it receives, in one turn.
+    pub const LEFTOVER_SHARDS: usize = 8;
+}
+
+/// Limits of received messages. They are fixed, because all nodes and clients must agree on them.
+pub mod wire {
+    use crate::config::topology;
+
+    /// Maximum number of arguments of a request.
+    pub const ARGUMENTS_MAX: usize = 1 << 20;
+
+    /// Maximum length of an inline request, in bytes.
+    pub const INLINE_BYTES_MAX: usize = 64 << 10;
+
+    /// If no more than this many arguments are missing, a request is parsed further whenever bytes arrive, so that
+    /// errors are reported at once. If more are missing, parsing waits until they can have arrived, which limits
+    /// repeated work.
+    pub const ARGUMENTS_LOOKED_AT: usize = 32;
+
+    /// Maximum length of a control frame, in bytes.
+    pub const CONTROL_BYTES_MAX: u32 = 4 << 20;
+    const _: () = assert!(CONTROL_BYTES_MAX as u64 >= 2 * topology::MESSAGE_BYTES_MAX);
+
+    /// Maximum number of operations in one acknowledgement.
+    pub const ACKNOWLEDGED_MAX: usize = 4096;
+}
+
+/// Constants of the store.
+pub mod store {
+    /// A shard with more slots than this shrinks if fewer than 1/16 of them are used.
+    pub const SHRINK_BUCKETS_MIN: usize = 64;
+
+    /// A stored value that grows gets this fraction of its length as spare capacity.
+    pub const SPARE_SHARE: usize = 8;
+
+    /// Values of one shard that are freed under one lock; takes about 100 microseconds.
+    pub const FREED_AT_ONCE_MAX: u32 = 1024;
+
+    /// Maximum number of shards that are locked to fill one page of results, so that this is quick even if the store is
+    /// empty.
+    pub const SHARDS_PER_PAGE: usize = 256;
+
+    /// Number of memory domains. Threads in different domains allocate and count cells without contention; further
+    /// threads share domains.
+    pub const DOMAINS: usize = 16;
+
+    /// From this size on, the store notes where its largest keys are.
+    pub const LARGE_BYTES_MIN: usize = 1 << 10;
+
+    /// A search for them ends after so many cells.
+    pub const LARGEST_WALKED_MAX: usize = 200_000;
+
+    /// Number of parts in which the cells of the whole store are counted, so that workers rarely write the same one.
+    pub const COUNTED_STRIPES: usize = 32;
+
+    /// A shard gets a lease if a worker samples it twice among so many samples.
+    pub const RECENT_SAMPLES: usize = 8;
+
+    /// Number of threads that can read leased shards without sharing a cache line.
+    pub const LEASE_READERS: usize = 64;
+
+    /// Number of empty slabs that are kept for reuse: 4 MiB.
+    pub const IDLE_SLABS_MAX: usize = 64;
+
+    /// Amount by which a domain adjusts the shared memory account.
+    pub const LUMP_BYTES: i64 = 64 << 10;
+    /// Number of such amounts that a domain may hold unused.
+    pub const SPARE_LUMPS_MAX: i64 = 2;
+}

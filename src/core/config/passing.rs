@@ -1,0 +1,67 @@
+//! Constants of a mirror's clients that wait for the primary, or are passed on to it.
+
+use std::time::Duration;
+
+/// A request waits this long for a primary, or for the timeout of operations if that is longer. It outlasts a failover.
+pub const WAIT_MIN: Duration = Duration::from_secs(3);
+
+/// After such a wait, the connection's further requests are refused at once for this time, unless a primary appears.
+pub const REFUSAL_PERIOD: Duration = Duration::from_secs(1);
+
+/// How often a worker that gives up serving checks whether its last commands have ended.
+pub const ADOPTION_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The pause after a worker has failed to open a connection to the primary.
+pub const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A former primary's replies are forwarded until it closes the connection, or has been silent for this long.
+pub const ENDING_SILENCE: Duration = Duration::from_millis(50);
+
+/// Its trunk must also have been silent for this long, which outlasts the gap between two probes and a lost packet, …
+pub const TRUNK_SILENCE: Duration = Duration::from_millis(700);
+
+/// … unless the client has got nothing for this long.
+pub const ENDING_MAX: Duration = Duration::from_secs(3);
+
+/// How often a worker checks for that silence.
+pub const ENDING_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The pause after a worker has failed to open its trunk while no client waits for it.
+pub const IDLE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often a primary asks for a new lease on each trunk.
+pub const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// For so long after it has sent a probe that the follower answers, a primary serves the blocked clients of a trunk.
+pub const TRUNK_LEASE: Duration = Duration::from_secs(1);
+
+/// How long the follower waits for that lease to end. The margin allows for clocks whose rates differ by a tenth.
+pub const TRUNK_LEASE_WAIT: Duration = Duration::from_millis(1120);
+
+/// How often a blocked client that was passed over looks whether its trunk has a lease again.
+pub const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// While more bytes than these wait for a trunk's socket, long writes take turns.
+pub const TRUNK_QUEUED_BYTES_HIGH: usize = 128 << 10;
+
+/// The kernel holds about so many unsent bytes of a trunk.
+pub const TRUNK_UNSENT_BYTES_MAX: u32 = 256 << 10;
+
+/// Writes up to this length need no turn, …
+pub const SHORT_WRITE_BYTES_MAX: usize = 4 << 10;
+
+/// … until so many bytes of them have passed the others.
+pub const OVERTAKING_BYTES_MAX: usize = 128 << 10;
+
+/// A worker reads about so many bytes of a trunk in a turn.
+pub const TRUNK_READ_BYTES: usize = 256 << 10;
+
+/// How long the reply to CLIENT KILL waits for the other members, and how often it looks for their answers.
+pub const KILL_WAIT_MAX: Duration = Duration::from_secs(2);
+pub const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// How long a member keeps a CLIENT KILL for those who have missed it. One that names a user has no such limit.
+pub const KILL_KEPT_FOR: Duration = Duration::from_secs(30);
+
+/// Maximum number of kept kills that name a user, and of others.
+pub const KILLS_KEPT_MAX: usize = 1024;

@@ -1,0 +1,21 @@
+//! The inner crates under one name, for tests, benches and fuzz targets.
+
+pub use annulus_client::local;
+pub use annulus_command::decide::{decide, encode_update, resp_reply};
+pub use annulus_core::{cells, config, hybrid_clock, patch, seeded_bug, tls};
+pub use annulus_history as history;
+pub use annulus_store::durability;
+pub use annulus_value::collection;
+pub use {annulus_backup as backup, annulus_cli as cli, annulus_server as server, annulus_store as store};
+
+/// The state machines of a cluster, and the ring.
+pub mod cluster {
+    pub use annulus_cluster::*;
+    pub use annulus_core::{placement, ring, survey};
+}
+
+/// The commands, and the changes of values.
+pub mod command {
+    pub use annulus_command::*;
+    pub use annulus_value::{budget, demand, glob, mutation};
+}

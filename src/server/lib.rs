@@ -1,0 +1,578 @@
+//! A node: starts its listeners and threads. `server` is the only module that does I/O.
+//!
+//! Invariant: the caller that starts a node can stop it, and a stopping node answers the requests that it has read. If
+//! a worker fails, the whole node stops. `command` interprets requests, and decisions that need no I/O are made outside
+//! this module.
+//!
+//! ```text
+//! clients --> worker 0..N-1   a mio loop each, on one port (SO_REUSEPORT); each connection has one
+//!                |  mailboxes: lock-free queues with one coalesced wake-up
+//!                +-- connections handed to another worker, queries that need data from every worker
+//! ```
+
+mod admin;
+mod control;
+pub mod disk;
+mod embedded;
+mod execute;
+mod http;
+mod listeners;
+pub mod machine;
+mod mirror;
+mod net;
+mod preflight;
+mod replication;
+mod sentinel;
+mod session;
+mod shared;
+mod start_error;
+mod user_file;
+mod users;
+mod watchdog;
+mod worker;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use annulus_cluster::topology::Leadership;
+use annulus_core::config::settings::NodeSettings;
+use annulus_core::config::{
+    self, ClusterConfig, Config, CoordinatorConfig, HugePages, Limits, Password, StoreConfig, turn,
+};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::message::consensus::VoterSet;
+use annulus_core::protocol::handshake::{Handshake, Purpose};
+use annulus_core::tls::CurrentIdentity;
+use annulus_core::types::{ProcessId, Timestamp, WriterId};
+use annulus_store::Store;
+use machine::sockets::{Poll, TcpListener, Waker};
+use machine::threads::{self, JoinHandle};
+
+pub use admin::is_tuning;
+use control::waiting::ClientPorts;
+pub use control::{BeginError, MetadataFileError, NewClusterError, force_new_cluster};
+use control::{Beginning, Control, FinalBound, Ports};
+pub use control::{OldValues, read_metadata};
+pub use disk::{
+    Directory, PastState, PastValues, ValuesError, {adopt_values, read_values},
+};
+pub use embedded::EmbeddedNode;
+use execute::engine::Engine;
+use http::HttpPort;
+use listeners::{among_workers, listen, listen_for_clients, listen_for_http, listen_for_sentinel};
+use machine::clock::Clock;
+pub use machine::log_level::{log_level, set_log_level};
+pub use machine::process::raise_open_files_for;
+#[cfg(all(feature = "simulation", debug_assertions))]
+pub use machine::simulated;
+use machine::{huge_pages, purge};
+use mirror::Mirroring;
+use net::link::LinkBuffers;
+pub use net::listener::try_address;
+#[doc(hidden)]
+pub use net::mailbox::Mailbox;
+#[doc(hidden)]
+pub use net::sync as mailbox_parts;
+pub use net::unix::try_path;
+pub use preflight::check_directory;
+use replication::Replication;
+use sentinel::SentinelPort;
+use session::passed::first_id;
+use session::password::{NodePassword, WrongPasswords};
+use shared::Shared;
+use shared::aside::Helpers;
+use shared::background::BackgroundBudget;
+use shared::cluster::{ClusterHandle, ClusterSnapshot};
+use shared::freeing::Freeing;
+use shared::holds::Holds;
+use shared::messages::ToWorker;
+use shared::mirror::MirrorHandle;
+use shared::saving::Saving;
+use shared::users::UserRegistry;
+pub use start_error::StartError;
+use user_file::UserFile;
+pub use user_file::UserFileError;
+use users::UserThread;
+use worker::{Listener, WAKER, Worker};
+
+/// A running node.
+pub struct RunningNode {
+    shared: Arc<Shared>,
+    tls_address: Option<SocketAddr>,
+    http: Option<HttpPort>,
+    sentinel: Option<SentinelPort>,
+    /// The workers, and the thread of the users.
+    threads: Vec<JoinHandle<io::Result<()>>>,
+    control: Option<JoinHandle<io::Result<Option<FinalBound>>>>,
+    /// The member of a mirror, and its threads. They end after the workers, whose last replies wait for them.
+    mirror: Option<Arc<Mirroring>>,
+    mirror_threads: Vec<JoinHandle<io::Result<()>>>,
+    /// The thread that saves changes. It ends after the others.
+    saver: Option<JoinHandle<io::Result<()>>>,
+}
+
+impl RunningNode {
+    /// Starts a node.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start(config: &Config) -> Result<Self, StartError> {
+        let count = config.workers.get();
+        let (clients, address, tls_address) = listen_for_clients(config)?;
+        let http = listen_for_http(config, &clients)?;
+        let sentinel = listen_for_sentinel(config, address, tls_address)?;
+        let (membership, mut peer_listeners) = meet(config, address, &clients)?;
+        let cluster = membership.as_ref().map(|(cluster, _)| Arc::clone(cluster));
+        sentinel.iter().zip(&cluster).for_each(|(port, cluster)| port.serve_cluster(cluster));
+        let unadvertised = tls_address.filter(|_| advertises_plain_port(config, address));
+        unadvertised.iter().zip(&cluster).for_each(|(port, cluster)| cluster.tls_ports.set_own(*port));
+        let polls = (0..count).map(|_| Poll::new()).collect::<io::Result<Vec<_>>>()?;
+        let mailbox = |poll: &Poll| {
+            Waker::new(poll.registry(), WAKER).map(|waker| Mailbox::new(turn::MAILBOX_MESSAGES, waker))
+        };
+        let mailboxes = polls.iter().map(mailbox).collect::<io::Result<Box<[_]>>>()?;
+        let (file, users) = users(config, membership.as_ref())?;
+        let (mirror_poll, mirror) = mirror_of(cluster.as_deref(), count)?.unzip();
+        let shared = Arc::new(share(config, address, membership.as_ref(), mirror, mailboxes, users));
+        let agreed = shared.cluster.as_ref().map(|it| it.snapshot().topology.settings.notify_keyspace_events);
+        shared.set_notifications(agreed.unwrap_or(config.notify_keyspace_events));
+        let (time, threads) = (Clock::start(), Vec::with_capacity(count + 1));
+        let mut node = Self {
+            shared,
+            tls_address,
+            http,
+            sentinel,
+            threads,
+            control: None,
+            mirror: None,
+            mirror_threads: Vec::new(),
+            saver: None,
+        };
+        node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
+        let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
+        node.load_values(config, has_replicas, time, &clients)?;
+        let users = UserThread::new(Arc::clone(&node.shared), time, file);
+        node.spawn("users", move || users.run())?;
+        node.manage_memory(config)?;
+        if let Some(poll) = mirror_poll {
+            node.begin_mirror(time, poll, std::mem::take(&mut peer_listeners))?;
+        }
+        for (index, (poll, ports)) in polls.into_iter().zip(among_workers(clients)).enumerate() {
+            node.begin_worker(config, time, index, poll, ports, peer_listeners.pop())?;
+        }
+        if let Some((cluster, beginning)) = membership {
+            let control = Control::new(beginning, cluster, Arc::clone(&node.shared), time);
+            node.control = Some(node.thread("control", move || control.run())?);
+        }
+        Ok(node)
+    }
+
+    /// Loads the values that were saved, and begins to save changes, if the node does.
+    fn load_values(
+        &mut self,
+        config: &Config,
+        has_replicas: bool,
+        time: Clock,
+        clients: &ClientPorts,
+    ) -> Result<(), StartError> {
+        let Some(directory) = data_dir(config).cloned() else { return Ok(()) };
+        if self.shared.mirror.is_some() {
+            self.shared.store.journal().prepare_mirror();
+        }
+        let (shared, accepts_loss) = (Arc::clone(&self.shared), config.accepts_loss);
+        let (saving, durability) = (&shared.saving, shared.saving.wanted());
+        let opened = control::while_loading(clients, &saving.loaded_percent, || {
+            disk::open(&directory, &shared, disk::Remedies { has_replicas, accepts_loss }, time)
+        })?;
+        if let Some(opened) = &opened {
+            saving.set_loaded(opened.kept, opened.group);
+        }
+        saving.set_durability(durability, time.wall());
+        saving.is_loading.store(false, Ordering::Relaxed);
+        self.saver =
+            Some(self.thread("saver", move || disk::save_while_wanted(&shared, time, &directory, opened))?);
+        Ok(())
+    }
+
+    fn begin_mirror(&mut self, time: Clock, poll: Poll, listeners: Vec<TcpListener>) -> io::Result<()> {
+        let Some(cluster) = self.shared.cluster.clone() else { return Ok(()) };
+        let heartbeats = Poll::new()?;
+        let waker = Waker::new(heartbeats.registry(), mirror::WAKER)?;
+        let member = Arc::new(Mirroring::new(Arc::clone(&self.shared), cluster, time, waker));
+        let same = Arc::clone(self.mirror.insert(Arc::clone(&member)));
+        self.mirror_threads.push(self.thread("mirror", move || member.run(poll, listeners))?);
+        self.mirror_threads.push(self.thread("heartbeats", move || same.run_heartbeats(heartbeats))?);
+        Ok(())
+    }
+
+    fn begin_worker(
+        &mut self,
+        config: &Config,
+        time: Clock,
+        index: usize,
+        poll: Poll,
+        ports: Vec<Listener>,
+        peers: Option<TcpListener>,
+    ) -> io::Result<()> {
+        // In a cluster, the coordinator's clock issues all versions.
+        let writer = WriterId::new(WriterId::STANDALONE, index as u32).expect("config.rs bounds the workers");
+        let replication = peers.and_then(|listener| self.replication(config, listener, index as u32));
+        let engine = Engine::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
+        let mirroring = self.mirror.clone();
+        let spin = config.spin;
+        self.spawn(&format!("worker-{index}"), move || {
+            Worker::new(index, poll, ports, engine, replication, spin).sending_with(mirroring).run()
+        })
+    }
+
+    /// Starts a thread. When it ends, the whole node stops.
+    fn spawn(&mut self, name: &str, run: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+        let thread = self.thread(name, run)?;
+        self.threads.push(thread);
+        Ok(())
+    }
+
+    fn thread<T: Send + 'static>(
+        &self,
+        name: &str,
+        run: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<JoinHandle<io::Result<T>>> {
+        let last = StopOnDrop(self.stopper());
+        threads::spawn(name, move || {
+            let _last = last;
+            run()
+        })
+    }
+
+    /// Starts returning free memory to the system, and using huge pages.
+    fn manage_memory(&self, config: &Config) -> io::Result<()> {
+        if !config.owns_process {
+            return Ok(());
+        }
+        let shared = Arc::clone(&self.shared);
+        purge::begin(move |grown_bytes| shared.note_memory(grown_bytes))?;
+        if config.huge_pages == HugePages::Later {
+            let shared = Arc::clone(&self.shared);
+            huge_pages::begin(move || shared.stopping.load(Ordering::Relaxed))?;
+        }
+        Ok(())
+    }
+
+    /// The replication state of a worker.
+    fn replication(&self, config: &Config, listener: TcpListener, index: u32) -> Option<Box<Replication>> {
+        let (settings, cluster) = (config.cluster.as_ref()?, self.shared.cluster.clone()?);
+        let (limits, seed) = (&self.shared.limits, fastrand::u64(..));
+        self.shared.store.expect_promises();
+        // Proposed changes count toward the limit of link buffers, and may use only a part of it.
+        let proposed_bytes_max = limits.peer_buffered_bytes_max / (2 * config.workers.get());
+        let coordinator = CoordinatorConfig { proposed_bytes_max, ..settings.coordinator.clone() };
+        Some(Box::new(Replication::new(&coordinator, cluster, listener, index, limits, seed)))
+    }
+
+    /// The address for clients.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.shared.address
+    }
+
+    /// The address that clients with TLS connect to, if there is one.
+    #[must_use]
+    pub const fn tls_address(&self) -> Option<SocketAddr> {
+        self.tls_address
+    }
+
+    /// The address of the HTTP endpoint, if there is one.
+    #[must_use]
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.http.as_ref().map(HttpPort::address)
+    }
+
+    /// A handle that can stop the node from another thread.
+    #[must_use]
+    pub fn stopper(&self) -> Stopper {
+        Stopper(Arc::clone(&self.shared))
+    }
+
+    /// Returns a function that changes the password, if the node has one. Authenticated clients stay connected.
+    pub fn password_setter(&self) -> impl Fn(Password) + Send + 'static {
+        let shared = Arc::clone(&self.shared);
+        move |password| shared.password.replace(password)
+    }
+
+    /// Returns a function that changes the token of the HTTP endpoint, if that requires one.
+    pub fn token_setter(&self) -> impl Fn(Box<str>) + Send + 'static {
+        let set = self.http.as_ref().map(HttpPort::token_setter);
+        move |token| set.iter().for_each(|set| set(token.clone()))
+    }
+
+    /// Returns a function that changes the password of the Sentinel port, if that has one.
+    pub fn sentinel_password_setter(&self) -> impl Fn(Password) + Send + 'static {
+        let set = self.sentinel.as_ref().map(SentinelPort::password_setter);
+        move |password| set.iter().for_each(|set| set(password.clone()))
+    }
+
+    /// Calls `report` at this interval, as long as all event loops and the control thread turn.
+    ///
+    /// # Errors
+    /// A thread cannot be started.
+    pub fn watch(&self, interval: Duration, report: impl Fn() + Send + 'static) -> io::Result<()> {
+        watchdog::begin(Arc::clone(&self.shared), interval, report)
+    }
+
+    /// Waits until the node serves and counts toward quorums, so that another one may be restarted; returns `false` if
+    /// it stops before. The founders of a cluster do not wait for each other.
+    #[must_use]
+    pub fn wait_until_ready(&self) -> bool {
+        while !self.shared.is_told_to_stop() {
+            if self.shared.is_ready() {
+                return true;
+            }
+            machine::clock::pause(config::control::READY_PAUSE);
+        }
+        false
+    }
+
+    /// Waits until the node has stopped.
+    ///
+    /// # Errors
+    /// An I/O error of a worker.
+    pub fn wait(mut self) -> io::Result<()> {
+        self.join()
+    }
+
+    /// Stops the node, and waits until the requests that it has read are answered.
+    ///
+    /// # Errors
+    /// As [`RunningNode::wait`].
+    pub fn stop(mut self) -> io::Result<()> {
+        self.stopper().stop();
+        self.join()
+    }
+
+    fn join(&mut self) -> io::Result<()> {
+        let workers: Vec<_> = self.threads.drain(..).map(outcome).collect();
+        let bound = self.control.take().map_or(Ok(None), outcome);
+        self.mirror.take().into_iter().for_each(|mirroring| mirroring.end());
+        let streamed: Vec<_> = self.mirror_threads.drain(..).map(outcome).collect();
+        self.shared.saving.end();
+        self.saver.take().map_or(Ok(()), outcome)?;
+        let bound = bound?;
+        streamed.into_iter().chain(workers).collect::<io::Result<()>>()?;
+        bound.into_iter().for_each(FinalBound::lower);
+        Ok(())
+    }
+}
+
+/// The state that the threads of a starting node share.
+fn share(
+    config: &Config,
+    address: SocketAddr,
+    membership: Option<&Membership>,
+    mirror: Option<MirrorHandle>,
+    mailboxes: Box<[Mailbox<ToWorker>]>,
+    users: UserRegistry,
+) -> Shared {
+    let (count, cluster) = (config.workers.get(), membership.map(|(cluster, _)| Arc::clone(cluster)));
+    let limits = &limits_in(config, cluster.as_deref());
+    let hash_seed = cluster.as_ref().map(|cluster| cluster.snapshot().topology.hash_seed);
+    let hash_seed = hash_seed.or_else(|| disk::saved_hash_seed(data_dir(config)?));
+    let background = cluster.as_ref().map(|cluster| Arc::clone(&cluster.background));
+    Shared {
+        store: Store::new(&StoreConfig {
+            hash_seed: hash_seed.unwrap_or(config.store.hash_seed),
+            ..config.store.clone()
+        })
+        .with_promises_max(config.promises_max()),
+        limits: Limits {
+            // Here this is the share of one worker. A worker that holds no more never closes connections.
+            buffered_bytes_max: limits.buffered_bytes_max / count,
+            ..limits.clone()
+        },
+        settings: NodeSettings::new(limits),
+        kept_settings: Default::default(),
+        run: shared::run::Run::new(),
+        address,
+        unix: config.unix,
+        unused_bytes: AtomicU64::new(0),
+        programs: Default::default(),
+        answer_script: admin::in_script::answer_script,
+        freeing: Freeing::new(count),
+        helpers: Helpers::new(count),
+        holds: Holds::default(),
+        saving: saving(config, membership),
+        background: background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count))),
+        client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
+        identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
+        client_pause: Default::default(),
+        kills: Default::default(),
+        trunk_places: Default::default(),
+        channels: shared::channels::Channels::new(count),
+        waiters: shared::waiters::Waiters::default(),
+        time: Default::default(),
+        traces: shared::traces::Traces::default(),
+        tracking: shared::tracking::SharedTracking::new(count),
+        monitors: shared::monitors::Monitors::default(),
+        users,
+        password: NodePassword::new(config.password.clone()),
+        wrong_passwords: WrongPasswords::default(),
+        next_connection: AtomicU64::new(
+            mirror.as_ref().and(cluster.as_ref()).map_or(1, |it| first_id(&it.own)),
+        ),
+        cluster,
+        mirror,
+        mailboxes,
+        loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
+        http_stop: Notify::new(),
+        stopping: AtomicBool::new(false),
+        next_slow_entry: AtomicU64::new(0),
+    }
+}
+
+/// Waits for the end of a thread.
+fn outcome<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
+    thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
+}
+
+impl Drop for RunningNode {
+    fn drop(&mut self) {
+        if !self.threads.is_empty() || self.saver.is_some() || self.mirror.is_some() || self.http.is_some() {
+            self.stopper().stop();
+            // Callers that need the result use `stop` or `wait`.
+            let _ = self.join();
+        }
+    }
+}
+
+/// The cluster state with which a node starts.
+type Membership = (Arc<ClusterHandle>, Beginning);
+
+/// Whether a cluster tells clients the port of `--listen`, which has this address.
+fn advertises_plain_port(config: &Config, plain: SocketAddr) -> bool {
+    let advertised = config.cluster.as_ref().and_then(|cluster| cluster.advertise.as_ref());
+    advertised.is_none_or(|advertised| advertised.port() == plain.port())
+}
+
+/// Listens for other nodes and determines the node's role, if it belongs to a cluster.
+///
+/// Meanwhile clients at `client_ports` are told the reason for waiting.
+fn meet(
+    config: &Config,
+    clients: SocketAddr,
+    client_ports: &ClientPorts,
+) -> Result<(Option<Membership>, Vec<TcpListener>), StartError> {
+    let (count, buffered_bytes_max) = (config.workers.get(), config.limits.peer_buffered_bytes_max);
+    let Some(cluster) = &config.cluster else { return Ok((None, Vec::new())) };
+    let (listeners, address) = listen("--peer-listen", cluster.peer_listen, count)?;
+    tracing::info!("listening for other nodes on {address}");
+    let ports = Ports { peers: &listeners, clients: client_ports };
+    // A random id of this process.
+    let process_id = ProcessId(NonZeroU64::new(fastrand::u64(..)).unwrap_or(NonZeroU64::MIN));
+    let file = UserFile::in_directory(&cluster.data_dir);
+    let found = read_metadata(&cluster.data_dir).map_err(BeginError::File)?;
+    let cluster = &mut ClusterConfig { users: file.for_cluster(cluster, found.as_ref())?, ..cluster.clone() };
+    if found.is_none() && cluster.join.is_empty() && disk::has_values(&cluster.data_dir) {
+        // Other nodes get the keys of a former standalone node only by a rebalance, which needs an open cluster.
+        cluster.settings.bootstrap_expect = 1;
+    }
+    let beginning = control::begin(cluster, process_id, address, clients, &ports)?;
+    // The metadata of a cluster that has not opened may still be given up, and its users with it.
+    if beginning.metadata.persistent_state.latest_topology().open {
+        file.retire(&beginning.users())?;
+    }
+    let waker = Waker::new(beginning.poll.registry(), control::WAKER)?;
+    let mailbox = Mailbox::new(config::control::MAILBOX_MESSAGES, waker);
+    let topology = beginning.topology().clone();
+    let (node, id) = (beginning.metadata.number, topology.cluster);
+    let own = Handshake { purpose: Purpose::Hello, cluster: id, node, process_id };
+    let known = ClusterSnapshot {
+        leadership: Leadership { leader: None, term: 0, since: Timestamp::default() },
+        voter_set: VoterSet::default(),
+        suspected_or_dead: BTreeMap::new(),
+        admitted: false,
+        topology,
+    };
+    // One entry for each worker and one for the control thread.
+    let link_buffers = LinkBuffers::new(buffered_bytes_max, count + 1);
+    let (name, identity) = (cluster.name.clone(), cluster.identity.clone());
+    let cluster = ClusterHandle::new(own, name, identity, known, mailbox, count, link_buffers);
+    Ok((Some((Arc::new(cluster), beginning)), listeners))
+}
+
+/// The poll of the thread `mirror`, and what the other threads share with it, if the cluster is a mirror.
+fn mirror_of(cluster: Option<&ClusterHandle>, workers: usize) -> io::Result<Option<(Poll, MirrorHandle)>> {
+    if cluster.is_none_or(|cluster| cluster.snapshot().topology.mirror.is_none()) {
+        return Ok(None);
+    }
+    let poll = Poll::new()?;
+    let mailbox = Mailbox::new(1, Waker::new(poll.registry(), mirror::WAKER)?);
+    Ok(Some((poll, MirrorHandle::new(workers, mailbox))))
+}
+
+/// The directory of the node's files, if it has one.
+fn data_dir(config: &Config) -> Option<&PathBuf> {
+    config.cluster.as_ref().map(|cluster| &cluster.data_dir).or(config.data_dir.as_ref())
+}
+
+fn saving(config: &Config, membership: Option<&Membership>) -> Saving {
+    let of_cluster = membership.map(|(_, beginning)| beginning.durability()).unwrap_or_default();
+    Saving::new(config.durability, of_cluster, data_dir(config).is_some(), config.workers.get())
+}
+
+/// The users with which the node starts, and the file in which a standalone one keeps them.
+fn users(
+    config: &Config,
+    membership: Option<&Membership>,
+) -> Result<(Option<UserFile>, UserRegistry), StartError> {
+    if let Some((_, beginning)) = membership {
+        let users = UserRegistry::new(beginning.users(), true);
+        users.set_up_to_date(false);
+        return Ok((None, users));
+    }
+    let file = config.data_dir.as_deref().map(UserFile::in_directory);
+    let known = file.as_ref().map(UserFile::open).transpose()?;
+    let are_stored = known.is_some();
+    Ok((file, UserRegistry::new(known.unwrap_or_default(), are_stored)))
+}
+
+/// The limits of the node. The cluster decides how long values can be.
+fn limits_in(config: &Config, cluster: Option<&ClusterHandle>) -> Limits {
+    let agreed = cluster.map(|cluster| cluster.snapshot().topology.settings.value_bytes_max as usize);
+    match agreed {
+        Some(bytes) if bytes != config.limits.value_bytes_max => config.limits.with_values_of(bytes),
+        _ => config.limits.clone(),
+    }
+}
+
+/// Stops the whole node when a worker ends, for whatever reason.
+struct StopOnDrop(Stopper);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
+
+/// A handle that stops a node.
+#[derive(Clone)]
+pub struct Stopper(Arc<Shared>);
+
+impl Stopper {
+    /// Stops the node as soon as no other one recovers from it, within a bound; returns at once. A second call is like
+    /// [`stop`](Self::stop).
+    pub fn stop_when_free(&self) {
+        self.0.stop_when_free();
+    }
+
+    /// Tells all workers to stop; returns at once.
+    pub fn stop(&self) {
+        self.0.stop();
+    }
+}

@@ -1,0 +1,396 @@
+//! Blocks: the parts that files consist of.
+//!
+//! Invariant: a block begins at a multiple of [`SECTOR_BYTES`] and ends with zeros up to the next one, so that no
+//! sector that is on disk is ever written again. Its checksum depends on the file and on the position, so a block that
+//! belongs elsewhere is invalid. The first block names the file's random id and the format.
+//!
+//! ```text
+//! checksum 8 | length 8 | number 8 | saved 8 | kind 8 | content | zeros
+//! ```
+
+use std::io;
+
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::Generation;
+use crate::durability::disk::{DiskFile, is_full, is_unreadable};
+
+/// The unit in which disks write.
+pub(super) const SECTOR_BYTES: u64 = 512;
+
+/// The unit in which file systems write. To change a part of one that is not cached, they read it first.
+const PAGE_BYTES: u64 = 4096;
+
+const HEAD_BYTES: usize = 40;
+
+/// The format of a file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Format {
+    /// Groups or pages of records.
+    Records,
+    /// A list of other files.
+    Manifest,
+    /// A page that describes a backup, and then its pages of records.
+    Backup,
+    /// Like [`Records`](Self::Records), with those of [`Generation::Databases`].
+    ExtendedRecords,
+    /// A backup, or a part of an incremental one, that may have such records.
+    ExtendedBackup,
+    /// Like [`Records`](Self::Records), with those of [`Generation::Collections`].
+    TypedRecords,
+    /// A backup, or a part of an incremental one, that may have such records.
+    TypedBackup,
+    /// Like [`Records`](Self::Records), with those of [`Generation::Positions`].
+    MirrorRecords,
+    /// Like [`Records`](Self::Records), with those of [`Generation::ExpiringFields`].
+    ExpiringRecords,
+    /// A backup, or a part of an incremental one, that may have such records.
+    ExpiringBackup,
+}
+
+impl Format {
+    const ALL: [Self; 10] = [
+        Self::Records,
+        Self::Manifest,
+        Self::Backup,
+        Self::ExtendedRecords,
+        Self::ExtendedBackup,
+        Self::TypedRecords,
+        Self::TypedBackup,
+        Self::MirrorRecords,
+        Self::ExpiringRecords,
+        Self::ExpiringBackup,
+    ];
+
+    /// The same kind of file, which can also hold records of this generation.
+    pub(super) const fn extended(self, generation: Generation) -> Self {
+        match (self, generation) {
+            (Self::Records, Generation::Databases) => Self::ExtendedRecords,
+            (Self::Backup, Generation::Databases) => Self::ExtendedBackup,
+            (Self::Records | Self::ExtendedRecords, Generation::Collections) => Self::TypedRecords,
+            (Self::Backup | Self::ExtendedBackup, Generation::Collections | Generation::Positions) => {
+                Self::TypedBackup
+            }
+            (Self::Records | Self::ExtendedRecords | Self::TypedRecords, Generation::Positions) => {
+                Self::MirrorRecords
+            }
+            (
+                Self::Records | Self::ExtendedRecords | Self::TypedRecords | Self::MirrorRecords,
+                Generation::ExpiringFields,
+            ) => Self::ExpiringRecords,
+            (Self::Backup | Self::ExtendedBackup | Self::TypedBackup, Generation::ExpiringFields) => {
+                Self::ExpiringBackup
+            }
+            _ => self,
+        }
+    }
+
+    /// What a file begins with.
+    const fn magic(self) -> &'static [u8] {
+        match self {
+            Self::Records => b"ANNULUS1",
+            Self::Manifest => b"ANNULUS2",
+            Self::Backup => b"ANNULUS3",
+            Self::ExtendedRecords => b"ANNULUS4",
+            Self::ExtendedBackup => b"ANNULUS5",
+            Self::TypedRecords => b"ANNULUS6",
+            Self::TypedBackup => b"ANNULUS7",
+            Self::MirrorRecords => b"ANNULUS8",
+            Self::ExpiringRecords => b"ANNULUS9",
+            Self::ExpiringBackup => b"ANNULUSA",
+        }
+    }
+}
+
+/// The kind of a block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum BlockKind {
+    /// The first one; its number is that of the first group of a segment.
+    Begin = 1,
+    /// Records: a group of the commit log, or a page of a snapshot.
+    Records = 2,
+    /// The last one of a file that is complete.
+    End = 3,
+}
+
+/// The description of a block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct BlockHead {
+    pub(super) kind: BlockKind,
+    /// The number of the group or page.
+    pub(super) number: u64,
+    /// In a log, the last group that was on disk when the block was written.
+    pub(super) saved: u64,
+}
+
+impl BlockHead {
+    fn encode(self, length: u64) -> [u8; HEAD_BYTES] {
+        let mut bytes = [0; HEAD_BYTES];
+        let fields = [length, self.number, self.saved, self.kind as u64];
+        for (place, field) in bytes[8..].chunks_exact_mut(8).zip(fields) {
+            place.copy_from_slice(&field.to_le_bytes());
+        }
+        bytes
+    }
+
+    /// Returns the checksum, the length and the head; `None` if there is no such block.
+    fn decode(bytes: &[u8; HEAD_BYTES]) -> Option<(u64, u64, Self)> {
+        let field =
+            |index: usize| u64::from_le_bytes(*bytes[8 * index..].first_chunk().expect("it is longer"));
+        let kind = match field(4) {
+            1 => BlockKind::Begin,
+            2 => BlockKind::Records,
+            3 => BlockKind::End,
+            _ => return None,
+        };
+        Some((field(0), field(1), Self { kind, number: field(2), saved: field(3) }))
+    }
+}
+
+fn checksum(id: u64, offset: u64, head: &[u8], parts: &[&[u8]]) -> u64 {
+    let mut hasher = Xxh3::with_seed(id.wrapping_add(offset));
+    hasher.update(&head[8..]);
+    parts.iter().for_each(|part| hasher.update(part));
+    hasher.digest()
+}
+
+/// Length of a block on disk.
+#[must_use]
+pub const fn bytes_on_disk(content: u64) -> u64 {
+    (content + HEAD_BYTES as u64).next_multiple_of(SECTOR_BYTES)
+}
+
+/// A file of blocks.
+#[derive(Debug)]
+pub(super) struct BlockFile<F> {
+    file: F,
+    pub(super) format: Format,
+    pub(super) id: u64,
+    /// Where the next block is read or written.
+    pub(super) offset: u64,
+    /// Up to here, zeros or the old blocks of a spare may follow the blocks.
+    zeros_until: u64,
+    /// Up to here, the file has the old blocks of a spare, which are not cached.
+    old_until: u64,
+}
+
+impl<F: DiskFile> BlockFile<F> {
+    /// Begins an empty file with this random id.
+    pub(super) fn begin(file: F, format: Format, id: u64, number: u64) -> io::Result<Self> {
+        Self::begin_over(file, 0, format, id, number)
+    }
+
+    /// The same for a file of `length` bytes, which are to be overwritten.
+    pub(super) fn begin_over(file: F, length: u64, format: Format, id: u64, number: u64) -> io::Result<Self> {
+        let mut file = Self { file, format, id: 0, offset: 0, zeros_until: length, old_until: length };
+        let head = BlockHead { kind: BlockKind::Begin, number, saved: number.saturating_sub(1) };
+        file.write(head, &[format.magic(), &id.to_le_bytes()])?;
+        file.id = id;
+        Ok(file)
+    }
+
+    /// Writes the first block again, with a format for this generation. That is safe only while the file is not on
+    /// disk, and so does not count yet.
+    pub(super) fn extend_format(&mut self, number: u64, generation: Generation) -> io::Result<()> {
+        let format = self.format.extended(generation);
+        if self.format != format {
+            // This fails for a pipe, which would take the block for the next one.
+            self.file.length()?;
+            self.format = Self::begin(self.file.share()?, format, self.id, number)?.format;
+        }
+        Ok(())
+    }
+
+    /// Opens a file; returns it with the number that it began with. `None` if its first block is invalid.
+    pub(super) fn open(file: F) -> io::Result<Option<(Self, u64)>> {
+        let mut file = Self { file, format: Format::Records, id: 0, offset: 0, zeros_until: 0, old_until: 0 };
+        let Some((BlockHead { kind: BlockKind::Begin, number, .. }, content)) = file.read()? else {
+            return Ok(None);
+        };
+        let with_id = |format: Format| Some((format, content.strip_prefix(format.magic())?.first_chunk()?));
+        let Some((format, id)) = Format::ALL.into_iter().find_map(with_id) else {
+            let found = content[..content.len().min(Format::Records.magic().len())].escape_ascii();
+            let why = format!(
+                "a file has the format {found}, which this release does not read: use the release that wrote it"
+            );
+            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+        };
+        (file.format, file.id) = (format, u64::from_le_bytes(*id));
+        Ok(Some((file, number)))
+    }
+
+    /// Refuses a file that has another format than its place requires.
+    pub(super) fn require(&self, format: Format) -> io::Result<()> {
+        if self.format.extended(Generation::ExpiringFields) == format.extended(Generation::ExpiringFields) {
+            return Ok(());
+        }
+        let [found, wanted] = [self.format, format].map(|format| format.magic().escape_ascii());
+        let why = format!("a file has the format {found} where {wanted} belongs: put the right file back");
+        Err(io::Error::new(io::ErrorKind::Unsupported, why))
+    }
+
+    /// Opens a file whose first block may be invalid. Unless its id is known, the one in that block is tried.
+    pub(super) fn open_damaged(file: F, id: Option<u64>) -> Self {
+        let (format, mut found) = (Format::Records, [0; 8]);
+        // With a wrong id no block is valid.
+        let _ = file.read((HEAD_BYTES + format.magic().len()) as u64, &mut found);
+        Self {
+            file,
+            format,
+            id: id.unwrap_or(u64::from_le_bytes(found)),
+            offset: SECTOR_BYTES,
+            zeros_until: 0,
+            old_until: 0,
+        }
+    }
+
+    /// Another handle of the file, to sync it.
+    pub(super) fn share(&self) -> io::Result<F> {
+        self.file.share()
+    }
+
+    /// Appends a block.
+    pub(super) fn write(&mut self, head: BlockHead, parts: &[&[u8]]) -> io::Result<()> {
+        const ZEROS: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
+        let length = parts.iter().map(|part| part.len() as u64).sum();
+        let mut bytes = head.encode(length);
+        let checksum = checksum(self.id, self.offset, &bytes, parts);
+        bytes[..8].copy_from_slice(&checksum.to_le_bytes());
+        self.clear_last_page(self.offset + bytes_on_disk(length))?;
+        let padding = bytes_on_disk(length) - length - HEAD_BYTES as u64;
+        let mut all = Vec::with_capacity(parts.len() + 2);
+        all.push(&bytes[..]);
+        all.extend_from_slice(parts);
+        all.push(&ZEROS[..padding as usize]);
+        self.file.write(self.offset, &all)?;
+        self.offset += bytes_on_disk(length);
+        Ok(())
+    }
+
+    /// Fills the page of a spare with zeros in which a block is about to `end`, so that the system need not read it. A
+    /// write of its own also keeps it out of a large page of the cache, all of which the next block would dirty again.
+    fn clear_last_page(&mut self, end: u64) -> io::Result<()> {
+        let page = end - end % PAGE_BYTES;
+        if (self.offset..end).contains(&page) && page + PAGE_BYTES <= self.old_until {
+            self.file.write(page, &[&[0; PAGE_BYTES as usize]])?;
+        }
+        Ok(())
+    }
+
+    /// Appends so many zeros, unless the last ones have not been overwritten yet.
+    pub(super) fn preallocate(&mut self, bytes: u64) -> io::Result<()> {
+        if self.offset < self.zeros_until {
+            return Ok(());
+        }
+        self.zeros_until = self.offset + bytes;
+        self.file.write_zeros(self.offset, bytes as usize)
+    }
+
+    /// Cuts off the zeros or the old blocks behind the last block.
+    pub(super) fn trim(&mut self) -> io::Result<()> {
+        self.old_until = 0;
+        if std::mem::take(&mut self.zeros_until) > self.offset {
+            self.file.truncate(self.offset)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the next block, and moves behind it. `None` if there is no valid one.
+    pub(super) fn read(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
+        let block = self.read_at(self.offset)?;
+        if let Some((_, content)) = &block {
+            self.offset += bytes_on_disk(content.len() as u64);
+        }
+        Ok(block)
+    }
+
+    /// The same, but skips what is invalid or unreadable. `None` at the end of the file.
+    pub(super) fn read_next_valid(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
+        while self.offset < self.file.length()? {
+            match self.read() {
+                Ok(None) => {}
+                Err(error) if is_unreadable(&error) => {}
+                block => return block,
+            }
+            self.offset += SECTOR_BYTES;
+        }
+        Ok(None)
+    }
+
+    fn read_at(&self, offset: u64) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
+        let left = self.file.length()?.saturating_sub(offset);
+        let mut head = [0; HEAD_BYTES];
+        if left < SECTOR_BYTES {
+            return Ok(None);
+        }
+        self.file.read(offset, &mut head)?;
+        let Some((expected, length, found)) = BlockHead::decode(&head) else { return Ok(None) };
+        if length > left - HEAD_BYTES as u64 {
+            return Ok(None);
+        }
+        let mut content = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+        self.file.read(offset + HEAD_BYTES as u64, &mut content)?;
+        let valid = checksum(self.id, offset, &head, &[&content]) == expected;
+        Ok(valid.then_some((found, content)))
+    }
+
+    /// Whether nothing follows the last block that was read.
+    pub(super) fn is_at_end(&self) -> io::Result<bool> {
+        Ok(self.file.length()? == self.offset)
+    }
+
+    /// Whether the file ends within a sector, or within the next block, which has this number.
+    pub(super) fn ends_within(&self, number: u64) -> io::Result<bool> {
+        let (length, mut head) = (self.file.length()?, [0; HEAD_BYTES]);
+        if !length.is_multiple_of(SECTOR_BYTES) || length <= self.offset {
+            return Ok(length != self.offset);
+        }
+        self.file.read(self.offset, &mut head)?;
+        let left = length - self.offset - HEAD_BYTES as u64;
+        Ok(BlockHead::decode(&head).is_some_and(|(_, bytes, head)| head.number == number && bytes > left))
+    }
+
+    /// Whether a later block says that this group was on disk.
+    pub(super) fn knows_saved(&self, group: u64) -> io::Result<bool> {
+        let length = self.file.length()?;
+        let offsets = (self.offset..length - length % SECTOR_BYTES).step_by(SECTOR_BYTES as usize);
+        // A spare has up to a whole segment of old values, which may look like heads. Only a block whose number fits
+        // its place is worth reading: each group takes at least one sector.
+        for (offset, number_max) in offsets.zip(group..) {
+            let mut head = [0; HEAD_BYTES];
+            self.file.read(offset, &mut head)?;
+            let fits = |(_, _, head): (u64, u64, BlockHead)| (group..=number_max).contains(&head.saved);
+            if BlockHead::decode(&head).is_some_and(fits) && self.read_at(offset)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Cuts off what follows the last block that was read, and writes the rest again: a failed sync may have left it in
+    /// the cache of the operating system only. Writing the same bytes cannot damage them.
+    pub(super) fn restore(&mut self) -> io::Result<()> {
+        // Without its code the error is not taken for an unreadable sector, for which the files would be given up.
+        let unsaved =
+            |error: io::Error| io::Error::new(error.kind(), format!("cannot save it again: {error}"));
+        self.file.truncate(self.offset).map_err(unsaved)?;
+        let mut bytes = vec![0; 1 << 20];
+        let mut offset = 0;
+        while offset < self.offset {
+            let length = (self.offset - offset).min(bytes.len() as u64) as usize;
+            self.file.read(offset, &mut bytes[..length])?;
+            match self.file.write(offset, &[&bytes[..length]]) {
+                // Only a file system that copies on write needs space for this, and it caches nothing that has failed.
+                Err(error) if is_full(&error) => break,
+                written => written.map_err(unsaved)?,
+            }
+            offset += length as u64;
+        }
+        self.file.sync().map_err(unsaved)
+    }
+
+    /// Waits until all blocks are on disk.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        self.file.sync()
+    }
+}

@@ -1,0 +1,45 @@
+//! Values on disk: a commit log of all changes, and snapshots that replace its older part.
+//!
+//! Invariants: files consist of checksummed blocks, and each group of changes is one block, so a group is there as a
+//! whole or not at all. A snapshot with the number N and the segments of the log from N on contain everything that was
+//! saved. What was saved and cannot be read is an error; what was cut off while it was being written is dropped. This
+//! module has no threads and no clocks, and uses files through [`Disk`], so that tests can let a disk fail.
+//!
+//! ```text
+//! journal ─► CommitLog ─► log-00000007, log-00000008, …          ┐
+//! store ───► SnapshotWriter ─► part-…, snapshot-00000007         ┴─► load ─► store
+//! ```
+
+mod block;
+mod cell_file;
+mod commit_log;
+mod disk;
+mod load;
+mod log_reader;
+mod manifest;
+mod names;
+mod past;
+mod rewinds;
+mod salvage;
+mod scrub;
+mod snapshot;
+mod spares;
+mod system_file;
+mod tail;
+
+pub use block::bytes_on_disk;
+pub use cell_file::{CellFileError, CellFileReader, CellFileWriter, NO_SEGMENT};
+pub use commit_log::CommitLog;
+pub use disk::{Disk, DiskFile, LogEnd, is_full};
+pub use load::{
+    LoadError, Loaded, Replay, check_patched, has_ended, load, load_log, newest_snapshot, read_part,
+};
+pub use log_reader::LogReader;
+pub use manifest::{Manifest, Part};
+pub use names::{backlog_in, backlog_name, segment_in, segment_name};
+pub use past::{KeptLog, LogCut, LoggedFlush, precedes, snapshot_in, stamp_of};
+pub use salvage::salvage;
+pub use scrub::scrub;
+pub use snapshot::{SnapshotSizes, SnapshotStep, SnapshotWriter};
+pub use spares::{keep_as_spare, remove_spares};
+pub use tail::{LogEnding, LogTail};

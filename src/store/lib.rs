@@ -1,0 +1,610 @@
+//! The store: versioned cells in memory.
+//!
+//! Invariants: every cell has a version, and the versions of a key only rise. An operation locks one shard, once (or
+//! all shards of its keys, in order), and decides by a pure function (`command`) while it holds the lock. No
+//! operation raises the charged memory above the limit. `get` and `update` never see an expired value; `inspect`, for
+//! replicas, does. The store opens no socket, starts no thread and reads no clock: `now` is an argument.
+//! `get` and `update` take the store's own [time](Store::time) instead if that is later.
+//!
+//! The requests of a turn (one iteration of a worker's event loop) run in three steps, so that their cache misses
+//! overlap: [`Store::prefetch_slot`] for each key, then [`Store::prefetch_cell`] for each, then the operations in
+//! order.
+
+mod absences;
+mod allocator;
+mod announcements;
+mod announcing;
+mod arcs;
+mod capture;
+mod capturing;
+mod cell;
+mod changes;
+mod claiming;
+mod claims;
+mod compare;
+pub mod durability;
+mod entry;
+mod evict;
+pub mod expired_fields;
+mod feeding;
+mod floors;
+mod journal;
+mod largest;
+#[doc(hidden)]
+pub mod leases;
+mod load;
+mod locked_shards;
+mod memory;
+mod patching;
+mod peer_cell;
+mod pressure;
+mod promises;
+mod put_all;
+pub mod read_shards;
+mod replica;
+mod reserve;
+mod scan;
+mod shard_notes;
+mod sharing;
+pub mod sharing_cells;
+mod slabs;
+mod space_counts;
+mod stream;
+mod sweep;
+#[cfg(all(feature = "simulation", debug_assertions))]
+pub mod switching;
+mod table;
+mod timed_hashes;
+mod transactions;
+mod unresolved;
+mod uses;
+mod watch;
+
+use std::ops::DerefMut;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use crossbeam::utils::CachePadded;
+
+pub use absences::Absence;
+pub use allocator::Allocator;
+pub use annulus_core::protocol::record::Generation;
+pub use capture::{Capture, CaptureKind, Overrun};
+pub use cell::SharedCell;
+pub use changes::{Changes, KeyChange};
+pub use claims::{Claim, ClaimId};
+pub use evict::{Evictor, Pressure, Victim};
+#[cfg(all(feature = "simulation", debug_assertions))]
+pub use journal::swap_thread_state;
+pub use journal::{Journal, Records};
+pub use load::{Followed, KeyFilter, Loader, Wanted};
+pub use locked_shards::{Entitlement, LockedShards};
+pub use memory::OutOfMemory;
+pub use scan::{Around, ScannedPage, Scanner};
+pub use sharing::{Shareable, is_long};
+pub use space_counts::CellCounts;
+pub use sweep::{Garbage, Sweeper};
+pub use table::RecentShards;
+
+use annulus_core::cell_size::cell_bytes;
+use annulus_core::cells::Source;
+use annulus_core::config::{Eviction, PROMISES_MAX, StoreConfig};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::patch::PATCHED_BYTES_ABOVE;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::Spaces;
+use annulus_core::types::{KeyHash, Stamp, ValueType, Version, WallTime};
+use annulus_value::demand::Portion;
+use annulus_value::mutation::{Current, Mutation, NewValue};
+use cell::Cell;
+use entry::Entry;
+use floors::Floors;
+use memory::{Exchange, Memory};
+use promises::Promises;
+use table::{Shard, Table};
+use unresolved::Unresolved;
+
+/// A store of cells, shared by all workers.
+pub struct Store {
+    table: Table,
+    memory: Arc<Memory>,
+    /// For consensus: the highest round (ballot) that this replica has promised for a key. It refuses lower ones.
+    promises: Promises,
+    /// Up to which versions replicas have agreed on the cells of each part of the ring.
+    floors: Floors,
+    seed: u64,
+    evictor: Evictor,
+    unresolved: Unresolved,
+    time_ms: CachePadded<AtomicU64>,
+}
+
+/// A live cell, borrowed under its shard's lock.
+#[derive(Clone, Copy)]
+pub struct LiveCell<'a>(&'a Cell);
+
+impl<'a> LiveCell<'a> {
+    /// Its version.
+    #[inline]
+    #[must_use]
+    pub fn version(self) -> Version {
+        self.0.version()
+    }
+
+    /// Its expiry time, if any.
+    #[inline]
+    #[must_use]
+    pub fn expires_at(self) -> Option<WallTime> {
+        self.0.expires_at()
+    }
+
+    /// Its key.
+    #[inline]
+    #[must_use]
+    pub fn key(self) -> &'a [u8] {
+        self.0.key()
+    }
+
+    /// Its value.
+    #[inline]
+    #[must_use]
+    pub fn value(self) -> &'a [u8] {
+        self.0.value()
+    }
+
+    /// A handle of a value that is too long to copy under the lock; `None` if it should be copied.
+    #[inline]
+    #[must_use]
+    pub fn share_cell(self) -> Option<SharedCell> {
+        self.0.share()
+    }
+
+    /// Returns `part` of its value for use after the lock is released; a large part of a long value is not copied.
+    #[must_use]
+    pub fn share_value(self, part: &[u8]) -> Bytes {
+        self.0.share_value(part)
+    }
+
+    /// The type of its value.
+    #[inline]
+    #[must_use]
+    pub fn value_type(self) -> ValueType {
+        self.0.value_type()
+    }
+
+    /// Returns its value for use after the lock is released; only a short one is copied.
+    #[must_use]
+    pub fn share_whole(self) -> Bytes {
+        match self.share_cell() {
+            Some(cell) if !is_long(cell.value()) => Bytes::from_owner(cell),
+            _ => self.share_value(self.value()),
+        }
+    }
+
+    /// The cell as an argument for a command.
+    #[inline(always)]
+    #[must_use]
+    pub fn current(self) -> Current<'a> {
+        let (version, value_type) = (self.version(), self.value_type());
+        Current { version, expires_at: self.expires_at(), value: self.value(), value_type }
+    }
+}
+
+/// The result of an update.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Updated<R> {
+    /// The answer of the decision.
+    pub answer: R,
+    /// The new version, or the version of the cell that was kept; `None` if the key did not exist and was not created.
+    pub version: Option<Version>,
+    /// Bytes of the value that were copied within the store; the caller charges them to the work budget of its turn.
+    pub copied_bytes: usize,
+}
+
+impl Store {
+    /// An empty store.
+    #[must_use]
+    pub fn new(config: &StoreConfig) -> Self {
+        let store = Self {
+            table: Table::new(config.shards.get(), config.hash_seed),
+            memory: Arc::new(Memory::new(config.memory_bytes_max, config.dead_bytes_max)),
+            promises: Promises::new(PROMISES_MAX),
+            floors: Floors::default(),
+            seed: config.hash_seed,
+            evictor: Evictor::default(),
+            unresolved: Unresolved::default(),
+            time_ms: CachePadded::default(),
+        };
+        store.set_eviction(config.eviction);
+        store
+    }
+
+    /// Returns the store with room for `promises_max` promised ballots.
+    #[must_use]
+    pub fn with_promises_max(self, promises_max: usize) -> Self {
+        Self { promises: Promises::new(promises_max), ..self }
+    }
+
+    /// Allocates the table of promises. Otherwise the first promise does, which holds up its worker for tens of
+    /// milliseconds.
+    pub fn expect_promises(&self) {
+        self.promises.allocate();
+    }
+
+    /// Refuses all ballots and versions up to `fence` from now on, for all keys. This node may have promised such
+    /// ballots before it restarted, and has forgotten them.
+    pub fn raise_fence(&self, fence: Stamp) {
+        self.promises.raise_fence(fence);
+    }
+
+    /// The latest time that any thread has used. Whoever reads it under the lock of a key finds the key expired if an
+    /// earlier command has. It stays 0 in a replica, whose keys expire by agreement.
+    #[inline]
+    #[must_use]
+    pub fn time(&self) -> WallTime {
+        WallTime(self.time_ms.load(Ordering::Acquire))
+    }
+
+    /// Advances that time to `now` unless it is later, and returns it.
+    pub fn advance_time(&self, now: WallTime) -> WallTime {
+        WallTime(self.time_ms.fetch_max(now.0, Ordering::AcqRel)).max(now)
+    }
+
+    /// The hash of `key` in this store.
+    #[inline]
+    #[must_use]
+    pub fn hash(&self, key: &[u8]) -> KeyHash {
+        KeyHash::of(key, self.seed)
+    }
+
+    /// The seed of its key hashes.
+    #[inline]
+    #[must_use]
+    pub fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    /// Prefetches the cache lines of the key's slot; takes no lock.
+    #[inline]
+    pub fn prefetch_slot(&self, hash: KeyHash) {
+        self.table.prefetch_slot(hash);
+    }
+
+    /// Prefetches the cache lines of the key's cell; waits for those of its slot.
+    #[inline(always)]
+    pub fn prefetch_cell(&self, hash: KeyHash) {
+        self.table.prefetch_cell(hash);
+    }
+
+    /// Notes a request that a worker has sampled. A shard that comes up again soon gets a lease, until it is written.
+    pub fn note_sample(&self, hash: KeyHash, recent: &mut RecentShards) {
+        self.table.note_sample(self.table.shard_of(hash.token()), recent);
+    }
+
+    /// Prefetches the promises for this hash.
+    #[inline]
+    pub fn prefetch_promise(&self, hash: KeyHash) {
+        self.promises.prefetch(hash);
+    }
+
+    /// Passes the key's live cell to `read`, under the shard's shared lock. A cache counts that as a use. `read`
+    /// must not use the store.
+    #[inline]
+    pub fn get<R>(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        now: WallTime,
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> R {
+        // Fetches the cache lines of shard and slot together, not one after the other.
+        self.table.prefetch_slot(hash);
+        self.get_prefetched(hash, key, now, read)
+    }
+
+    /// The same for a key whose slot was prefetched. Inlined, `read` is specialised for its command.
+    #[inline(always)]
+    pub fn get_prefetched<R>(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        now: WallTime,
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> R {
+        self.table.read_counted(
+            hash,
+            key,
+            #[inline(always)]
+            |cell| {
+                read(match cell {
+                    Some(cell) if cell.never_expires() || self.is_live_now(cell, now) => Some(LiveCell(cell)),
+                    _ => None,
+                })
+            },
+        )
+    }
+
+    /// Whether a cell is live at `now`, and at the store's time.
+    #[inline]
+    fn is_live_now(&self, cell: &Cell, now: WallTime) -> bool {
+        seeded_bug!(ExpiryByTimeOfTurn => return is_live(cell, now));
+        is_live(cell, self.time().max(now))
+    }
+
+    /// Passes the key's live cell to `decide`, and carries out the effect that it returns, all under one exclusive
+    /// lock.
+    ///
+    /// # Errors
+    /// [`OutOfMemory`] if the effect needs memory beyond the limit; then nothing was changed.
+    #[inline]
+    pub fn update<'v, R>(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        clock: &mut HybridClock,
+        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+    ) -> Result<Updated<R>, OutOfMemory> {
+        let entry = self.table.entry(hash, key);
+        clock.catch_up(self.time());
+        self.update_entry(entry, key, clock, decide)
+    }
+
+    #[inline]
+    fn update_entry<'v, R, G: DerefMut<Target = Shard>>(
+        &self,
+        entry: Entry<'_, G>,
+        key: &[u8],
+        clock: &mut HybridClock,
+        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+    ) -> Result<Updated<R>, OutOfMemory> {
+        let (mutation, answer) = decide(live(entry.cell(), clock.wall()));
+        let mut copied_bytes = 0;
+        let version = match mutation {
+            Mutation::Keep => live(entry.cell(), clock.wall()).map(LiveCell::version),
+            Mutation::Remove => {
+                let version = clock.issue_above(entry.last_stamp());
+                self.remove(entry, version.stamp);
+                Some(version)
+            }
+            Mutation::Store { value, expires_at, value_type } => {
+                let version = clock.issue_above(entry.last_stamp());
+                self.table.note_issued(version.stamp);
+                copied_bytes = self.store(entry, key, version, expires_at, value_type, value)?;
+                Some(version)
+            }
+        };
+        Ok(Updated { answer, version, copied_bytes })
+    }
+
+    /// The changes that were not written to the commit log yet.
+    #[inline]
+    #[must_use]
+    pub fn journal(&self) -> &Journal {
+        &self.table.journal
+    }
+
+    /// What removes keys to make room for others.
+    #[must_use]
+    pub fn evictor(&self) -> &Evictor {
+        &self.evictor
+    }
+
+    /// Sets which keys may be removed to make room.
+    pub fn set_eviction(&self, policy: Eviction) {
+        self.evictor.set_policy(policy);
+        self.table.journal.set_counts_uses(policy != Eviction::Never);
+    }
+
+    /// The memory limit in bytes; `None`: no limit.
+    #[must_use]
+    pub fn memory_bytes_max(&self) -> Option<u64> {
+        self.memory.bytes_max()
+    }
+
+    /// Sets the memory limit. Memory in use beyond it stays, and nothing is added.
+    pub fn set_memory_bytes_max(&self, bytes_max: Option<u64>) {
+        self.memory.set_bytes_max(bytes_max);
+    }
+
+    /// Keeps also to the lowest limit of the other members of a mirror.
+    pub fn set_memory_ceiling(&self, bytes_max: Option<u64>) {
+        self.memory.set_max_of_others(bytes_max);
+    }
+
+    /// The limit of dead cells in bytes; `None`: no limit.
+    #[must_use]
+    pub fn dead_bytes_max(&self) -> Option<u64> {
+        self.memory.dead_bytes_max()
+    }
+
+    /// Sets the limit of dead cells; `None`: it follows the memory limit.
+    pub fn set_dead_bytes_max(&self, bytes_max: Option<u64>) {
+        self.memory.set_dead_bytes_max(bytes_max);
+    }
+
+    /// Records the resident bytes of cells, tables and unused memory of the allocator; returns how many bytes the
+    /// allocator holds unused. If they are too many, the limit of values is lowered for the time being.
+    pub fn note_resident_bytes(&self, bytes: u64, is_replica: bool) -> u64 {
+        self.memory.note_resident_bytes(bytes, is_replica && self.evictor.policy() != Eviction::Never)
+    }
+
+    /// Bytes of values and tables.
+    #[must_use]
+    pub fn used_bytes(&self) -> u64 {
+        self.memory.used_bytes()
+    }
+
+    /// Bytes of dead cells.
+    #[must_use]
+    pub fn dead_bytes(&self) -> u64 {
+        self.memory.dead_bytes()
+    }
+
+    /// Bytes reserved for the dead cells that current values will leave when they expire.
+    #[must_use]
+    pub fn reserved_dead_bytes(&self) -> u64 {
+        u64::try_from(self.memory.reserved_bytes()).unwrap_or(0)
+    }
+
+    /// Bytes of the tables, which [`used_bytes`](Self::used_bytes) includes.
+    #[must_use]
+    pub fn table_bytes(&self) -> u64 {
+        self.table.bytes() as u64
+    }
+
+    /// Number of cells, including expired ones that were not swept yet.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.counts(Spaces::ALL).cells
+    }
+
+    /// The shard of the keys with this hash.
+    #[must_use]
+    pub fn shard_of(&self, hash: KeyHash) -> usize {
+        self.table.shard_of(hash.token())
+    }
+
+    /// The shard with the most cells, their number, and the number of shards.
+    #[must_use]
+    pub fn greatest_shard(&self) -> (usize, usize, usize) {
+        let (shard, cells) = self.table.greatest();
+        (shard, cells, self.table.shards())
+    }
+
+    /// The numbers of cells of these spaces.
+    #[must_use]
+    pub fn counts(&self, spaces: impl Into<Spaces>) -> CellCounts {
+        self.table.notes.spaces.total(spaces.into())
+    }
+
+    /// Number of dead cells.
+    #[must_use]
+    pub fn dead_len(&self) -> usize {
+        self.counts(Spaces::ALL).dead
+    }
+
+    /// Number of keys in all databases, including expired ones that were not swept yet.
+    #[must_use]
+    pub fn live_len(&self) -> usize {
+        self.counts(Spaces::DATABASES).keys()
+    }
+
+    /// Number of those keys that have an expiry time.
+    #[must_use]
+    pub fn expiring_len(&self) -> usize {
+        self.counts(Spaces::DATABASES).expiring
+    }
+
+    /// Whether there are no cells.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Charges the change of a client's write. In cache mode, other keys may be removed for it.
+    #[inline]
+    fn charge(&self, exchange: &Exchange) -> Result<(), OutOfMemory> {
+        let charged = self.memory.exchange(exchange, Source::Client);
+        charged.or_else(|error| self.evictor.make_room(&self.table, &self.memory, exchange, error))
+    }
+
+    fn remove<G: DerefMut<Target = Shard>>(&self, entry: Entry<'_, G>, stamp: Stamp) {
+        let (cell, table_growth) = entry.remove(stamp);
+        self.memory.release(-table_growth);
+        let Some(cell) = cell else { return };
+        if cell.is_dead() {
+            self.memory.release_dead(charged(&cell));
+        } else {
+            self.memory.release(charged(&cell));
+        }
+    }
+
+    /// Stores a value; returns how many of its bytes were copied.
+    #[inline]
+    fn store<G: DerefMut<Target = Shard>>(
+        &self,
+        mut entry: Entry<'_, G>,
+        key: &[u8],
+        version: Version,
+        expires_at: Option<WallTime>,
+        value_type: ValueType,
+        value: NewValue<'_>,
+    ) -> Result<usize, OutOfMemory> {
+        // A new expiry time is no new data.
+        let keeps_value = || matches!(value, NewValue::Unchanged);
+        self.journal().check_space().or_else(|full| match keeps_value() {
+            true => self.charge_reserve(0, Portion::Whole, full),
+            false => Err(full),
+        })?;
+        let mut digits = itoa::Buffer::new();
+        let present_bytes = entry.cell().map_or(0, |cell| cell.value().len());
+        let (kept_bytes, added) = match value {
+            NewValue::Bytes(bytes) => (0, bytes),
+            NewValue::Held(bytes) => (0, &bytes[..]),
+            NewValue::Integer(number) => (0, digits.format(number).as_bytes()),
+            NewValue::Appended(suffix) if present_bytes <= PATCHED_BYTES_ABOVE => (present_bytes, suffix),
+            NewValue::Unchanged if present_bytes <= PATCHED_BYTES_ABOVE => (present_bytes, &[][..]),
+            NewValue::Appended(_) | NewValue::Unchanged | NewValue::Spliced { .. } | NewValue::Patched(_) => {
+                return self.store_changed(entry, key, version, expires_at, value);
+            }
+        };
+        if let Some(cell) = entry.cell_mut()
+            && cell.change_in_place(version, expires_at, value_type, kept_bytes, added)
+        {
+            entry.record_change();
+            return Ok(added.len());
+        }
+        let bytes = cell_bytes(key.len(), kept_bytes + added.len(), expires_at.is_some());
+        let growth = entry.growth_bytes();
+        let exchange = Exchange::new(entry.cell(), bytes, false, growth);
+        if keeps_value() { self.charge_kept_value(&exchange) } else { self.charge(&exchange) }?;
+        let kept = entry.cell().map_or(&[][..], |cell| &cell.value()[..kept_bytes]);
+        let make = || Cell::new(version, expires_at, key, kept, added);
+        let length = kept.len() + added.len();
+        let (cell, copied_bytes) = match value {
+            NewValue::Held(bytes) if is_long(bytes) => {
+                (Cell::holding(version, expires_at, key, bytes.clone()), length)
+            }
+            // The request was already charged for copying a new value.
+            NewValue::Bytes(_) => (make(), 0),
+            _ => (make(), length),
+        };
+        self.put_cell(entry, cell.of_type(value_type), growth);
+        Ok(copied_bytes)
+    }
+
+    /// Puts a cell into its slot, and releases what was charged beyond the actual growth of the table. The old cell is
+    /// dropped after the shard is unlocked.
+    #[inline]
+    fn put_cell<G: DerefMut<Target = Shard>>(&self, entry: Entry<'_, G>, cell: Cell, charged_growth: i64) {
+        let (replaced, grown) = entry.put(cell);
+        self.memory.release(charged_growth - grown);
+        drop(replaced);
+    }
+}
+
+#[inline]
+fn charged(cell: &Cell) -> i64 {
+    cell.charged_bytes() as i64
+}
+
+#[inline]
+fn live(cell: Option<&Cell>, now: WallTime) -> Option<LiveCell<'_>> {
+    let cell = cell?;
+    if is_live(cell, now) { Some(LiveCell(cell)) } else { None }
+}
+
+/// Whether the cell has a value that has not expired.
+#[inline]
+fn is_live(cell: &Cell, now: WallTime) -> bool {
+    // `never_expires` is false for dead cells.
+    cell.never_expires() || (cell.dead_kind().is_none() && !expired(cell, now))
+}
+
+#[inline]
+fn expired(cell: &Cell, now: WallTime) -> bool {
+    cell.expires_at().is_some_and(|at| at <= now)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,317 @@
+//! A leaf: a slot for each record in the order of the sequence, and the records wherever there was room.
+//!
+//! Invariant: a change moves slots, but records only if no gap is wide enough for a new one. That keeps patches short.
+//! A leaf is read as one range, and changed as one but for a few values, so that hardly any edit begins or ends in it.
+//!
+//! ```text
+//! records 2 | floor 2 | used bytes 2 | stubs 1 | slot 2 | slot 2 | … free … | records and gaps, from the floor on
+//! ```
+//! A slot has the offset of its record in the low ten bits, and its length in the high six. The length 63 says that the
+//! record begins with a tag, which has the length in its low seven bits, and the highest bit set for a stub.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use super::heap;
+use super::record::{BODY_BYTES_MAX, Record};
+use crate::collection::bytes::{require, set_u16, u16_at};
+use crate::collection::{CollectionResult, Damaged};
+use annulus_core::patch::{Draft, View};
+
+/// With the word of its block, a leaf takes 1 KiB.
+pub(super) const LEAF_BYTES: usize = 1020;
+const HEAD_BYTES: usize = 7;
+/// The bytes for slots and records.
+pub(super) const CAPACITY_BYTES: usize = LEAF_BYTES - HEAD_BYTES;
+
+const FLOOR: usize = 2;
+const USED: usize = 4;
+const STUBS: usize = 6;
+const SLOT_BYTES: usize = 2;
+const OFFSET_BITS: usize = 10;
+const TAGGED: usize = 63;
+const STUB_TAG: u8 = 0x80;
+
+const fn is_tagged(record: Record<'_>) -> bool {
+    record.is_stub || record.body.len() >= TAGGED
+}
+
+/// The bytes that a record takes of a leaf, with its slot.
+pub(super) const fn cost(record: Record<'_>) -> usize {
+    SLOT_BYTES + is_tagged(record) as usize + record.body.len()
+}
+
+const fn slot_offset(index: usize) -> usize {
+    HEAD_BYTES + SLOT_BYTES * index
+}
+
+/// A leaf whose head is plausible.
+pub(super) struct Leaf<B>(pub(super) B);
+
+pub(super) type LeafView<'a> = Leaf<Cow<'a, [u8]>>;
+
+/// A leaf that does not borrow the collection, and so can be read while another one is changed.
+pub(super) type LeafCopy = Leaf<[u8; LEAF_BYTES]>;
+
+impl<'a> LeafView<'a> {
+    #[inline]
+    pub(super) fn read(view: View<'a>, place: usize) -> Result<Self, Damaged> {
+        Self(view.get(place..place + LEAF_BYTES).ok_or(Damaged)?).checked()
+    }
+}
+
+impl<B: AsRef<[u8]>> Leaf<B> {
+    #[inline]
+    fn checked(self) -> Result<Self, Damaged> {
+        let floor = self.field(FLOOR);
+        require(slot_offset(self.len()) <= floor && floor + self.field(USED) <= LEAF_BYTES)?;
+        Ok(self)
+    }
+
+    #[inline]
+    fn field(&self, offset: usize) -> usize {
+        u16_at(self.0.as_ref(), offset).unwrap_or(0)
+    }
+
+    /// Number of records.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.field(0)
+    }
+
+    /// The sum of the costs of its records.
+    #[inline]
+    pub(super) fn used_bytes(&self) -> usize {
+        SLOT_BYTES * self.len() + self.field(USED)
+    }
+
+    #[inline]
+    pub(super) fn room_bytes(&self) -> usize {
+        CAPACITY_BYTES.saturating_sub(self.used_bytes())
+    }
+
+    pub(super) fn has_stubs(&self) -> bool {
+        self.0.as_ref()[STUBS] != 0
+    }
+
+    /// A record, and the offset of its body.
+    #[inline]
+    pub(super) fn locate(&self, index: usize) -> Result<(Record<'_>, usize), Damaged> {
+        let bytes = self.0.as_ref();
+        require(index < self.len())?;
+        let slot = u16_at(bytes, slot_offset(index))?;
+        let (mut offset, mut body_bytes, mut is_stub) =
+            (slot % (1 << OFFSET_BITS), slot >> OFFSET_BITS, false);
+        if body_bytes == TAGGED {
+            let tag = *bytes.get(offset).ok_or(Damaged)?;
+            (offset, body_bytes, is_stub) = (offset + 1, usize::from(tag & !STUB_TAG), tag & STUB_TAG != 0);
+            require(is_stub || body_bytes >= TAGGED)?;
+        }
+        Ok((Record { body: bytes.get(offset..offset + body_bytes).ok_or(Damaged)?, is_stub }, offset))
+    }
+
+    #[inline]
+    pub(super) fn record(&self, index: usize) -> Result<Record<'_>, Damaged> {
+        Ok(self.locate(index)?.0)
+    }
+
+    /// The range of a record with its tag.
+    #[inline]
+    fn extent(&self, index: usize) -> Result<Range<usize>, Damaged> {
+        let (record, offset) = self.locate(index)?;
+        Ok(offset - usize::from(is_tagged(record))..offset + record.body.len())
+    }
+
+    pub(super) fn copy(&self) -> LeafCopy {
+        let mut bytes = [0; LEAF_BYTES];
+        bytes.copy_from_slice(self.0.as_ref());
+        Leaf(bytes)
+    }
+
+    /// Where each record begins, with its tag, and the length that its slot gives.
+    #[inline]
+    fn slots(&self) -> impl Iterator<Item = (usize, usize)> {
+        let slots = self.0.as_ref().get(HEAD_BYTES..slot_offset(self.len())).unwrap_or_default();
+        let slots = slots.as_chunks().0.iter().map(|slot| usize::from(u16::from_le_bytes(*slot)));
+        slots.map(|slot| (slot % (1 << OFFSET_BITS), slot >> OFFSET_BITS))
+    }
+
+    /// Looks at each record for a key: that is quicker than a binary search, which hashes keys and guesses wrongly at
+    /// every other step. Returns the index of the record, if any; `None` if this search is not possible.
+    #[inline]
+    pub(super) fn look_for(&self, key: &[u8]) -> Option<Option<usize>> {
+        // Keys often share a prefix, so their last bytes are compared first.
+        let (last, bytes) = (key.last_chunk::<4>().filter(|_| !self.has_stubs())?, self.0.as_ref());
+        Some(self.slots().position(|(offset, length)| {
+            let start = offset + usize::from(length == TAGGED);
+            bytes.get(start..=start + key.len()).is_some_and(|found| {
+                found.last_chunk() == Some(last) && usize::from(found[0]) == key.len() && found[1..] == *key
+            })
+        }))
+    }
+
+    /// The offset of a gap of so many bytes above the floor.
+    fn find_gap(&self, bytes: usize) -> Option<usize> {
+        // A bit for each offset, also for those that wrong bytes can give.
+        let (mut starts, mut ends) = ([0_u64; 20], [0_u64; 20]);
+        let mut mark = |start: usize, end: usize| {
+            starts[start / 64] |= 1 << (start % 64);
+            ends[end / 64] |= 1 << (end % 64);
+        };
+        mark(LEAF_BYTES, self.field(FLOOR));
+        for (offset, length) in self.slots() {
+            let tagged_length = || self.0.as_ref().get(offset).map_or(0, |tag| 1 + (tag & !STUB_TAG));
+            mark(offset, offset + if length == TAGGED { tagged_length().into() } else { length });
+        }
+        let is_gap = |offset: usize| {
+            let [first, second, third] = [0, 1, 2].map(|word| u128::from(starts[offset / 64 + word]));
+            let ahead = (first | second << 64) >> (offset % 64) | third << 64 << (64 - offset % 64);
+            offset >= self.field(FLOOR)
+                && offset + bytes <= LEAF_BYTES
+                && ahead.trailing_zeros() as usize >= bytes
+        };
+        (0..LEAF_BYTES.div_ceil(64)).find_map(|word| {
+            let unfollowed = Some(ends[word] & !starts[word]).filter(|bits| *bits != 0);
+            std::iter::successors(unfollowed, |bits| Some(bits & (bits - 1)).filter(|rest| *rest != 0))
+                .map(|bits| 64 * word + bits.trailing_zeros() as usize)
+                .find(|offset| is_gap(*offset))
+        })
+    }
+
+    /// Checks that the head agrees with the records, and that they do not overlap.
+    pub(super) fn check(&self) -> Result<(), Damaged> {
+        let (mut is_taken, mut used_bytes, mut stubs) = ([false; LEAF_BYTES], 0, 0);
+        for index in 0..self.len() {
+            let (record, extent) = (self.record(index)?, self.extent(index)?);
+            require(record.body.len() <= BODY_BYTES_MAX)?;
+            require(if extent.is_empty() { extent.start == 0 } else { extent.start >= self.field(FLOOR) })?;
+            require(!is_taken[extent.clone()].contains(&true))?;
+            is_taken[extent].fill(true);
+            (used_bytes, stubs) = (used_bytes + cost(record), stubs + usize::from(record.is_stub));
+        }
+        require(used_bytes == self.used_bytes() && stubs == usize::from(self.0.as_ref()[STUBS]))
+    }
+}
+
+impl<'d> Leaf<&'d mut [u8]> {
+    #[inline]
+    pub(super) fn edit(draft: &'d mut Draft<'_>, place: usize) -> Result<Self, Damaged> {
+        Self(draft.get_mut(place..place + LEAF_BYTES).ok_or(Damaged)?).checked()
+    }
+
+    /// A new leaf without records, and its place.
+    pub(super) fn create(draft: &'d mut Draft<'_>) -> CollectionResult<(Self, usize)> {
+        let place = heap::allocate(draft, LEAF_BYTES)?;
+        let mut leaf = Self(draft.get_mut(place..place + LEAF_BYTES).ok_or(Damaged)?);
+        leaf.clear();
+        Ok((leaf, place))
+    }
+
+    fn clear(&mut self) {
+        self.0[..HEAD_BYTES].fill(0);
+        set_u16(self.0, FLOOR, LEAF_BYTES);
+    }
+
+    /// Inserts a record, for which there must be room.
+    pub(super) fn insert(&mut self, index: usize, record: Record<'_>) -> Result<(), Damaged> {
+        let len = self.len();
+        require(index <= len && cost(record) <= self.room_bytes())?;
+        let offset = self.take(cost(record) - SLOT_BYTES)?;
+        self.0.copy_within(slot_offset(index)..slot_offset(len), slot_offset(index + 1));
+        set_u16(self.0, 0, len + 1);
+        self.write(index, offset, record);
+        Ok(())
+    }
+
+    /// Inserts the records of another leaf that have these indexes. There must be room for them.
+    pub(super) fn insert_from(
+        &mut self,
+        index: usize,
+        source: &LeafCopy,
+        indexes: Range<usize>,
+    ) -> Result<(), Damaged> {
+        indexes.zip(index..).try_for_each(|(from, to)| self.insert(to, source.record(from)?))
+    }
+
+    /// Replaces a record. There must be room for the new one once the old one is gone.
+    pub(super) fn replace(&mut self, index: usize, record: Record<'_>) -> Result<(), Damaged> {
+        let extent = self.extent(index)?;
+        if cost(record) - SLOT_BYTES > extent.len() {
+            self.remove(index..index + 1)?;
+            return self.insert(index, record);
+        }
+        self.forget(index)?;
+        self.write(index, extent.start, record);
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, indexes: Range<usize>) -> Result<(), Damaged> {
+        let len = self.len();
+        require(indexes.start <= indexes.end && indexes.end <= len)?;
+        indexes.clone().try_for_each(|index| self.forget(index))?;
+        self.0.copy_within(slot_offset(indexes.end)..slot_offset(len), slot_offset(indexes.start));
+        set_u16(self.0, 0, len - indexes.len());
+        Ok(())
+    }
+
+    /// Takes a record out of the sums of the head.
+    #[inline]
+    fn forget(&mut self, index: usize) -> Result<(), Damaged> {
+        let record = self.record(index)?;
+        let used_bytes = self.field(USED).checked_sub(cost(record) - SLOT_BYTES).ok_or(Damaged)?;
+        self.0[STUBS] = self.0[STUBS].wrapping_sub(u8::from(record.is_stub));
+        set_u16(self.0, USED, used_bytes);
+        Ok(())
+    }
+
+    /// Writes a record and its slot, and adds it to the sums of the head.
+    #[inline]
+    fn write(&mut self, index: usize, mut offset: usize, record: Record<'_>) {
+        let (body_bytes, used_bytes) = (record.body.len(), self.field(USED) + cost(record) - SLOT_BYTES);
+        let slot = if is_tagged(record) {
+            self.0[offset] = body_bytes as u8 | if record.is_stub { STUB_TAG } else { 0 };
+            offset += 1;
+            TAGGED << OFFSET_BITS | (offset - 1)
+        } else if body_bytes == 0 {
+            0
+        } else {
+            body_bytes << OFFSET_BITS | offset
+        };
+        self.0[offset..offset + body_bytes].copy_from_slice(record.body);
+        set_u16(self.0, slot_offset(index), slot);
+        set_u16(self.0, USED, used_bytes);
+        self.0[STUBS] = self.0[STUBS].wrapping_add(u8::from(record.is_stub));
+    }
+
+    /// Makes room for one more slot and so many bytes, and returns their offset.
+    #[inline]
+    fn take(&mut self, bytes: usize) -> Result<usize, Damaged> {
+        let slots_end = slot_offset(self.len() + 1);
+        if slots_end + bytes > self.field(FLOOR) {
+            if slots_end <= self.field(FLOOR)
+                && let Some(offset) = self.find_gap(bytes)
+            {
+                return Ok(offset);
+            }
+            self.close_gaps()?;
+            require(slots_end + bytes <= self.field(FLOOR))?;
+        }
+        let floor = self.field(FLOOR) - bytes;
+        set_u16(self.0, FLOOR, floor);
+        Ok(floor)
+    }
+
+    fn close_gaps(&mut self) -> Result<(), Damaged> {
+        let (before, mut floor) = (self.copy(), LEAF_BYTES);
+        self.clear();
+        set_u16(self.0, 0, before.len());
+        for index in 0..before.len() {
+            let record = before.record(index)?;
+            floor = floor.checked_sub(cost(record) - SLOT_BYTES).ok_or(Damaged)?;
+            require(floor >= slot_offset(before.len()))?;
+            self.write(index, floor, record);
+        }
+        set_u16(self.0, FLOOR, floor);
+        Ok(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Tests of collections through their interface, with the way of a change through a draft and a patch.
+
+mod costs;
+mod damage;
+mod model;
+mod samples;
+mod scan;
+
+use super::*;
+use annulus_core::patch::{Draft, Edits, Patch};
+
+const fn sequence(number: u8, order: Order) -> Sequence {
+    Sequence { number, order }
+}
+
+const KEY: Sequence = sequence(0, Order::Key);
+const ANY: Sequence = sequence(0, Order::Any);
+const LIST: Sequence = sequence(0, Order::Position);
+
+/// A value as the store holds it.
+#[derive(Clone, Default)]
+struct Stored(Vec<u8>);
+
+impl Stored {
+    fn read(&self) -> Collection<'_> {
+        Collection::new(View::from(&self.0[..])).unwrap()
+    }
+
+    /// Runs one command, applies its patch, and returns the length of the patch.
+    fn change(&mut self, change: impl FnOnce(&mut Editor<'_>) -> CollectionResult<()>) -> usize {
+        self.try_change(change).unwrap()
+    }
+
+    fn try_change(
+        &mut self,
+        change: impl FnOnce(&mut Editor<'_>) -> CollectionResult<()>,
+    ) -> CollectionResult<usize> {
+        let (mut edits, mut patch) = (Edits::default(), Vec::new());
+        edits.reset(self.0.len());
+        let mut editor = Editor::new(Draft::new(&self.0, &mut edits))?;
+        change(&mut editor)?;
+        if editor.finish()? {
+            edits.patch(&self.0, &mut patch);
+            Patch::decode(&patch).unwrap().apply(&mut self.0);
+        }
+        Ok(patch.len())
+    }
+}
+
+/// A key of 16 bytes.
+fn member(number: usize) -> Vec<u8> {
+    format!("member:{number:09}").into_bytes()
+}
+
+#[test]
+fn a_small_hash_keeps_the_order_of_insertion() {
+    let (mut stored, field) = (Stored::default(), |number: usize| member(1000 - number).repeat(4));
+    for number in 0..128 {
+        stored.change(|editor| editor.put(ANY, &field(number), &[1; 64]).map(drop));
+    }
+    stored.change(|editor| editor.put(ANY, &field(7), &[2; 64]).map(drop));
+    assert!(stored.read().is_packed());
+    assert!(stored.read().all(ANY).map(|entry| entry.unwrap().key.into_owned()).eq((0..128).map(field)));
+}
+
+#[test]
+fn a_collection_at_the_limit_does_not_change_its_form_back_and_forth() {
+    for sequence in [ANY, KEY] {
+        let (mut stored, mut entries) = (Stored::default(), 0);
+        while stored.read().is_packed() {
+            entries += 1;
+            stored.change(|editor| editor.put(sequence, &member(entries), &[]).map(drop));
+        }
+        while !stored.read().is_packed() {
+            stored.change(|editor| editor.remove_range(sequence, 0..1));
+        }
+        assert!((entries / 5..=entries / 2).contains(&stored.read().len(sequence)), "{entries}");
+    }
+}
+
+#[test]
+fn only_a_change_counts_as_one() {
+    for entries in [0, 10, 1000] {
+        let mut stored = Stored::default();
+        stored.change(|editor| (0..entries).try_for_each(|it| editor.put(ANY, &member(it), b"v").map(drop)));
+        let patch_bytes = stored.change(|editor| {
+            assert!(!editor.remove(ANY, b"absent")?);
+            editor.set_at(ANY, entries, b"other")?;
+            editor.remove_range(ANY, entries..usize::MAX)
+        });
+        assert_eq!(patch_bytes, 0);
+        assert!(stored.change(|editor| editor.put(ANY, &member(0), b"v").map(drop)) > 0);
+    }
+}
+
+#[test]
+fn the_bytes_do_not_depend_on_where_the_edits_lie() {
+    for seed in model::seeds(6) {
+        let (mut applied, mut edited) = (model::Model::new(seed), model::Model::new(seed));
+        let (mut stored, mut base, mut edits) = (Stored::default(), Vec::new(), Edits::default());
+        for command in 0..300 {
+            (applied.additions, edited.additions) = if command < 200 { (90, 90) } else { (10, 10) };
+            stored.change(|editor| (0..8).try_for_each(|_| applied.change(editor).map(drop)));
+
+            let mut editor = Editor::new(Draft::new(&base, &mut edits)).unwrap();
+            (0..8).for_each(|_| assert_eq!(edited.change(&mut editor), Ok(true), "seed {seed}"));
+            editor.finish().unwrap();
+            assert!(View::new(&base, Some(&edits)).whole() == stored.0, "seed {seed}");
+            if command % 20 == 0 {
+                // Edits that begin and end anywhere, as those of an applied patch do.
+                base.clone_from(&stored.0);
+                edits.reset(base.len());
+                let mut draft = Draft::new(&base, &mut edits);
+                (0..base.len()).step_by(333).for_each(|offset| draft.write(offset, &base[offset..=offset]));
+            }
+        }
+    }
+}
