@@ -13,12 +13,11 @@ const FILES_MAX: usize = 5;
 
 type Module = Vec<String>;
 
-/// The module that a file is; `None` outside `src`.
+/// The module that a file is, beginning with its crate; `None` outside `src`.
 fn module_of(path: &str) -> Option<Module> {
     let below = path.strip_prefix("src/")?.strip_suffix(".rs")?;
-    let below = below.strip_suffix("/mod").unwrap_or(below);
-    let is_root = ["lib", "main"].contains(&below);
-    Some(if is_root { Vec::new() } else { below.split('/').map(ToOwned::to_owned).collect() })
+    let below = below.strip_suffix("/mod").or(below.strip_suffix("/lib")).unwrap_or(below);
+    Some(below.split('/').map(ToOwned::to_owned).collect())
 }
 
 /// Reads the path that goes on at `rest`, and puts it and those of its groups, each behind `before`, into `found`;
@@ -74,7 +73,7 @@ fn imports(module: &Module, code: &str) -> Vec<Module> {
                 continue;
             }
             let base = match root {
-                "crate" => Vec::new(),
+                "crate" => module[..1].to_vec(),
                 "super" => module[..module.len().saturating_sub(1)].to_vec(),
                 "self" => module.clone(),
                 child => [module.as_slice(), &[child.to_owned()]].concat(),
@@ -96,9 +95,7 @@ pub(crate) fn long_circles(sources: &[(String, Source)]) -> Vec<Violation> {
     let modules: BTreeMap<Module, usize> = sources
         .iter()
         .enumerate()
-        .filter_map(|(number, (path, _))| {
-            module_of(path).filter(|module| !module.is_empty()).zip(Some(number))
-        })
+        .filter_map(|(number, (path, _))| module_of(path).zip(Some(number)))
         .collect();
     let named = |path: &Module| (1..=path.len()).rev().find_map(|end| modules.get(&path[..end]).copied());
     let mut reached: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
@@ -143,7 +140,7 @@ mod tests {
     /// Files that import the next one each, the last one the first.
     fn ring(count: usize, write: impl Fn(usize) -> String) -> Vec<(String, Source)> {
         let text = |number: usize| format!("//! A.\n{}\n", write((number + 1) % count));
-        (0..count).map(|number| (format!("src/a/m{number}.rs"), Source::parse(&text(number)))).collect()
+        (0..count).map(|number| (format!("src/core/a/m{number}.rs"), Source::parse(&text(number)))).collect()
     }
 
     #[test]

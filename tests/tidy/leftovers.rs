@@ -17,7 +17,7 @@ const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
 const UNSAFE_FILES: [&str; 11] = [
-    "src/script/state.rs",
+    "src/program/script/state.rs",
     "src/store/allocator.rs",
     "src/store/cell.rs",
     "src/store/cell/in_place.rs",

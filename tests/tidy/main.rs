@@ -1,4 +1,4 @@
-//! Holds what no lint holds: layers, widths, openings, leftovers, names, links.
+//! Holds what no lint holds: effects, widths, openings, leftovers, names, links.
 //!
 //! Each rule is a pure function of a path and a text that gives violations, and each is fed bad text in its own
 //! file, so that a rule which stopped catching anything fails. This file walks the tree and says what it found.
@@ -83,9 +83,7 @@ fn violations(path: &str, text: &str, tree: &links::Tree) -> Vec<Violation> {
         let source = Source::of_file(path, text);
         found.extend(shape::missing_opening(path, text));
         found.extend(shape::forbidden_inline_modules(path, &source));
-        found.extend(imports::forbidden_imports(path, &source));
         found.extend(imports::private_names(path, &source));
-        found.extend(imports::escaping_paths(path, &source));
         found.extend(imports::forbidden_effects(path, &source));
         found.extend(leftovers::leftovers(path, &source));
         found.extend(leftovers::unexplained(path, text, &source));
@@ -122,7 +120,6 @@ fn the_tree_is_tidy() {
             }
         }
     }
-    found.extend(imports::idle_rows(&sources));
     found.extend(imports::many_public_names(&String::from_utf8_lossy(&read("src/lib.rs"))));
     found.extend(circles::long_circles(&sources));
     found.extend(shape::doubled_types(&sources));
@@ -151,21 +148,11 @@ fn all_rules_are_wired_in() {
     let tree = links::Tree::new(vec!["README.md".to_owned()], Vec::new(), "");
     let long = "x".repeat(121);
     let text = format!(
-        "use crate::server::Node;\nuse super::types;\nuse mio::Poll;\nmod util {{}}\nfn f() {{ todo!() }}\n\
+        "use mio::Poll;\nmod util {{}}\nfn f() {{ todo!() }}\n\
          #[ignore]\nunsafe fn g() {{}}\n// {long}\n"
     );
-    let found = violations("src/types.rs", &text, &tree);
-    for part in [
-        "opens with",
-        "names nothing",
-        "may not import",
-        "climbs",
-        "`mio::`",
-        "`todo!`",
-        "reason",
-        "`unsafe`",
-        "columns",
-    ] {
+    let found = violations("src/core/types.rs", &text, &tree);
+    for part in ["opens with", "names nothing", "`mio::`", "`todo!`", "reason", "`unsafe`", "columns"] {
         assert!(found.iter().any(|violation| violation.what.contains(part)), "{part}: {found:#?}");
     }
     let found = violations("docs/util/a.md", "[gone](b.md)\n```sh\nno-such-tool\n```\n", &tree);
