@@ -62,7 +62,7 @@ pub(crate) fn forbidden_inline_modules(path: &str, source: &Source) -> Vec<Viola
         .collect()
 }
 
-/// Public types of the library that have the name of an earlier one: only an import would tell them apart.
+/// Public types that have the name of an earlier one in their crate: only an import would tell them apart.
 pub(crate) fn doubled_types(sources: &[(String, Source)]) -> Vec<Violation> {
     let (mut known, mut found) = (BTreeMap::new(), Vec::new());
     for (path, source) in sources.iter().filter(|(path, _)| path.starts_with("src/")) {
@@ -72,13 +72,14 @@ pub(crate) fn doubled_types(sources: &[(String, Source)]) -> Vec<Violation> {
             let declares = line.trim_start().starts_with("pub ")
                 && words.nth(1).is_some_and(|word| TYPES.contains(&word));
             let Some(name) = words.next().filter(|_| declares) else { continue };
-            if let Some(first) = known.get(name) {
+            let key = (path.split('/').nth(1), name);
+            if let Some(first) = known.get(&key) {
                 let what = format!(
                     "`{name}` is also the name of a public type in {first}: say what sets them apart"
                 );
                 found.push(Violation::new(path, index + 1, what));
             } else {
-                known.insert(name, path);
+                known.insert(key, path);
             }
         }
     }
@@ -112,10 +113,10 @@ mod tests {
             let sources: Vec<_> = files.iter().copied().map(parse).collect();
             doubled_types(&sources).into_iter().map(|violation| (violation.path, violation.line)).collect()
         };
-        let first = ("src/a.rs", "pub struct Page;\n");
+        let first = ("src/core/a.rs", "pub struct Page;\n");
         for second in ["\npub enum Page {}\n", "\npub trait Page<T> {}", "\n    pub type Page<'a> = &'a u8;"]
         {
-            assert_eq!(found(&[first, ("src/b.rs", second)]), [("src/b.rs".to_owned(), 2)], "{second}");
+            assert_eq!(found(&[first, ("src/core/b.rs", second)]), [("src/core/b.rs".to_owned(), 2)], "{second}");
         }
         for fine in [
             "pub struct Pages;",
@@ -125,7 +126,7 @@ mod tests {
             "pub fn page() {}",
             "#[cfg(test)]\nmod tests {\n    pub struct Page;\n}",
         ] {
-            assert_eq!(found(&[first, ("src/b.rs", fine)]), [], "{fine}");
+            assert_eq!(found(&[first, ("src/core/b.rs", fine)]), [], "{fine}");
         }
         assert_eq!(found(&[first, ("tests/b.rs", "pub struct Page;")]), []);
     }
