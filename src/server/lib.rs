@@ -11,6 +11,9 @@
 //! ```
 
 mod admin;
+mod blocking;
+mod capture;
+mod channels;
 mod control;
 pub mod disk;
 mod embedded;
@@ -19,6 +22,7 @@ mod http;
 mod listeners;
 pub mod machine;
 mod mirror;
+mod monitor;
 mod net;
 mod preflight;
 mod replication;
@@ -26,7 +30,8 @@ mod sentinel;
 mod session;
 mod shared;
 mod start_error;
-mod user_file;
+mod trace;
+mod tracking;
 mod users;
 mod watchdog;
 mod worker;
@@ -86,7 +91,6 @@ pub use preflight::check_directory;
 use replication::Replication;
 use sentinel::SentinelPort;
 use session::passed::first_id;
-use session::password::{NodePassword, WrongPasswords};
 use shared::Shared;
 use shared::aside::Helpers;
 use shared::background::BackgroundBudget;
@@ -96,11 +100,12 @@ use shared::holds::Holds;
 use shared::messages::ToWorker;
 use shared::mirror::MirrorHandle;
 use shared::saving::Saving;
-use shared::users::UserRegistry;
 pub use start_error::StartError;
-use user_file::UserFile;
-pub use user_file::UserFileError;
-use users::UserThread;
+use users::file::UserFile;
+pub use users::file::UserFileError;
+use users::password::{NodePassword, WrongPasswords};
+use users::shared::UserRegistry;
+use users::thread::UserThread;
 use worker::{Listener, WAKER, Worker};
 
 /// A running node.
@@ -414,12 +419,12 @@ fn share(
         client_pause: Default::default(),
         kills: Default::default(),
         trunk_places: Default::default(),
-        channels: shared::channels::Channels::new(count),
-        waiters: shared::waiters::Waiters::default(),
+        channels: channels::shared::Channels::new(count),
+        waiters: blocking::shared::Waiters::default(),
         time: Default::default(),
-        traces: shared::traces::Traces::default(),
-        tracking: shared::tracking::SharedTracking::new(count),
-        monitors: shared::monitors::Monitors::default(),
+        traces: trace::shared::Traces::default(),
+        tracking: tracking::shared::SharedTracking::new(count),
+        monitors: monitor::shared::Monitors::default(),
         users,
         password: NodePassword::new(config.password.clone()),
         wrong_passwords: WrongPasswords::default(),

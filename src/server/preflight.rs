@@ -3,8 +3,8 @@
 //! Invariant: nothing is changed, and no other node is asked.
 
 use super::control::{self, MetadataFileError, read_metadata};
-use super::user_file::UserFile;
 use super::{BeginError, StartError, ValuesError, data_dir, disk, read_values};
+use crate::users::file::UserFile;
 use annulus_core::config::{Config, Durability};
 
 /// What the directory of a node that would start has.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::control::BeginError;
 use super::disk::ValuesError;
 use super::machine::files;
-use super::user_file::UserFileError;
+use crate::users::file::UserFileError;
 use annulus_store::durability::LoadError;
 
 /// A hint for the errors of [`StartError`].

@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use crate::admin::{info, tracking};
+use crate::admin::info;
+use crate::channels::execute::ChannelQuery;
+use crate::channels::session::SubscriptionCounts;
 use crate::execute::context::Context;
 use crate::execute::engine::Engine;
-use crate::execute::login;
 use crate::execute::pause::Pause;
-use crate::execute::publishing::ChannelQuery;
 use crate::execute::query::Query;
 use crate::session::client_filter::{ClientFilter, FilterUse};
-use crate::session::subscriptions::SubscriptionCounts;
-use crate::session::tracking::redirection;
 use crate::session::{Replies, Session};
 use crate::shared::client_pause::Paused;
-use crate::shared::users::LoginReply;
+use crate::tracking;
+use crate::tracking::session::redirection;
+use crate::users;
+use crate::users::shared::LoginReply;
 use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, WrongWord, capitals};
 use annulus_command::level::level_named;
@@ -111,7 +112,7 @@ pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 
 /// Replies if user and password are right, or no password is needed. Otherwise the reply comes later.
 fn log_in(context: &mut Context<'_>, user: &[u8], password: &[u8], reply: LoginReply) {
-    match login::log_in(context.engine, context.session, user, password, reply) {
+    match users::execute::log_in(context.engine, context.session, user, password, reply) {
         Ok(reply) => answer_login(context.engine, context.session, context.out.bytes(), reply),
         Err(pause) => context.ask(*pause),
     }
@@ -318,9 +319,9 @@ pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
             context.engine.shared.end_client_pause(Timestamp(u64::MAX));
             reply::ok(context.out.bytes());
         }
-        Asked::Caching => tracking::cache(context, &arguments[2])?,
-        Asked::Tracking => tracking::track(context, arguments)?,
-        Asked::TrackingInfo => context.reply(&tracking::describe(context.session.tracking())),
+        Asked::Caching => tracking::commands::cache(context, &arguments[2])?,
+        Asked::Tracking => tracking::commands::track(context, arguments)?,
+        Asked::TrackingInfo => context.reply(&tracking::commands::describe(context.session.tracking())),
     }
     Ok(())
 }

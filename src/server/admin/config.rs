@@ -140,7 +140,7 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
         arguments.iter_from(2, 2).take(arguments.len() / 2 - 1).map(small_letters).collect();
     let shared = &context.engine.shared;
     if names == ["requirepass"] && !force && !shared.password.is_set() {
-        return super::acl::require_password(context, &arguments[3]);
+        return crate::users::commands::require_password(context, &arguments[3]);
     }
     let other_descriptors = other_descriptors(shared.mailboxes.len(), shared.cluster.is_some());
     let mut changes = Vec::new();

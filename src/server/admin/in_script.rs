@@ -3,7 +3,8 @@
 //! Invariant: they change nothing and wait for nobody, because the evaluation may hold the locks of shards, and may be
 //! dropped. So INFO lacks the counters that only the workers have.
 
-use crate::admin::{info, messages, saving};
+use crate::admin::{info, saving};
+use crate::channels;
 use crate::machine::clock::Clock;
 use crate::shared::Shared;
 use annulus_command::CommandError;
@@ -21,7 +22,9 @@ pub(crate) fn answer_script(
 ) -> Result<usize, CommandError> {
     match command {
         NodeCommand::Info => reply::verbatim(out, resp, &info::for_script(shared, clock, &arguments)),
-        NodeCommand::Messages => return messages::describe_to(shared, &arguments, reply_bytes_max, out),
+        NodeCommand::Messages => {
+            return channels::commands::describe_to(shared, &arguments, reply_bytes_max, out);
+        }
         NodeCommand::LastSave => reply::integer(out, saving::saved_at_s(shared, clock) as i64),
         NodeCommand::WaitAof => {
             saving::check_waitaof(shared, &arguments)?;

@@ -2,37 +2,30 @@
 //!
 //! Invariant: nothing here changes a key. What needs data of all workers becomes a query, which is answered later.
 
-mod acl;
 mod audit;
-mod capture;
 mod cells;
 mod clients;
 mod cluster;
 mod command_docs;
 mod config;
-mod copy_rights;
 mod documentation;
 pub(crate) mod in_script;
 pub(crate) mod info;
-mod messages;
-mod monitor;
 mod node;
-mod rdb_copy;
 mod redis_settings;
-mod relay;
 mod ring;
 mod saving;
 mod slots;
 mod slow_commands;
-mod tracking;
 pub(crate) mod unknown;
 
 use crate::execute::context::Context;
+use crate::{capture, channels, monitor, users};
 use annulus_command::CommandError;
 use annulus_command::spec::NodeCommand;
 use annulus_core::protocol::resp::request::Arguments;
 
-pub(crate) use capture::capture_needs_primary;
+pub(crate) use crate::capture::commands::capture_needs_primary;
 pub(crate) use clients::{HelloOptions, answer_login, checked_name, concerns_all_clients, ends_pause};
 pub use redis_settings::is_tuning;
 
@@ -43,11 +36,11 @@ pub(crate) fn run(
     command: NodeCommand,
 ) -> Result<(), CommandError> {
     match command {
-        NodeCommand::Acl => acl::acl(context, arguments),
+        NodeCommand::Acl => users::commands::acl(context, arguments),
         NodeCommand::Auth => clients::auth(context, arguments),
         NodeCommand::BgRewrite => saving::bgrewriteaof(context),
         NodeCommand::BgSave => saving::bgsave(context, arguments),
-        NodeCommand::Capture => capture::capture(context, arguments),
+        NodeCommand::Capture => capture::commands::capture(context, arguments),
         NodeCommand::Client => clients::client(context, arguments),
         NodeCommand::Cluster => audit::cluster(context, arguments, cluster::cluster),
         NodeCommand::Command => command_docs::command(context, arguments),
@@ -60,19 +53,19 @@ pub(crate) fn run(
         NodeCommand::LastSave => saving::lastsave(context),
         NodeCommand::Latency => node::latency(context, arguments),
         NodeCommand::Lolwut => node::lolwut(context),
-        NodeCommand::Messages => messages::run(context, arguments),
-        NodeCommand::Monitor => monitor::monitor(context, arguments),
+        NodeCommand::Messages => channels::commands::run(context, arguments),
+        NodeCommand::Monitor => monitor::commands::monitor(context, arguments),
         NodeCommand::Ping => clients::ping(context, arguments),
         NodeCommand::Quit => clients::quit(context, arguments),
         NodeCommand::Readonly => node::any_node_serves(context, arguments),
-        NodeCommand::Replconf => rdb_copy::replconf(context, arguments),
+        NodeCommand::Replconf => capture::commands::rdb_copy::replconf(context, arguments),
         NodeCommand::Reset => clients::reset(context, arguments),
         NodeCommand::Role => node::role(context, arguments),
         NodeCommand::Save => saving::save(context),
         NodeCommand::Select => clients::select(context, arguments),
         NodeCommand::Shutdown => saving::shutdown(context, arguments),
         NodeCommand::Slowlog => slow_commands::slowlog(context, arguments),
-        NodeCommand::Sync => rdb_copy::sync(context),
+        NodeCommand::Sync => capture::commands::rdb_copy::sync(context),
         NodeCommand::Time => node::time(context, arguments),
         NodeCommand::Wait => node::wait(context, arguments),
         NodeCommand::WaitAof => saving::waitaof(context, arguments),

@@ -7,9 +7,10 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 
 use crate::session::Session;
-use crate::session::tracking::{self, redirection};
 use crate::session::transaction::Stage;
 use crate::shared::Shared;
+use crate::tracking;
+use crate::tracking::session::redirection;
 use annulus_command::spec::entry;
 use annulus_core::protocol::resp::RespVersion;
 use annulus_core::types::Timestamp;
@@ -56,7 +57,7 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let marks = [(session.monitoring.is_monitor, 'O')]
         .into_iter()
         .chain(marks)
-        .chain(tracking::marks(session.tracking()))
+        .chain(tracking::session::marks(session.tracking()))
         .chain([(traffic.is_unix, 'U')]);
     let flags: String = marks.filter_map(|(is_set, mark)| is_set.then_some(mark)).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };

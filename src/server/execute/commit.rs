@@ -32,7 +32,7 @@ use annulus_store::{Claim, Entitlement, LiveCell, LockedShards, OutOfMemory, Sto
 
 /// How a program gets its result.
 #[derive(Clone, Copy)]
-pub(super) enum Manner<'e> {
+pub(crate) enum Manner<'e> {
     /// It is evaluated, unless it turns out to be large or hindered. A scan is hindered by every reservation.
     First,
     /// The same, but a scan has waited already: busy queues would otherwise hold it up for ever.
@@ -181,7 +181,7 @@ struct Pass<'a> {
 
 /// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed. After a
 /// hindrance nothing was done, and the workbench has the hashes of the keys that the program is known to use.
-pub(super) fn carry_out(
+pub(crate) fn carry_out(
     engine: &mut Engine,
     program: &mut Program,
     watches: Option<&Watches>,

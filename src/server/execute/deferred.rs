@@ -53,7 +53,7 @@ pub(crate) struct Deferred {
 impl Deferred {
     /// A program that [`carry_out`] has just left undone.
     #[cold]
-    pub(super) fn new(
+    pub(crate) fn new(
         engine: &Engine,
         program: Program,
         watches: Watches,

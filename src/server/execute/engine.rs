@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use crate::blocking::shared::notices::Notices;
+use crate::channels::execute::Publishing;
 use crate::execute::client_waits::ClientWaits;
-use crate::execute::publishing::Publishing;
-use crate::execute::tracking::Tracker;
 use crate::execute::workbench::Workbench;
 use crate::machine::clock::Clock;
 use crate::session::transaction::QueueLimit;
@@ -19,7 +19,7 @@ use crate::shared::census::Forget;
 use crate::shared::key_samples::KeySamples;
 use crate::shared::mirror::MirrorHandle;
 use crate::shared::slow_log::SlowLog;
-use crate::shared::waiters::notices::Notices;
+use crate::tracking::execute::Tracker;
 use annulus_command::CommandError;
 use annulus_command::counted::OPERATIONS;
 use annulus_command::owned::OwnedCommand;

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::blocking::shared::notices::Notices;
 use crate::machine::clock::{Clock, thread_time};
 use crate::shared::Shared;
 use crate::shared::programs::RunningScript;
 use crate::shared::slow_log::excerpt;
-use crate::shared::users::Users;
-use crate::shared::waiters::notices::Notices;
+use crate::users::shared::Users;
 use annulus_command::CommandError;
 use annulus_command::spec::entry;
 use annulus_command::users::error::Forbidden;

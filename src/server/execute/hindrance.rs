@@ -15,7 +15,7 @@ use annulus_store::ClaimId;
 
 /// Why a program was left undone.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Hindrance {
+pub(crate) enum Hindrance {
     /// It writes a key that a large program holds.
     Held,
     /// It would outdate the evaluation of a large program.

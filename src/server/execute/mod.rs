@@ -3,10 +3,9 @@
 //! Invariant: `command` decides the effect and the reply; this code applies the effect to the store, under the locks of
 //! the keys' shards, and writes the reply. A turn does a bounded amount of work.
 
-pub(crate) mod blocking;
 pub(crate) mod client_line;
 pub(crate) mod client_waits;
-mod commit;
+pub(crate) mod commit;
 pub(crate) mod context;
 pub(crate) mod deferred;
 pub(crate) mod engine;
@@ -14,23 +13,17 @@ pub(crate) mod environment;
 pub(crate) mod expired_fields;
 mod functions;
 mod hindrance;
-pub(crate) mod login;
 pub(crate) mod long_running;
 mod memory_tasks;
 pub(crate) mod native;
-mod notifying;
 pub(crate) mod pause;
 pub(crate) mod per_key;
 pub(crate) mod programs;
-pub(crate) mod publishing;
 pub(crate) mod query;
-pub(crate) mod rdb_copy;
 pub(crate) mod reads;
 pub(crate) mod refusals;
-pub(crate) mod script_calls;
 mod snapshot;
 mod standalone;
-pub(crate) mod tracking;
 pub(crate) mod updates;
 pub(crate) mod walk;
 mod workbench;

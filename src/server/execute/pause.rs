@@ -1,12 +1,12 @@
 //! What a request that cannot be answered at once leaves to its worker. Its connection runs nothing else meanwhile.
 
+use crate::capture::execute::RdbCopy;
+use crate::channels::execute::ChannelQuery;
 use crate::execute::deferred::DeferredRequest;
 use crate::execute::long_running::Unfinished;
-use crate::execute::publishing::ChannelQuery;
 use crate::execute::query::Query;
-use crate::execute::rdb_copy::RdbCopy;
 use crate::shared::mirror::PrimaryAddress;
-use crate::shared::users::{Login, LoginReply, UserCommand};
+use crate::users::shared::{Login, LoginReply, UserCommand};
 use annulus_command::CommandError;
 use annulus_core::message::topology::TopologyChange;
 use annulus_core::types::Timestamp;

@@ -182,7 +182,7 @@ impl Keyspace for Snapshot<'_> {
 }
 
 /// The result of such an evaluation. It shares with the store only the values that it gives to other keys.
-pub(super) struct Evaluated {
+pub(crate) struct Evaluated {
     pub(super) claiming: Claiming,
     timing: Timing,
     /// The hashes of the keys that it has used; `None` if its commit needs the locks of all shards.

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use crate::admin::info::COMPATIBLE_VERSION;
 use crate::admin::{HelloOptions, checked_name};
-use crate::session::password::{NodePassword, WrongPasswords};
+use crate::users::password::{NodePassword, WrongPasswords};
 use annulus_command::channels::error::ChannelError;
 use annulus_command::error::{WrongWord, small_letters};
 use annulus_command::users::DEFAULT_USER;

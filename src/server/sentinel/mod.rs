@@ -25,8 +25,8 @@ use crate::machine::sockets::{Events, Poll, TcpListener, TcpStream, Waker, real}
 use crate::machine::threads::{self, JoinHandle};
 use crate::net::handshakes::HandshakeBudget;
 use crate::net::stream::Stream;
-use crate::session::password::{NodePassword, WrongPasswords};
 use crate::shared::cluster::{ClusterHandle, ClusterSnapshot};
+use crate::users::password::{NodePassword, WrongPasswords};
 use annulus_core::config::sentinel::{
     CONNECTIONS_MAX, EVENTS_PER_TURN, SWEEP_INTERVAL, SentinelConfig, WATCH_INTERVAL,
 };

@@ -3,29 +3,24 @@
 //! Invariant: a session ends with its connection, and only one worker uses it.
 
 pub(crate) mod binding;
-pub(crate) mod capturing;
 pub(crate) mod client_filter;
 pub(crate) mod last_write;
-pub(crate) mod monitoring;
 pub(crate) mod passed;
-pub(crate) mod password;
 pub(crate) mod readiness;
-pub(crate) mod subscriptions;
-pub(crate) mod tracking;
 pub(crate) mod transaction;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use crate::capture::session::Capturing;
+use crate::channels::session::SubscriptionCounts;
+use crate::monitor::session::Monitoring;
 use crate::session::binding::Binding;
-use crate::session::capturing::Capturing;
 use crate::session::last_write::LastWrite;
-use crate::session::monitoring::Monitoring;
-use crate::session::password::Account;
 use crate::session::readiness::Readiness;
-use crate::session::subscriptions::SubscriptionCounts;
-use crate::session::tracking::Tracking;
 use crate::session::transaction::{Stage, Transaction};
+use crate::tracking::session::Tracking;
+use crate::users::password::Account;
 use annulus_command::CommandError;
 use annulus_command::spec::CommandId;
 use annulus_command::users::error::Forbidden;
@@ -135,7 +130,7 @@ pub(crate) struct Session {
     pub(crate) capturing: Option<Box<Capturing>>,
     /// Whether it has said that SYNC shall send only an RDB file.
     pub(crate) wants_rdb_only: bool,
-    subscriptions: SubscriptionCounts,
+    pub(crate) subscriptions: SubscriptionCounts,
     pub(crate) monitoring: Monitoring,
     /// Published messages wait until the replies to earlier requests are complete.
     pub(crate) holds_messages: bool,
@@ -431,7 +426,7 @@ impl Session {
         self.is_intercepted
     }
 
-    fn update_plain(&mut self) {
+    pub(crate) fn update_plain(&mut self) {
         self.is_intercepted = self.is_under_pause || self.is_monitored();
         let unguarded = self.replies == Replies::All && !self.refuses_transaction && self.tracking.is_none();
         let unguarded = unguarded && self.database == Space::DEFAULT && !self.is_subscriber();

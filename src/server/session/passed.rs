@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::session::binding::Binding;
-use crate::session::password::Account;
 use crate::session::{Protocol, Replies, Session};
+use crate::users::password::Account;
 use annulus_core::protocol::handshake::Handshake;
 use annulus_core::protocol::passed_session::{PassedSession, WantedReplies};
 

@@ -5,7 +5,6 @@
 pub(crate) mod aside;
 pub(crate) mod background;
 pub(crate) mod census;
-pub(crate) mod channels;
 pub(crate) mod client_pause;
 pub(crate) mod cluster;
 pub(crate) mod description;
@@ -13,13 +12,10 @@ pub(crate) mod events;
 pub(crate) mod freeing;
 pub(crate) mod holds;
 pub(crate) mod kept_settings;
-pub(crate) mod key_order;
 pub(crate) mod key_samples;
 pub(crate) mod kills;
-mod login_queue;
 pub(crate) mod messages;
 pub(crate) mod mirror;
-pub(crate) mod monitors;
 pub(crate) mod other_ports;
 pub(crate) mod placing;
 pub(crate) mod programs;
@@ -31,12 +27,8 @@ pub(crate) mod slow_log;
 pub(crate) mod snapshot_requests;
 mod stopping;
 pub(crate) mod time;
-pub(crate) mod traces;
-pub(crate) mod tracking;
 pub(crate) mod trunk_places;
 pub(crate) mod until_saved;
-pub(crate) mod users;
-pub(crate) mod waiters;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -48,7 +40,7 @@ use crate::machine::clock::Clock;
 use crate::machine::threads;
 use crate::net::link::LinkBuffers;
 use crate::net::mailbox::Mailbox;
-use crate::session::password::{NodePassword, WrongPasswords};
+use crate::users::password::{NodePassword, WrongPasswords};
 use annulus_cluster::mirror::BacklogSizes;
 use annulus_command::CommandError;
 use annulus_core::config::settings::NodeSettings;
@@ -63,13 +55,13 @@ use annulus_core::types::{Timestamp, WallTime};
 use annulus_program::evaluate::Question;
 use annulus_store::{Garbage, Store};
 
+use crate::channels::shared::Channels;
+use crate::users::shared::UserRegistry;
 use background::BackgroundBudget;
-use channels::Channels;
 use cluster::ClusterHandle;
 use freeing::Freeing;
 use messages::ToWorker;
 use saving::Saving;
-use users::UserRegistry;
 
 /// Answers a script's command about the node. That code is in a layer above the one that evaluates scripts.
 type AnswerScript = fn(&Shared, Clock, Question<'_>, &mut Vec<u8>) -> Result<usize, CommandError>;
@@ -99,11 +91,11 @@ pub(crate) struct Shared {
     pub(crate) trunk_places: trunk_places::TrunkPlaces,
     pub(crate) channels: Channels,
     pub(crate) time: time::NodeTime,
-    pub(crate) traces: traces::Traces,
-    pub(crate) tracking: tracking::SharedTracking,
-    pub(crate) monitors: monitors::Monitors,
+    pub(crate) traces: crate::trace::shared::Traces,
+    pub(crate) tracking: crate::tracking::shared::SharedTracking,
+    pub(crate) monitors: crate::monitor::shared::Monitors,
     pub(crate) users: UserRegistry,
-    pub(crate) waiters: waiters::Waiters,
+    pub(crate) waiters: crate::blocking::shared::Waiters,
     /// The password of the default user.
     pub(crate) password: NodePassword,
     /// Addresses that have sent wrong passwords.

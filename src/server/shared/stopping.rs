@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use crate::shared::Shared;
 use crate::shared::messages::{ToControl, ToWorker};
-use crate::shared::users::UserTask;
+use crate::users::shared::UserTask;
 
 impl Shared {
     /// Stops the node as soon as no other one needs it, within a bound. A second call is like [`stop`](Self::stop).

@@ -8,7 +8,7 @@ use crate::shared::cluster::ClusterSnapshot;
 use crate::shared::description::survey::Surveying;
 use crate::shared::events::audit::AuditedChange;
 use crate::shared::messages::{Requester, ToControl};
-use crate::shared::users::{Actor, UserCommand};
+use crate::users::shared::{Actor, UserCommand};
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use annulus_cluster::membership::Liveness;

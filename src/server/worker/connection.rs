@@ -19,12 +19,12 @@ use crate::net::stream::Read;
 use crate::net::transport::Transport;
 use crate::replication::PendingReplies;
 use crate::session::passed::Credentials;
-use crate::session::password::Account;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::session::{ConnectionId, Presence, Protocol, Session};
 use crate::shared::Shared;
-use crate::shared::users::{Refusal, Users};
+use crate::users::password::Account;
+use crate::users::shared::{Refusal, Users};
 use crate::worker::passage::Passage;
 use annulus_core::config::{Limits, turn, work};
 use annulus_core::seeded_bug::seeded_bug;
@@ -81,7 +81,7 @@ pub(crate) enum Received {
 }
 
 /// Finds a connection, unless it was closed.
-pub(super) trait BySession {
+pub(crate) trait BySession {
     fn client(&self, id: ConnectionId) -> Option<&Connection>;
 
     fn client_mut(&mut self, id: ConnectionId) -> Option<&mut Connection>;

@@ -16,6 +16,8 @@ use std::sync::atomic::Ordering;
 
 use slab::Slab;
 
+use crate::blocking::worker::BlockedClients;
+use crate::channels::worker::WorkerChannels;
 use crate::execute::deferred::WaitingProgram;
 use crate::execute::engine::Engine;
 use crate::net::input::Input;
@@ -23,13 +25,11 @@ use crate::net::link::LimitedLog;
 use crate::net::output::Output;
 use crate::session::readiness::{PauseEnd, Readiness};
 use crate::session::{ConnectionId, Presence, Protocol, Session};
-use crate::worker::blocking::BlockedClients;
-use crate::worker::channels::WorkerChannels;
+use crate::trace::worker::Tracer;
 use crate::worker::confirming::Confirming;
 use crate::worker::connection::{BySession, Connection, Received};
 use crate::worker::passage::Primary;
 use crate::worker::saving::HeldReplies;
-use crate::worker::tracer::Tracer;
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::config::turn;
 use annulus_core::message::RequestId;
@@ -40,12 +40,12 @@ use annulus_core::tls::KEYS;
 use annulus_core::types::Level;
 
 /// The connections of a worker.
-pub(super) struct Connections {
+pub(crate) struct Connections {
     /// Index of the worker.
-    pub(super) index: usize,
-    pub(super) slab: Slab<Connection>,
+    pub(crate) index: usize,
+    pub(crate) slab: Slab<Connection>,
     /// Connections with work in this turn.
-    pub(super) active: Vec<usize>,
+    pub(crate) active: Vec<usize>,
     /// Connections with work for the next turn.
     pub(super) queued: Vec<usize>,
     /// Connections that wait for a step of their TLS handshake.
@@ -68,10 +68,10 @@ pub(super) struct Connections {
     /// Those whose next request waits for the end of CLIENT PAUSE.
     pub(super) held_back: Vec<ConnectionId>,
     pub(super) confirming: Confirming,
-    pub(super) channels: WorkerChannels,
-    pub(super) blocked: BlockedClients,
+    pub(crate) channels: WorkerChannels,
+    pub(crate) blocked: BlockedClients,
     /// Present while connections of this worker are traced.
-    pub(super) tracer: Option<Box<Tracer>>,
+    pub(crate) tracer: Option<Box<Tracer>>,
     pub(super) deferred: Vec<WaitingProgram>,
     pub(super) primary: Primary,
     /// Log lines about closed connections.
@@ -118,7 +118,7 @@ impl Connections {
     /// those of subscribers that have lost a channel. The same step tells the sessions whether the node has a monitor
     /// or a pause.
     #[inline]
-    pub(super) fn adopt_users(&mut self, engine: &Engine) {
+    pub(crate) fn adopt_users(&mut self, engine: &Engine) {
         if engine.shared.users.version() != self.users_version {
             self.adopt_changed_users(engine);
         }
@@ -179,13 +179,13 @@ impl Connections {
 
     /// The output buffer of a connection, or a spare one.
     #[inline]
-    pub(super) fn take_output(&mut self, slot: usize) -> Box<Output> {
+    pub(crate) fn take_output(&mut self, slot: usize) -> Box<Output> {
         self.slab[slot].output.take().or_else(|| self.spare_outputs.pop()).unwrap_or_default()
     }
 
     /// Gives a connection a turn without an event.
     #[inline]
-    pub(super) fn queue(&mut self, slot: usize) {
+    pub(crate) fn queue(&mut self, slot: usize) {
         let connection = &mut self.slab[slot];
         if !connection.queued {
             connection.queued = true;
@@ -205,7 +205,7 @@ impl Connections {
 
     /// Writes `output` to a connection, and keeps the unsent rest.
     #[inline]
-    pub(super) fn send(&mut self, engine: &mut Engine, slot: usize, output: Box<Output>) {
+    pub(crate) fn send(&mut self, engine: &mut Engine, slot: usize, output: Box<Output>) {
         self.spare_unbound(engine, slot);
         self.hold(engine, slot);
         self.send_unless_held(engine, slot, output);
@@ -213,7 +213,7 @@ impl Connections {
 
     /// The same, when it is known whether the replies wait for the disk.
     #[inline]
-    pub(super) fn send_unless_held(&mut self, engine: &mut Engine, slot: usize, mut output: Box<Output>) {
+    pub(crate) fn send_unless_held(&mut self, engine: &mut Engine, slot: usize, mut output: Box<Output>) {
         let connection = &mut self.slab[slot];
         let free_bytes = if connection.unsaved > 0 { output.hold(connection.unsaved) } else { usize::MAX };
         // Short replies are always sent.
@@ -243,7 +243,7 @@ impl Connections {
 
     /// Updates a connection after its turn: closes it, charges its buffers, or queues it again.
     #[inline]
-    pub(super) fn settle(&mut self, engine: &mut Engine, slot: usize) {
+    pub(crate) fn settle(&mut self, engine: &mut Engine, slot: usize) {
         let connection = &mut self.slab[slot];
         let flushed = connection.waiting_bytes() == 0;
         let ended = |connection: &Connection| {
@@ -331,7 +331,7 @@ impl Connections {
     }
 
     /// Counts and logs a closed connection with the reason.
-    pub(super) fn note_cut(&mut self, engine: &mut Engine, slot: usize, why: &str) {
+    pub(crate) fn note_cut(&mut self, engine: &mut Engine, slot: usize, why: &str) {
         engine.recorder.totals.connections_cut += 1;
         self.limited_log.log_client(engine.now, "closed", self.slab[slot].peer, &why);
     }
@@ -413,7 +413,7 @@ impl Connections {
     }
 
     /// Charges a connection for its present memory.
-    pub(super) fn charge(&mut self, slot: usize) {
+    pub(crate) fn charge(&mut self, slot: usize) {
         let Some(connection) = self.slab.get_mut(slot) else { return };
         let held_bytes = connection.held_bytes();
         self.buffered_bytes = self.buffered_bytes + held_bytes - connection.charged_bytes;
@@ -454,7 +454,7 @@ impl Connections {
     }
 
     /// Closes a connection.
-    pub(super) fn close(&mut self, engine: &Engine, slot: usize) {
+    pub(crate) fn close(&mut self, engine: &Engine, slot: usize) {
         self.channels.forget(engine, slot);
         // Closing the descriptor also removes it from the poll.
         let connection = self.slab.remove(slot);
@@ -498,12 +498,12 @@ impl Connections {
     }
 
     /// The state of a client that waits.
-    pub(super) fn presence(&self, client: ConnectionId) -> Presence {
+    pub(crate) fn presence(&self, client: ConnectionId) -> Presence {
         self.slab.client(client).map_or(Presence::Gone, Connection::presence)
     }
 
     /// Ends the pause of a connection with the reply that `write` appends, unless the connection is gone.
-    pub(super) fn end_pause(
+    pub(crate) fn end_pause(
         &mut self,
         engine: &mut Engine,
         client: ConnectionId,

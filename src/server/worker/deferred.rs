@@ -36,7 +36,7 @@ impl Connections {
     }
 
     /// Adds a try of a blocking command.
-    pub(super) fn defer_try(&mut self, engine: &Engine, client: ConnectionId, deferred: Box<Deferred>) {
+    pub(crate) fn defer_try(&mut self, engine: &Engine, client: ConnectionId, deferred: Box<Deferred>) {
         self.deferred.push(WaitingProgram { client, deferred, request: None });
         engine.shared.remind(self.index);
     }

@@ -7,12 +7,13 @@ use std::sync::atomic::Ordering;
 
 use crate::admin;
 use crate::admin::unknown::note_transaction;
+use crate::blocking;
 use crate::execute::context::Context;
 use crate::execute::context::fail;
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::execute::updates::Change;
-use crate::execute::{blocking, native, programs, reads, updates};
+use crate::execute::{native, programs, reads, updates};
 use crate::net::output::Output;
 use crate::session::Session;
 use crate::shared::slow_log::{cut, excerpt};
@@ -93,7 +94,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::Program(command) => programs::run(context, arguments, command),
         Subject::Collection(_) => match Shape::of(spec, arguments) {
-            Some(shape) => blocking::begin(context, arguments, shape),
+            Some(shape) => blocking::execute::begin(context, arguments, shape),
             None => programs::run_alone(context, arguments),
         },
         Subject::AtLevel => run_at_level(context, arguments),
@@ -209,7 +210,7 @@ fn note_time(
 }
 
 /// Logs a request of this duration if that counts as slow.
-pub(super) fn log_if_slow(
+pub(crate) fn log_if_slow(
     engine: &mut Engine,
     session: &Session,
     operation: u16,

@@ -17,7 +17,7 @@ use crate::session::binding::Verdict;
 use crate::session::readiness::{Readiness, Until};
 use crate::session::transaction::Stage;
 use crate::session::{Replies, Session};
-use crate::shared::users::refused;
+use crate::users::shared::refused;
 use crate::worker::batch::{Batch, Failure, Kind, Request};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
@@ -64,7 +64,7 @@ pub(super) fn prefetch_cell(engine: &Engine, request: &Request, here: bool) {
 }
 
 /// Why a request cannot run yet.
-pub(super) enum Later {
+pub(crate) enum Later {
     /// It must wait for earlier ones.
     Replies(Until),
     /// It has stopped at the gate of a mirror.
@@ -74,12 +74,12 @@ pub(super) enum Later {
 }
 
 /// The requests of one span while they run.
-pub(super) struct Ran<'b> {
-    pub(super) batch: &'b Batch,
-    pub(super) input: &'b [u8],
+pub(crate) struct Ran<'b> {
+    pub(crate) batch: &'b Batch,
+    pub(crate) input: &'b [u8],
     pub(super) requests: Range<usize>,
     /// Slot of the connection.
-    pub(super) slot: usize,
+    pub(crate) slot: usize,
     /// The requests before this index run one by one, because their series has failed.
     pub(super) alone_until: Cell<usize>,
 }
@@ -271,7 +271,7 @@ impl Ran<'_> {
 
     /// Does what [`Self::run_guarded`] says, without regard to client-side caching.
     #[inline(never)]
-    pub(super) fn run_checked(
+    pub(crate) fn run_checked(
         &self,
         engine: &mut Engine,
         replication: Option<&mut Replication>,
@@ -391,7 +391,7 @@ impl Ran<'_> {
 
     /// The arguments of a command.
     #[inline(always)]
-    pub(super) fn arguments(&self, request: &Request) -> Arguments<'_> {
+    pub(crate) fn arguments(&self, request: &Request) -> Arguments<'_> {
         let list = &self.batch.arguments[request.first_argument..request.end_argument];
         Arguments::new(&self.input[request.start..], &self.batch.scratch, list)
     }
@@ -412,7 +412,7 @@ impl Ran<'_> {
     }
 
     /// Whether [`Self::run_checked`] will run or queue a request, and not refuse it.
-    pub(super) fn is_admitted(&self, engine: &mut Engine, session: &Session, request: &Request) -> bool {
+    pub(crate) fn is_admitted(&self, engine: &mut Engine, session: &Session, request: &Request) -> bool {
         (session.is_authenticated() && !session.refuses_transaction()
             || self.is_allowed_unauthenticated(request))
             && self.forbidden(engine, session, request).is_none()

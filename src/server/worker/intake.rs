@@ -42,10 +42,10 @@ pub(super) struct Asked {
 }
 
 /// The input of a turn.
-pub(super) struct Intake {
+pub(crate) struct Intake {
     input: Box<[u8]>,
     used: usize,
-    pub(super) batch: Batch,
+    pub(crate) batch: Batch,
     spare_inputs: Vec<Vec<u8>>,
     recent_shards: RecentShards,
     /// Queries of this turn.
@@ -72,7 +72,7 @@ impl Intake {
 
     /// Reads the requests of a connection.
     #[inline(always)]
-    pub(super) fn read(&mut self, engine: &mut Engine, connections: &mut Connections, slot: usize) {
+    pub(crate) fn read(&mut self, engine: &mut Engine, connections: &mut Connections, slot: usize) {
         let space = &mut self.input[self.used..][..turn::READ_BYTES];
         let Some(connection) = connections.slab.get_mut(slot) else { return };
         // If the connection was closed meanwhile, another one may have its slot and an entry of its own.
@@ -135,7 +135,7 @@ impl Intake {
     }
 
     /// Runs all requests that were read, and writes the replies.
-    pub(super) fn execute(
+    pub(crate) fn execute(
         &mut self,
         engine: &mut Engine,
         mut replication: Option<&mut Replication>,

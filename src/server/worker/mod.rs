@@ -10,35 +10,30 @@
 //! ```
 
 mod accept;
-mod batch;
-mod blocking;
+pub(crate) mod batch;
 mod changes;
-mod channels;
 mod client_pause;
 mod confirming;
-mod connection;
-mod connections;
+pub(crate) mod connection;
+pub(crate) mod connections;
 mod deferred;
-mod dispatch;
-mod execute;
+pub(crate) mod dispatch;
+pub(crate) mod execute;
 mod field_sweep;
 mod handshakes;
 mod housekeeping;
-mod intake;
+pub(crate) mod intake;
 mod killing;
 mod outlook;
 mod passage;
 mod peers;
 mod primary;
 mod queries;
-mod rdb_copies;
 mod sampling;
 mod saving;
 mod series;
 mod snapshot_waits;
-mod traced_turn;
-mod tracer;
-mod transactions;
+pub(crate) mod transactions;
 mod unfinished;
 
 use std::io;
@@ -147,7 +142,7 @@ impl Worker {
             let awake = has_frames || self.engine.now < self.awake_until;
             let mut timeout = if awake { Duration::ZERO } else { self.idle_for() };
             if self.connections.tracer.is_some() {
-                timeout = self.end_traced_turn(timeout);
+                timeout = self.connections.end_traced_turn(&self.engine, timeout);
             }
             match self.poll.poll(&mut events, Some(timeout)) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -171,7 +166,12 @@ impl Worker {
             self.attend_blocked();
             self.unfinished.resume(&mut self.engine, &mut self.connections);
             if self.connections.tracer.is_some() {
-                self.serve_traced(&events);
+                self.connections.serve_traced(
+                    &mut self.engine,
+                    self.peers.get_mut(),
+                    &mut self.intake,
+                    &events,
+                );
             }
             self.serve_active();
             self.peers.attend(&mut self.engine, &mut self.connections, self.poll.registry());

@@ -137,7 +137,7 @@ impl Connections {
 
     /// Has the replies of a connection wait for what this thread has changed or seen since the last call.
     #[inline]
-    pub(super) fn hold(&mut self, engine: &Engine, slot: usize) {
+    pub(crate) fn hold(&mut self, engine: &Engine, slot: usize) {
         if engine.shared.store.journal().is_on() {
             hold(&mut self.held.queue, &mut self.confirming, engine, &mut self.slab[slot], slot);
         }

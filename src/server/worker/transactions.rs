@@ -34,7 +34,7 @@ use annulus_program::rights::{Origin, Refused};
 use annulus_program::{Effect, Outcome};
 
 /// The command of a request, after AT if that stands before it, and whether it is durable.
-pub(super) fn behind_level<'a>(
+pub(crate) fn behind_level<'a>(
     id: CommandId,
     arguments: &Arguments<'a>,
 ) -> Result<(CommandId, Arguments<'a>, bool), CommandError> {

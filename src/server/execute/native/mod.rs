@@ -7,13 +7,13 @@ mod batch;
 
 use crate::execute::context::{Standalone, fail};
 use crate::execute::engine::Engine;
-use crate::execute::login::log_in;
 use crate::execute::pause::Pause;
 use crate::execute::query::Query;
 use crate::execute::reads::read_one;
 use crate::net::output::Output;
 use crate::session::Session;
-use crate::shared::users::LoginReply;
+use crate::users::execute::log_in;
+use crate::users::shared::LoginReply;
 use annulus_command::counted::{BAD_REQUEST, operation_of};
 use annulus_command::users::DEFAULT_USER;
 use annulus_command::{Command, CommandError, Dialect, Read};

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::blocking::shared::notices::Notices;
 use crate::execute::environment::Node;
 use crate::machine::clock::Clock;
 use crate::shared::Shared;
 use crate::shared::aside::Aside;
-use crate::shared::waiters::notices::Notices;
 use annulus_cluster::view::RoutingView;
 use annulus_core::cells::change::{ChangeInput, EvaluatedAside};
 use annulus_core::cells::lock::Lock;

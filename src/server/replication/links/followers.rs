@@ -9,9 +9,9 @@ use std::mem;
 
 use bytes::Bytes;
 
-use crate::execute::tracking::prefixes::Prefixes;
 use crate::replication::Replication;
 use crate::replication::links::inbound_links::Carrier;
+use crate::tracking::execute::prefixes::Prefixes;
 use annulus_core::config::tracking::{CHANGES_BYTES_MAX, WORKER_PREFIXES_MAX};
 use annulus_core::message::peer::Relayed;
 use annulus_core::protocol::peer::encode_relayed;

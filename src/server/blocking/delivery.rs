@@ -1,0 +1,129 @@
+//! Sends and receives a worker's notices about waiters: wake-ups, renewals, and that a waiter has left.
+//!
+//! Invariant: a notice for another worker goes through its mailbox, and one for another node through the stream of the
+//! link. If either has no room, the notice is dropped, and the next renewal makes up for it.
+
+use std::mem;
+
+use crate::blocking::shared::notices::Notice;
+use crate::execute::engine::Engine;
+use crate::replication::Replication;
+use crate::shared::messages::ToWorker;
+use crate::worker::connections::Connections;
+use annulus_core::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Stamp, Version};
+use annulus_program::transaction::step::Blob;
+use annulus_program::wait::WaitedKey;
+use annulus_program::waiter::Waiter;
+
+impl Connections {
+    /// Handles the results of tries and the notices for this worker, and passes on those for others.
+    #[cold]
+    pub(crate) fn exchange_notices(
+        &mut self,
+        engine: &mut Engine,
+        mut replication: Option<&mut Replication>,
+    ) {
+        if let Some(replication) = &mut replication {
+            self.conclude_tries(engine, replication);
+        }
+        let replication = replication.as_deref();
+        for wait in mem::take(&mut self.blocked.left) {
+            wait.registered().iter().for_each(|waited| leave(engine, replication, &waited.key, wait.waiter));
+        }
+        let own = engine.own_destination();
+        while !engine.notices.is_empty() {
+            for (to @ (node, worker), batch) in engine.notices.take() {
+                if to == own {
+                    Notice::all_in(&batch)
+                        .for_each(|notice| self.receive_notice(engine, replication, &notice));
+                } else if node == own.0 {
+                    let mailbox = engine.shared.mailboxes.get(usize::from(worker));
+                    drop(mailbox.map(|mailbox| mailbox.send(ToWorker::Notices(batch))));
+                } else if let Some(stream) = engine.publishing.streams.get_mut(&node) {
+                    stream.notify(batch);
+                }
+            }
+        }
+        if engine.shared.waiters.reservations.take_ended() {
+            engine.shared.remind_waiting();
+        }
+    }
+
+    fn receive_notice(
+        &mut self,
+        engine: &mut Engine,
+        replication: Option<&Replication>,
+        notice: &Notice<'_>,
+    ) {
+        let (own, shared) = (engine.own_destination(), &engine.shared);
+        let store = (&shared.store, engine.now, engine.clock.wall());
+        match *notice {
+            // Any worker of a node may get the wake-ups for all of them.
+            Notice::Wake { waiter, .. } if waiter.worker != own.1 => {
+                engine.notices.add((own.0, waiter.worker), notice);
+            }
+            Notice::Wake { key: Blob(key), waiter, version } => {
+                let parked = self.blocked.parked.get_mut(&waiter.session);
+                let Some(parked) = parked.filter(|parked| parked.wait.waiter == waiter) else {
+                    return leave(engine, replication, key, waiter);
+                };
+                parked.wait.wake(key, version);
+                self.blocked.stir(engine, waiter.session);
+            }
+            Notice::Leave { key: Blob(key), waiter } => {
+                shared.waiters.leave((shared.store.hash(key), key), waiter, store, &mut engine.notices);
+            }
+            Notice::Renew { key: Blob(key), ref waiters } => {
+                shared.waiters.look((shared.store.hash(key), key), waiters, store, &mut engine.notices);
+            }
+        }
+    }
+
+    /// Renews the waiters of this worker when that is due. The first worker also removes those of the node's keys that
+    /// were not renewed.
+    pub(crate) fn renew_waiters(&mut self, engine: &mut Engine, replication: Option<&Replication>) {
+        let (blocked, (own, worker)) = (&mut self.blocked, engine.own_destination());
+        if worker == 0 && engine.now >= blocked.expiry_at {
+            blocked.expiry_at = engine.now.after(EXPIRY_INTERVAL);
+            engine.shared.waiters.expire(engine.now, &mut engine.notices);
+        }
+        if engine.now < blocked.renewal_at {
+            return;
+        }
+        seeded_bug!(WaitersNotRenewed => return);
+        blocked.renewal_at = engine.now.after(RENEWAL_INTERVAL);
+        // A waiter whose tries are refused must not keep the first place from those who can be served.
+        let waits = blocked.parked.values().filter(|parked| !parked.is_passed_over);
+        let waits = waits.map(|parked| &parked.wait).filter(|wait| wait.can_try());
+        let mut all: Vec<(u64, &WaitedKey, &Waiter)> = Vec::with_capacity(blocked.parked.len());
+        waits.for_each(|wait| all.extend(wait.registered().iter().map(|it| (it.hash.0, it, &wait.waiter))));
+        all.sort_unstable_by_key(|(hash, ..)| *hash);
+        let young_since = (engine.clock.wall().0 * 1000).saturating_sub(RENEWAL_INTERVAL.as_micros() as u64);
+        let latest = Version { stamp: Stamp(u64::MAX), ..Version::default() };
+        let keys = all.chunk_by(|one, next| one.0 == next.0 && one.1.key == next.1.key);
+        for alike in keys.flat_map(|alike| alike.chunks(RENEWED_MAX)) {
+            let WaitedKey { key, hash, .. } = alike[0].1;
+            let has_young = alike.iter().any(|(_, _, waiter)| waiter.since > young_since);
+            let proposer = replication.filter(|_| has_young).and_then(|it| it.proposer_of(*hash));
+            for node in replication.map_or(std::slice::from_ref(&own), |it| it.replicas_of(*hash)) {
+                // Another replica may not know the waiters ahead of a young one yet, and would wake it out of turn.
+                let is_other = proposer.is_some_and(|proposer| proposer != *node);
+                let waiters = alike.iter().map(|(_, waited, waiter)| {
+                    (**waiter, if is_other && waiter.since > young_since { latest } else { waited.seen })
+                });
+                let notice = Notice::Renew { key: Blob(key), waiters: waiters.collect() };
+                engine.notices.add((*node, worker), &notice);
+            }
+        }
+    }
+}
+
+/// Tells the proposer of a key that a waiter is gone. The other replicas forget it when its lease ends.
+pub(super) fn leave(engine: &mut Engine, replication: Option<&Replication>, key: &[u8], waiter: Waiter) {
+    let (own, worker) = engine.own_destination();
+    if let Some(node) = replication.map_or(Some(own), |it| it.proposer_of(engine.shared.store.hash(key))) {
+        engine.notices.add((node, worker), &Notice::Leave { key: Blob(key), waiter });
+    }
+}

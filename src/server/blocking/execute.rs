@@ -1,0 +1,98 @@
+//! The beginning of a blocking command, and its tries on a standalone node.
+//!
+//! Invariant: a command that cannot be answered at once is handed to its worker as a query, and is counted when it
+//! ends. In a cluster, the worker makes its first try too, and so it does if that try cannot end at once.
+
+use std::sync::atomic::Ordering;
+
+use crate::blocking::shared::notices::Destination;
+use crate::execute::commit::{Manner, carry_out};
+use crate::execute::context::Context;
+use crate::execute::deferred::Deferred;
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::execute::programs::prepare;
+use crate::session::Session;
+use crate::session::transaction::Watches;
+use annulus_command::CommandError;
+use annulus_command::blocking::Shape;
+use annulus_command::collections::refusal;
+use annulus_command::spec::entry;
+use annulus_command::words::Words;
+use annulus_core::config::blocking::WAITED_KEYS_MAX;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::types::NodeNumber;
+use annulus_program::wait::{Wait, WaitedKey};
+use annulus_program::waiter::Waiter;
+use annulus_program::{Outcome, Program};
+
+impl Engine {
+    /// The destination of notices for this worker.
+    pub(crate) fn own_destination(&self) -> Destination {
+        let node = self.shared.ring().map_or(NodeNumber(0), |cluster| cluster.own.node);
+        (node, self.publishing.worker as u16)
+    }
+}
+
+/// Begins a command that can block.
+pub(crate) fn begin(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    shape: Shape,
+) -> Result<(), CommandError> {
+    let Context { engine, session, out, id, .. } = context;
+    let (waiters, store) = (&engine.shared.waiters, &engine.shared.store);
+    if waiters.waited_keys.load(Ordering::Relaxed) + shape.keys.len() > WAITED_KEYS_MAX {
+        return Err(refusal(format!(
+            "OVERLOADED the clients of a node may wait for at most {WAITED_KEYS_MAX} keys together: block on fewer \
+             keys, or through another node"
+        )));
+    }
+    let mut words = Words::default();
+    let stored = words.in_space(session.database(), entry(*id), arguments);
+    let keys =
+        shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
+    let ((node, worker), since) = (engine.own_destination(), waiters.next_since(engine.clock.wall()));
+    let waiter = Waiter { lane: shape.lane, since, node, worker, session: session.id };
+    let mut wait = Wait::new(*id, arguments, shape, keys, waiter, engine.standalone, engine.time.now());
+    if engine.standalone {
+        match try_here(engine, session, &mut wait)? {
+            Tried::Ended(outcome) if outcome.blocked.is_none() => {
+                out.give(outcome.reply);
+                return Ok(());
+            }
+            Tried::Ended(outcome) => wait.note(0, Ok(outcome), engine.now),
+            Tried::Deferred(_) => wait.take_back_try(),
+        }
+    }
+    engine.recorder.uncount(id.0);
+    context.ask(Pause::Blocked(Box::new(wait)));
+    Ok(())
+}
+
+/// The program of the try that is due. The caller checks the rules of the user.
+pub(crate) fn next_try(engine: &mut Engine, session: &Session, wait: &mut Wait) -> Program {
+    let mut program = wait.begin_try();
+    prepare(&mut program, engine, session, false);
+    program.user = None;
+    program
+}
+
+/// What has become of a try on a standalone node.
+pub(crate) enum Tried {
+    Ended(Outcome),
+    Deferred(Box<Deferred>),
+}
+
+/// Makes the try that is due, on a standalone node.
+pub(crate) fn try_here(
+    engine: &mut Engine,
+    session: &Session,
+    wait: &mut Wait,
+) -> Result<Tried, CommandError> {
+    let (mut program, mut outcome) = (next_try(engine, session, wait), Outcome::default());
+    Ok(match carry_out(engine, &mut program, None, Manner::First, &mut outcome)? {
+        None => Tried::Ended(outcome),
+        Some(hindrance) => Tried::Deferred(Deferred::new(engine, program, Watches::new(), hindrance)),
+    })
+}

@@ -1,0 +1,214 @@
+//! The end of a worker's turn for channels: its inbox, changes of subscriptions, and the replies that have waited.
+
+use crate::channels::execute::ChannelQuery;
+use crate::channels::worker::subscribers::Confirmations;
+use crate::channels::worker::{Awaited, ChannelRequest, Delayed, WorkerChannels};
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::net::output::Output;
+use crate::replication::Replication;
+use crate::session::{ConnectionId, Presence};
+use crate::shared::messages::ToWorker;
+use crate::users::shared::refused;
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use annulus_command::users::error::UserError;
+use annulus_command::{CommandError, Dialect, refuse};
+use annulus_core::config::channels::{STEPS_PER_SUBSCRIPTION, WAIT_MAX};
+use annulus_core::config::work;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::reply;
+use annulus_value::budget::Budget;
+
+impl Connections {
+    /// Delivers messages, changes subscriptions, serves the streams, and answers the clients that need not wait longer.
+    #[cold]
+    pub(crate) fn attend_channels(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>) {
+        // No message is delivered under rules that have been replaced.
+        self.adopt_users(engine);
+        self.prepare_tracking(engine);
+        if engine.shared.store.announcements().are_waiting() {
+            engine.publish_announced();
+        }
+        self.channels.subscribers.tell(engine);
+        if let Some(replication) = &mut replication {
+            replication.receive_relayed(engine, |stream| self.channels.subscribers.introduce(stream));
+        }
+        let is_unfinished = self.empty_inbox(engine);
+        self.channels.subscribers.tell(engine);
+        self.follow_changes(engine, replication.as_deref_mut());
+        let has_paused = replication.as_mut().is_some_and(|replication| replication.send_relayed(engine));
+        let is_over = |delayed: &mut Delayed| engine.now >= delayed.until || delayed.awaited.is_over(engine);
+        let over: Vec<Delayed> = self.channels.delayed.extract_if(.., is_over).collect();
+        for Delayed { client, reply, awaited, .. } in over {
+            if let Awaited::Nodes(marks) = awaited {
+                self.channels.tracking.coverage.doubt(engine, &marks);
+            }
+            self.end_pause(engine, client, |_, _, output| output.give(reply));
+        }
+        self.send_invalidations(engine);
+        self.send_messages(engine);
+        let has_lines = self.send_monitor_lines(engine);
+        let WorkerChannels { subscribers, deliveries, delayed, awaits_saving, .. } = &self.channels;
+        let has_relayed = replication.is_some_and(|replication| replication.has_relayed());
+        let has_more = is_unfinished || subscribers.has_untold() || has_relayed;
+        if has_more {
+            // If the mailbox is full, the worker does not sleep either.
+            let _ = engine.shared.mailboxes[self.index].send(ToWorker::Channels);
+        }
+        let is_waiting =
+            has_paused || has_lines || *awaits_saving || deliveries.holds_any() || !delayed.is_empty();
+        engine.publishing.set_due(has_more || is_waiting || engine.shared.store.is_followed());
+    }
+
+    /// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
+    fn empty_inbox(&mut self, engine: &mut Engine) -> bool {
+        let (mut budget, mut has_made_room) = (Budget::new(work::STEPS), false);
+        while !budget.is_spent() {
+            if self.channels.asked.front().is_some_and(|asked| asked.behind <= self.channels.taken)
+                && let Some(asked) = self.channels.asked.pop_front()
+            {
+                self.carry_out(engine, asked, &mut budget);
+                continue;
+            }
+            let mut inbox = engine.shared.channels.inbox(self.index);
+            let mut holds_back =
+                || inbox.holds_back(self.channels.taken, engine.shared.store.journal().saved());
+            // The group may be saved just before the worker asks to be woken.
+            self.channels.awaits_saving = holds_back() && {
+                engine.shared.saving.ask(self.index);
+                holds_back()
+            };
+            if self.channels.awaits_saving {
+                break;
+            }
+            let was_congested = inbox.backlog.is_congested();
+            let Some(publication) = inbox.backlog.pop() else { break };
+            has_made_room |= was_congested && !inbox.backlog.is_congested();
+            drop(inbox);
+            self.channels.taken += 1;
+            self.deliver_message(engine, &publication, &mut budget);
+        }
+        if has_made_room {
+            engine.wake_for_messages(0..engine.shared.mailboxes.len() as u16);
+        }
+        budget.is_spent()
+    }
+
+    /// Carries out a query, and keeps its reply until it may be sent.
+    fn carry_out(&mut self, engine: &mut Engine, asked: ChannelRequest, budget: &mut Budget) {
+        let ChannelRequest { client: client @ ConnectionId { slot, .. }, query, .. } = asked;
+        if self.slab.client(client).is_none() {
+            return;
+        }
+        if !self.slab[slot].is_within_reply() {
+            self.release_messages(slot);
+        }
+        let mut reply = Vec::new();
+        let awaited = self.confirm(engine, client, query, &mut reply, budget);
+        self.channels.delayed.push(Delayed { client, reply, awaited, until: engine.now.after(WAIT_MAX) });
+    }
+
+    /// Changes subscriptions between two requests, and writes the reply, if no message comes before it and no other
+    /// node must know. Otherwise returns the query.
+    #[cold]
+    pub(crate) fn subscribe_at_once(
+        &mut self,
+        engine: &mut Engine,
+        slot: usize,
+        query: Box<Pause>,
+        output: &mut Output,
+    ) -> Option<Box<Pause>> {
+        let (connection, WorkerChannels { asked, taken, .. }) = (&self.slab[slot], &self.channels);
+        let (client, holds_messages) = (connection.id(slot), connection.session.holds_messages);
+        let is_next =
+            matches!(*query, Pause::Channels(ChannelQuery::Subscribe(..) | ChannelQuery::Unsubscribe(..)))
+                && engine.standalone
+                && !(holds_messages || connection.is_within_reply() || engine.budget.is_spent())
+                && asked.is_empty()
+                && engine.shared.channels.inbox(self.index).added == *taken;
+        if !is_next {
+            return Some(query);
+        }
+        let Pause::Channels(query) = *query else { unreachable!("it changes subscriptions") };
+        let mut budget = std::mem::replace(&mut engine.budget, Budget::unlimited());
+        self.confirm(engine, client, query, output.bytes(), &mut budget);
+        engine.budget = budget;
+        None
+    }
+
+    /// Carries out a query, and appends its reply or its error to `out`; returns what that waits for.
+    fn confirm(
+        &mut self,
+        engine: &mut Engine,
+        client @ ConnectionId { slot, .. }: ConnectionId,
+        query: ChannelQuery,
+        out: &mut Vec<u8>,
+        budget: &mut Budget,
+    ) -> Awaited {
+        let (version, start) = (self.slab[slot].session.resp, out.len());
+        let mut replies = Confirmations { version, bytes: out };
+        let before: u32 = self.channels.subscribers.counts(slot).iter().sum();
+        let awaited = self.change(engine, client, query, &mut replies).unwrap_or_else(|error| {
+            engine.recorder.error(ErrorKind::Command, None);
+            refuse(Dialect::Resp(version), "", &error, replies.bytes);
+            Awaited::Nothing
+        });
+        let changed = before.abs_diff(self.channels.subscribers.counts(slot).iter().sum());
+        budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len() - start);
+        awaited
+    }
+
+    /// Does what a query asks for, and writes its reply; returns what the reply waits for.
+    fn change(
+        &mut self,
+        engine: &mut Engine,
+        client @ ConnectionId { slot, .. }: ConnectionId,
+        query: ChannelQuery,
+        replies: &mut Confirmations<'_>,
+    ) -> Result<Awaited, CommandError> {
+        let is_gone = self.presence(client) == Presence::Gone;
+        let (connection, subscribers) = (&mut self.slab[slot], &mut self.channels.subscribers);
+        match query {
+            ChannelQuery::Published(route) => {
+                reply::integer(replies.bytes, route.receivers as i64);
+                return Ok(Awaited::Room(route));
+            }
+            ChannelQuery::Room(route) => return Ok(Awaited::Room(route)),
+            ChannelQuery::Forbidden(forbidden) => {
+                connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
+                return Err(CommandError::User(UserError::Forbidden(forbidden)));
+            }
+            ChannelQuery::Subscribe(..) | ChannelQuery::Track(..) | ChannelQuery::Monitor(_) if is_gone => {
+                return Ok(Awaited::Nothing);
+            }
+            ChannelQuery::Monitor(sample) => {
+                self.channels.monitors.begin(engine, (slot, &mut connection.session), sample)?;
+                reply::ok(replies.bytes);
+                return Ok(Awaited::Nothing);
+            }
+            ChannelQuery::Track(tracking, search) => {
+                self.begin_tracking(engine, slot, tracking, search.as_deref())?;
+                reply::ok(replies.bytes);
+                return Ok(Awaited::all_nodes(engine));
+            }
+            ChannelQuery::Subscribe(kind, names) => {
+                subscribers.subscribe(engine, slot, kind, &names, replies)?;
+                // The rules of the user may have changed since the command was checked.
+                let user = connection.session.restricted_user();
+                let is_allowed = user.is_none_or(|user| names.iter().all(|name| user.may_keep(kind, name)));
+                connection.session.closing |= !is_allowed;
+            }
+            ChannelQuery::Unsubscribe(kind, names) => {
+                subscribers.unsubscribe(engine, slot, kind, names, Some(replies));
+            }
+            ChannelQuery::Reset => {
+                subscribers.remove(engine, slot);
+                reply::simple(replies.bytes, "RESET");
+            }
+        }
+        connection.session.set_subscriptions(subscribers.counts(slot));
+        subscribers.tell(engine);
+        Ok(Awaited::all_nodes(engine))
+    }
+}

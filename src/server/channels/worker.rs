@@ -1,0 +1,107 @@
+//! A worker's part in publishing and subscribing, which it does at the end of a turn.
+//!
+//! Invariant: a subscription changes behind the messages that were in the worker's inbox when its client asked, so a
+//! client gets what was published before it unsubscribed, and nothing from before it subscribed. The client is answered
+//! when every node with a link has confirmed the change. No client waits longer than `WAIT_MAX` for other nodes.
+//!
+//! ```text
+//! publisher ─► route ─┬──────────────────────────────► inbox of each worker with subscribers ─► connections
+//!                     └─► stream ─► link ─► other node ─► the same
+//! ```
+
+mod held;
+pub(super) mod subscribers;
+
+use std::collections::VecDeque;
+
+use crate::channels::execute::ChannelQuery;
+use crate::channels::shared::Route;
+use crate::execute::engine::Engine;
+use crate::session::ConnectionId;
+use annulus_cluster::link::{Backlog, StreamMark};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp};
+
+use crate::monitor::worker::WorkerMonitors;
+use crate::tracking::worker::WorkerTracking;
+use held::Deliveries;
+use subscribers::Subscribers;
+
+/// A query that waits for its place among the messages.
+pub(crate) struct ChannelRequest {
+    pub(super) client: ConnectionId,
+    /// The number of messages that must have left the inbox before.
+    pub(super) behind: u64,
+    pub(crate) query: ChannelQuery,
+}
+
+/// What a reply waits for.
+pub(crate) enum Awaited {
+    Nothing,
+    /// Other nodes must confirm the subscriptions up to these marks.
+    Nodes(Vec<(NodeNumber, StreamMark)>),
+    /// A route must have room for another message.
+    Room(Route),
+}
+
+impl Awaited {
+    /// All nodes must confirm what their streams were told so far.
+    pub(super) fn all_nodes(engine: &Engine) -> Self {
+        Self::Nodes(engine.publishing.streams.iter().map(|(node, stream)| (*node, stream.mark())).collect())
+    }
+
+    pub(super) fn is_over(&self, engine: &Engine) -> bool {
+        let streams = &engine.publishing.streams;
+        match self {
+            Self::Nothing => true,
+            Self::Nodes(marks) => {
+                seeded_bug!(SubscribedBeforeKnown => return true);
+                !marks.iter().any(|(node, mark)| streams.get(node).is_some_and(|stream| stream.awaits(*mark)))
+            }
+            Self::Room(route) => !engine.any_backlog(route, Backlog::is_congested),
+        }
+    }
+}
+
+/// A reply that is not sent yet.
+pub(crate) struct Delayed {
+    pub(super) client: ConnectionId,
+    pub(super) reply: Vec<u8>,
+    pub(super) awaited: Awaited,
+    pub(super) until: Timestamp,
+}
+
+/// The subscribers of a worker, and its clients that wait because of channels.
+#[derive(Default)]
+pub(crate) struct WorkerChannels {
+    pub(crate) subscribers: Subscribers,
+    pub(crate) deliveries: Deliveries,
+    pub(crate) asked: VecDeque<ChannelRequest>,
+    /// The number of messages that have left the inbox.
+    pub(super) taken: u64,
+    /// Whether the next one waits for the commit log.
+    pub(super) awaits_saving: bool,
+    pub(super) delayed: Vec<Delayed>,
+    pub(crate) tracking: WorkerTracking,
+    pub(crate) monitors: WorkerMonitors,
+}
+
+impl WorkerChannels {
+    /// Adds a query, whose connection already waits.
+    pub(crate) fn ask(&mut self, engine: &Engine, client: ConnectionId, query: ChannelQuery) {
+        let behind = engine.shared.channels.inbox(engine.publishing.worker).added;
+        self.asked.extend(self.tracking.search(engine, ChannelRequest { client, behind, query }));
+        engine.publishing.set_due(true);
+    }
+
+    /// Ends the subscriptions, the tracking and the monitoring of a closed connection, and drops its held messages.
+    pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
+        self.subscribers.remove(engine, slot);
+        self.tracking.forget(engine, slot);
+        self.monitors.forget(engine, slot);
+        let dropped = self.deliveries.take_held(slot).len();
+        if dropped > 0 {
+            engine.shared.channels.note_dropped(dropped);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Writes the lines that wait for a worker's monitors, at the end of a turn.
+//!
+//! Invariant: lines stand between replies, and leave their backlog only when all earlier output is sent.
+
+use crate::execute::engine::Engine;
+use crate::monitor::shared::Backlog;
+use crate::session::Session;
+use crate::worker::connections::Connections;
+use annulus_command::monitor::{Origin, write_gap};
+use annulus_command::spec::{CommandId, named};
+use annulus_command::users::forbidden_of_command;
+use annulus_command::words::Words;
+use annulus_core::config::work::STEPS_OF_PERMISSION;
+use annulus_core::space::Space;
+use annulus_value::budget::Budget;
+
+const MONITOR: CommandId = named("monitor");
+
+impl Connections {
+    /// Sends the lines that wait; returns `true` if some must wait longer.
+    pub(crate) fn send_monitor_lines(&mut self, engine: &mut Engine) -> bool {
+        let mut has_more = false;
+        for (slot, monitor) in self.channels.monitors.0.clone() {
+            let connection = &self.slab[slot];
+            let is_busy = connection.waiting_bytes() > 0 || connection.delays_messages();
+            let backlog = (!is_busy).then(|| monitor.take());
+            // Another worker may have changed the rules, and run a later request, since this turn adopted them.
+            self.adopt_users(engine);
+            let session = &mut self.slab[slot].session;
+            if !session.monitoring.is_monitor || session.closing {
+                self.channels.monitors.forget(engine, slot);
+            } else if !may_monitor(session) {
+                session.closing = true;
+                self.channels.monitors.forget(engine, slot);
+                self.queue(slot);
+            } else if let Some(backlog) = backlog {
+                self.send_backlog(engine, slot, backlog);
+            } else {
+                has_more |= !monitor.backlog().is_empty();
+            }
+        }
+        has_more
+    }
+
+    fn send_backlog(&mut self, engine: &mut Engine, slot: usize, backlog: Backlog) {
+        if backlog.is_empty() {
+            return;
+        }
+        let mut output = self.take_output(slot);
+        output.give(backlog.lines);
+        if backlog.dropped > 0 {
+            let (at_us, client) = (engine.time.wall_us(), Some(engine.shared.address.into()));
+            write_gap(output.bytes(), Origin { at_us, database: Space::DEFAULT, client }, backlog.dropped);
+        }
+        self.send_unless_held(engine, slot, output);
+        self.settle(engine, slot);
+    }
+}
+
+/// Whether the user of a monitor still has the permission: its rules may have changed, or it has logged in again.
+fn may_monitor(session: &Session) -> bool {
+    let Some(user) = session.restricted_user() else { return true };
+    let (mut words, budget) = (Words::default(), &mut Budget::new(STEPS_OF_PERMISSION));
+    words.push(b"monitor");
+    forbidden_of_command(user, MONITOR, &words.arguments(), session.database(), session.context.level, budget)
+        .is_none()
+}

@@ -1,0 +1,168 @@
+//! Shows requests to the monitors of the node.
+//!
+//! Invariant: a request is shown once, when it has run or begun, and before its reply is sent. A request that was
+//! refused for its user or for the state of its connection is not shown, nor is one that was queued and has not run.
+
+use std::num::NonZeroU32;
+
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::execute::programs::obstacle;
+use crate::monitor::session::ShownTransaction;
+use crate::net::output::Output;
+use crate::replication::Replication;
+use crate::session::Session;
+use crate::session::transaction::Stage;
+use crate::worker::batch::{Kind, Request};
+use crate::worker::connection::Connection;
+use crate::worker::execute::{Later, Ran};
+use crate::worker::transactions::behind_level;
+use annulus_command::monitor::{Origin, is_shown, words_of, write_command, write_words};
+use annulus_command::parse::database;
+use annulus_command::spec::{CommandId, entry, find, named};
+use annulus_core::message::Request as NativeRequest;
+use annulus_core::message::address::Address;
+use annulus_core::protocol::client::decode_request;
+use annulus_core::protocol::frame::{Split, split_frame};
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_program::calls::Calls;
+
+const SELECT: CommandId = named("select");
+const EXEC: CommandId = named("exec");
+
+impl Ran<'_> {
+    /// Runs a request while the node has a monitor.
+    #[cold]
+    pub(crate) fn run_monitored(
+        &self,
+        engine: &mut Engine,
+        replication: Option<&mut Replication>,
+        connection: &mut Connection,
+        output: &mut Output,
+        request: &Request,
+    ) -> Result<Option<Box<Pause>>, Later> {
+        let before = connection.session.stage();
+        let is_admitted = self.is_admitted(engine, &connection.session, request);
+        let lot = match before {
+            Stage::None => Some(fastrand::u32(1..)),
+            _ => connection.session.monitoring.transaction.as_ref().map(|transaction| transaction.queued.lot),
+        };
+        let may_run = obstacle(&connection.session).is_ok();
+        let has_calls =
+            |lot: &u32| self.runs_scripts(&connection.session, request) && engine.shared.monitors.want(*lot);
+        let script = lot.filter(has_calls).and_then(NonZeroU32::new);
+        (engine.publishing.monitored.lot, engine.publishing.monitored.holds_calls) = (script, true);
+        let result = match connection.session.tracking() {
+            None => self.run_checked(engine, replication, connection, output, request),
+            Some(_) => self.run_tracked(engine, replication, connection, output, request),
+        };
+        let (session, mut calls) =
+            (&mut connection.session, std::mem::take(&mut engine.publishing.monitored).held);
+        // EXEC runs again until its reply is complete.
+        let ends = before != Stage::None && session.stage() == Stage::None;
+        let has_run = ends || result.is_ok() && (before == Stage::None || session.stage() == Stage::Queuing);
+        match (request.kind, lot) {
+            _ if !is_admitted || !has_run => {}
+            (Kind::Command(id), Some(lot)) => {
+                let arguments = self.arguments(request);
+                let is_exec = matches!(behind_level(id, &arguments), Ok((EXEC, ..)));
+                if ends && is_exec && (may_run || before != Stage::Queuing) {
+                    // As in Valkey, what a transaction has run stands before its EXEC.
+                    let client = Some(engine.shared.origin_of(engine.peer));
+                    show_calls(engine, session.monitoring.transaction.as_ref().map(|it| &it.queued), client);
+                    show_calls(engine, calls.take().as_deref(), None);
+                }
+                show_command(engine, session, lot, id, &arguments);
+            }
+            (Kind::Frame, _) => self.show_frame(engine, request),
+            // Without a lot, the transaction began before anyone monitored.
+            _ => {}
+        }
+        if session.stage() == Stage::None {
+            session.monitoring.transaction = None;
+        }
+        show_calls(engine, calls.as_deref(), None);
+        result
+    }
+
+    /// Whether a request runs a script now, by itself or in its transaction.
+    fn runs_scripts(&self, session: &Session, request: &Request) -> bool {
+        let Kind::Command(id) = request.kind else { return false };
+        let mut queued =
+            session.transaction.iter().flat_map(|transaction| transaction.program.commands.iter());
+        match behind_level(id, &self.arguments(request)) {
+            Ok((EXEC, ..)) => {
+                queued.any(|it| it.get(0).and_then(find).is_some_and(|id| entry(id).runs_script()))
+            }
+            Ok((id, ..)) => entry(id).runs_script(),
+            Err(_) => false,
+        }
+    }
+
+    /// Shows a native request, or each request of a batch.
+    fn show_frame(&self, engine: &mut Engine, request: &Request) {
+        let limits = &self.batch.frame_limits;
+        let Ok(Split::Frame(frame)) = split_frame(&self.input[request.start..], limits) else { return };
+        let Ok(envelope) = decode_request(frame, limits) else { return };
+        let mut show_native = |request: &NativeRequest<'_>| {
+            let Some(words) = words_of(request) else { return };
+            show(engine, fastrand::u32(..), Space::DEFAULT, |out, origin| write_words(out, origin, &words));
+        };
+        match envelope.request {
+            NativeRequest::Batch(batch) => {
+                batch.requests(*limits).flatten().for_each(|inner| show_native(&inner.request));
+            }
+            request => show_native(&request),
+        }
+    }
+}
+
+fn show_calls(engine: &mut Engine, calls: Option<&Calls>, client: Option<Address>) {
+    if let Some(calls) = calls {
+        engine.publishing.show_calls(&engine.shared, engine.time, calls, client);
+        engine.wake_receivers();
+    }
+}
+
+/// Shows a command, or keeps its line for the EXEC of its transaction.
+fn show_command(
+    engine: &mut Engine,
+    session: &mut Session,
+    lot: u32,
+    id: CommandId,
+    arguments: &Arguments<'_>,
+) {
+    let Ok((id, own, _)) = behind_level(id, arguments) else { return };
+    if !is_shown(id, &own) {
+        return;
+    }
+    let (at, is_queuing) = (arguments.len() - own.len(), session.stage() == Stage::Queuing);
+    let mut space = session.monitoring.transaction.as_ref().map_or(session.database(), |it| it.database);
+    if id == SELECT {
+        space = database(&own[1]).unwrap_or(space);
+    }
+    match &mut session.monitoring.transaction {
+        Some(transaction) if is_queuing => {
+            transaction.database = space;
+            transaction.queued.add_line(space, |line| write_command(line, None, id, at, arguments));
+        }
+        transaction => {
+            let begun = || Box::new(ShownTransaction { queued: Calls::new(lot), database: space });
+            *transaction = is_queuing.then(begun);
+            show(engine, lot, space, |out, origin| write_command(out, Some(origin), id, at, arguments));
+        }
+    }
+}
+
+/// Gives the line of the running request to the monitors whose samples have `lot`.
+fn show(engine: &mut Engine, lot: u32, database: Space, write: impl Fn(&mut Vec<u8>, Origin)) {
+    let client = Some(engine.shared.origin_of(engine.peer));
+    let write = |out: &mut Vec<u8>| write(out, Origin { at_us: engine.time.wall_us(), database, client });
+    let wake = |worker| {
+        engine.wake_for_messages([worker]);
+        engine.publishing.set_due(true);
+    };
+    let bytes = engine.shared.monitors.show(lot, write, wake);
+    engine.charge_value(bytes);
+}

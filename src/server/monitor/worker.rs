@@ -1,0 +1,44 @@
+//! The monitors among a worker's connections.
+//!
+//! Invariant: a monitor is shown every request that is sent to the node after the reply to its MONITOR, or is told how
+//! many it has missed.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use crate::execute::engine::Engine;
+use crate::monitor::shared::Monitor;
+use crate::session::Session;
+use annulus_command::channels::ChannelError;
+
+/// The monitors of a worker, by the slots of their connections.
+#[derive(Default)]
+pub(crate) struct WorkerMonitors(pub(super) BTreeMap<usize, Arc<Monitor>>);
+
+impl WorkerMonitors {
+    /// Makes a connection a monitor, or changes its sample.
+    pub(crate) fn begin(
+        &mut self,
+        engine: &Engine,
+        (slot, session): (usize, &mut Session),
+        sample: NonZeroU32,
+    ) -> Result<(), ChannelError> {
+        let monitor = engine.shared.monitors.add(engine.publishing.worker as u16, sample);
+        let monitor = monitor.ok_or(ChannelError::TooManyMonitors)?;
+        if let Some(earlier) = self.0.insert(slot, monitor) {
+            engine.shared.monitors.remove(&earlier);
+        }
+        session.monitoring.is_monitor = true;
+        engine.shared.users.review_sessions();
+        Ok(())
+    }
+
+    /// Ends the monitoring of a connection, if it monitors.
+    pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
+        if let Some(monitor) = self.0.remove(&slot) {
+            engine.shared.monitors.remove(&monitor);
+            engine.shared.users.review_sessions();
+        }
+    }
+}

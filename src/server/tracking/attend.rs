@@ -1,0 +1,79 @@
+//! Switches tracking on for clients, and passes the changes of all stores to the worker's tracker.
+//!
+//! Invariant: the worker follows the store's feed exactly while it has a client that tracks, or a link that follows.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::channels::worker::WorkerChannels;
+use crate::execute::engine::Engine;
+use crate::replication::Replication;
+use crate::session::ConnectionId;
+use crate::session::transaction::Stage;
+use crate::tracking::session::Tracking;
+use crate::tracking::shared::{Recipient, Search};
+use crate::worker::connections::Connections;
+use annulus_command::tracking_error::TrackingError;
+
+impl Connections {
+    /// Removes closed clients, answers the searches of all workers, and lets the queries go on whose search has ended.
+    pub(crate) fn prepare_tracking(&mut self, engine: &mut Engine) {
+        let WorkerChannels { tracking, asked, .. } = &mut self.channels;
+        tracking.closed.drain(..).for_each(|slot| engine.tracker.remove(slot));
+        let searches = mem::take(&mut engine.shared.tracking.notices(self.index).searches);
+        for search in searches {
+            let mut open = self.slab.iter().filter(|(_, connection)| connection.half_closed_since.is_none());
+            if let Some((slot, _)) = open.find(|(_, connection)| connection.session.id == search.session) {
+                let new = || Arc::new(Recipient { worker: self.index as u16, slot, ..Recipient::default() });
+                search.found.get_or_init(|| Arc::clone(tracking.recipients.entry(slot).or_insert_with(new)));
+            }
+            if search.unanswered.fetch_sub(1, Ordering::AcqRel) == 1 {
+                engine.wake_for_messages([search.asker]);
+            }
+        }
+        let ended =
+            tracking.searching.extract_if(.., |(_, search)| search.unanswered.load(Ordering::Acquire) == 0);
+        asked.extend(ended.map(|(asked, _)| asked));
+    }
+
+    /// Switches tracking on for a client, or gives it other options.
+    ///
+    /// # Errors
+    /// The recipient does not exist, or the worker has too many prefixes.
+    pub(crate) fn begin_tracking(
+        &mut self,
+        engine: &mut Engine,
+        slot: usize,
+        tracking: Box<Tracking>,
+        search: Option<&Search>,
+    ) -> Result<(), TrackingError> {
+        let recipient = search.map(|search| search.found.get().cloned().ok_or(TrackingError::NoRecipient));
+        let session = &mut self.slab[slot].session;
+        engine.tracker.add(ConnectionId { slot, session: session.id }, &tracking, recipient.transpose()?)?;
+        // The reads of the same transaction have run already, and were not recorded.
+        if session.stage() == Stage::Replying {
+            engine.tracker.invalidate_client(slot);
+        }
+        session.set_tracking(Some(tracking));
+        self.channels.tracking.coverage.tell(engine);
+        Ok(())
+    }
+
+    /// Handles the changes of this node and of others, and reports the former to other nodes.
+    pub(crate) fn follow_changes(&mut self, engine: &mut Engine, replication: Option<&mut Replication>) {
+        let (tracking, changes) = (&mut self.channels.tracking, engine.collect_changes());
+        let mut follows = engine.tracker.has_clients();
+        if let Some(replication) = replication {
+            follows |= replication.report_changes(&changes);
+            engine.tracker.report(&replication.take_reported());
+            tracking.coverage.check(engine, replication.epoch());
+        }
+        tracking.coverage.tell(engine);
+        if mem::replace(&mut tracking.follows, follows) != follows {
+            engine.shared.tracking.set_follows(&engine.shared.store, self.index, follows);
+            engine.wake_for_messages(0..engine.shared.mailboxes.len() as u16);
+        }
+        engine.count_tracked();
+    }
+}

@@ -1,0 +1,186 @@
+//! Records the keys that the requests of a tracking client read and write.
+//!
+//! Invariant: a key is recorded in the turn in which its read begins, before any change is handled. On a standalone
+//! node a client is told of all earlier changes before each reply, and of its own ones right behind it.
+
+use crate::execute::engine::Engine;
+use crate::execute::pause::Pause;
+use crate::net::output::Output;
+use crate::replication::{Finished, KeptReply, Replication};
+use crate::session::ConnectionId;
+use crate::session::Session;
+use crate::session::transaction::Stage;
+use crate::tracking::session::{Exception, Mode};
+use crate::worker::batch::{Kind, Request};
+use crate::worker::connection::Connection;
+use crate::worker::connections::Connections;
+use crate::worker::execute::{Later, Ran};
+use crate::worker::transactions::behind_level;
+use annulus_command::spec::{CommandId, Flags, ProgramCommand, SET, Spec, Subject, entry, find, named};
+use annulus_core::config::tracking::COMMAND_KEYS_MAX;
+use annulus_core::config::work::STEPS_PER_KEY;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_store::Store;
+
+use super::delivery::release;
+
+const CLIENT: CommandId = named("client");
+const EXEC: CommandId = named("exec");
+const MULTI: CommandId = named("multi");
+
+impl Ran<'_> {
+    /// Runs a request of a client that tracks.
+    #[inline(never)]
+    pub(crate) fn run_tracked(
+        &self,
+        engine: &mut Engine,
+        replication: Option<&mut Replication>,
+        connection: &mut Connection,
+        output: &mut Output,
+        request: &Request,
+    ) -> Result<Option<Box<Pause>>, Later> {
+        let command = match request.kind {
+            Kind::Command(id) => behind_level(id, &self.arguments(request)).ok(),
+            _ => None,
+        };
+        let command = command.map(|(id, arguments, _)| (id, arguments));
+        let (stage, sequence) = (connection.session.stage(), next_sequence(connection));
+        self.catch_up(engine, connection, output);
+        // A cluster takes the commands of a transaction when it begins.
+        if stage == Stage::Queuing && command.is_some_and(|(id, _)| id == EXEC) {
+            note_transaction(engine, self.slot, &connection.session);
+        }
+        Store::set_author(engine.standalone.then_some(connection.session.id));
+        let query = self.run_checked(engine, replication, connection, output, request);
+        Store::set_author(None);
+        let query = query?;
+        if connection.session.tracking().is_none() {
+            engine.tracker.remove(self.slot);
+        } else if stage == Stage::None {
+            let sequence = (next_sequence(connection) > sequence).then_some(sequence);
+            note_command(engine, self.slot, &mut connection.session, command, sequence);
+        }
+        if query.is_none() {
+            self.catch_up(engine, connection, output);
+        }
+        engine.count_tracked();
+        Ok(query)
+    }
+
+    /// Writes the invalidations that are due, if the output ends with a complete reply.
+    fn catch_up(&self, engine: &mut Engine, connection: &mut Connection, output: &mut Output) {
+        if engine.standalone {
+            engine.collect_changes();
+        }
+        if !connection.is_within_reply() && !connection.session.readiness.waits() {
+            release(engine, self.slot, &mut connection.session, output);
+        }
+    }
+}
+
+impl Connections {
+    /// Records the version of the key that a reply in a cluster is made from.
+    #[inline]
+    pub(crate) fn note_version(engine: &mut Engine, Finished { reply_to, reply, .. }: &Finished) {
+        if !engine.tracker.has_clients() {
+            return;
+        }
+        let version = match reply {
+            Some(
+                KeptReply::Value { version, .. }
+                | KeptReply::Versioned { version, .. }
+                | KeptReply::Plain { version, .. },
+            ) => Some(*version),
+            _ => None,
+        };
+        // A ballot is the version of all changes of its round, also of those that come after this request.
+        let version = version.filter(|version| !version.is_ballot());
+        engine.tracker.note_reply(reply_to.client, reply_to.sequence, version);
+    }
+}
+
+/// The sequence number of the connection's next request that waits for replicas.
+fn next_sequence(connection: &Connection) -> u64 {
+    connection.pending_replies.as_ref().map_or(0, |pending_replies| pending_replies.next_sequence())
+}
+
+/// Records the keys of a request outside a transaction, which has just begun.
+fn note_command(
+    engine: &mut Engine,
+    slot: usize,
+    session: &mut Session,
+    command: Option<(CommandId, Arguments<'_>)>,
+    sequence: Option<u64>,
+) {
+    let (id, client) = (command.map(|(id, _)| id), session.id);
+    let Some(tracking) = session.tracking_mut() else { return };
+    let is_exception = tracking.exception == Exception::Next;
+    tracking.exception = match id {
+        Some(CLIENT) if is_exception => Exception::Next,
+        Some(MULTI) if is_exception => Exception::Transaction,
+        _ => Exception::None,
+    };
+    if let Some(client) = engine.tracker.client(ConnectionId { slot, session: client }) {
+        client.writes = id.is_some_and(|id| entry(id).writes() && !reads(entry(id)));
+    }
+    let mut keys = Keys { slot, records: tracking.records(is_exception), left: COMMAND_KEYS_MAX };
+    command.into_iter().for_each(|(id, arguments)| keys.note(engine, id, &arguments, sequence));
+}
+
+/// Records the keys of the transaction that an EXEC is about to run.
+fn note_transaction(engine: &mut Engine, slot: usize, session: &Session) {
+    let (Some(tracking), Some(transaction)) = (session.tracking(), &session.transaction) else { return };
+    // A CLIENT CACHING inside the transaction runs only after its reads, so all of them are recorded.
+    let is_caching =
+        |command: Arguments<'_>| command.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"caching"));
+    let opts_in = tracking.mode == Mode::OptIn && transaction.own_commands.iter().any(is_caching);
+    let records = opts_in || tracking.records(tracking.exception == Exception::Transaction);
+    let mut keys = Keys { slot, records, left: COMMAND_KEYS_MAX };
+    for arguments in transaction.program.commands.iter() {
+        arguments.get(0).and_then(find).into_iter().for_each(|id| keys.note(engine, id, &arguments, None));
+    }
+}
+
+/// Records the keys of the commands of one request.
+struct Keys {
+    slot: usize,
+    /// Whether the client caches what the request reads.
+    records: bool,
+    /// The number of further keys that may be recorded.
+    left: usize,
+}
+
+impl Keys {
+    /// Records the keys of a command, whose reply in a cluster has the number `sequence`.
+    fn note(&mut self, engine: &mut Engine, id: CommandId, arguments: &Arguments<'_>, sequence: Option<u64>) {
+        let (spec, Engine { tracker, limits, budget, standalone, .. }) = (entry(id), engine);
+        let matters = if reads(spec) { self.records } else { spec.writes() && !*standalone };
+        if !matters || !spec.fits(arguments.len()) {
+            return;
+        }
+        let count = spec.key_places(arguments).count();
+        let Some(left) = self.left.checked_sub(count) else { return tracker.invalidate_client(self.slot) };
+        self.left = left;
+        budget.charge(count * STEPS_PER_KEY);
+        let sequence = sequence.filter(|_| count == 1);
+        let names = spec.key_places(arguments).filter_map(|place| arguments.get(place));
+        for name in names.filter(|name| name.len() <= limits.key_bytes_max) {
+            if reads(spec) {
+                tracker.note_read(self.slot, name, sequence);
+            } else {
+                tracker.note_write(self.slot, name, sequence.filter(|_| replaces(id, arguments)));
+            }
+        }
+    }
+}
+
+/// Whether the keys of a command count as read. A script counts as reading all keys that it declares.
+const fn reads(spec: &Spec) -> bool {
+    spec.flags.has(Flags::READONLY) || matches!(spec.subject, Subject::Program(ProgramCommand::Eval { .. }))
+}
+
+/// Whether a command is a SET whose only option, if any, is an expiry time.
+fn replaces(id: CommandId, arguments: &Arguments<'_>) -> bool {
+    let is_expiry = |option: &[u8]| matches!(option, [b'E' | b'e' | b'P' | b'p', b'X' | b'x', ..]);
+    id == SET && arguments.len() <= 5 && arguments.get(3).is_none_or(is_expiry)
+}

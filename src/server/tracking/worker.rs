@@ -1,0 +1,69 @@
+//! A worker's part in client-side caching. Its tracker, which the engine has, decides what is invalidated.
+//!
+//! Invariant: a client is answered when its own node and every node with a link report their changes to this worker.
+//! While the store's feed is on, every worker empties it at the end of each turn.
+
+mod coverage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use crate::channels::execute::ChannelQuery;
+use crate::channels::worker::ChannelRequest;
+use crate::execute::engine::Engine;
+use crate::tracking::shared::{Recipient, Search};
+
+use coverage::Coverage;
+
+/// The state of a worker, apart from its tracker.
+#[derive(Default)]
+pub(crate) struct WorkerTracking {
+    pub(crate) coverage: Coverage,
+    /// Whether the worker has an inbox for the changes of this node's store.
+    pub(super) follows: bool,
+    /// The slots of clients that have tracked and were closed.
+    pub(super) closed: Vec<usize>,
+    /// The queries that wait until all workers have searched for their recipients.
+    pub(super) searching: Vec<(ChannelRequest, Arc<Search>)>,
+    /// The connections to which invalidations are redirected, and those among them for which some wait.
+    pub(super) recipients: BTreeMap<usize, Arc<Recipient>>,
+    pub(super) due_recipients: BTreeSet<usize>,
+}
+
+impl WorkerTracking {
+    /// Whether other clients redirect their invalidations to this connection.
+    pub(crate) fn is_recipient(&self, slot: usize) -> bool {
+        self.recipients.contains_key(&slot)
+    }
+
+    /// Has all workers search for the recipient that a query names; returns the query if it names none.
+    pub(crate) fn search(&mut self, engine: &Engine, mut asked: ChannelRequest) -> Option<ChannelRequest> {
+        let ChannelQuery::Track(tracking, search) = &mut asked.query else { return Some(asked) };
+        if tracking.redirection == 0 {
+            return Some(asked);
+        }
+        let workers = engine.shared.mailboxes.len();
+        let search = Arc::clone(search.insert(Arc::new(Search {
+            session: tracking.redirection,
+            asker: engine.publishing.worker as u16,
+            unanswered: workers.into(),
+            found: OnceLock::new(),
+        })));
+        (0..workers)
+            .for_each(|worker| engine.shared.tracking.notices(worker).searches.push(Arc::clone(&search)));
+        engine.wake_for_messages(0..workers as u16);
+        self.searching.push((asked, search));
+        None
+    }
+
+    /// Records that a connection is closed.
+    pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
+        if engine.tracker.has(slot) {
+            self.closed.push(slot);
+        }
+        if let Some(recipient) = self.recipients.remove(&slot) {
+            recipient.is_gone.store(true, Ordering::Relaxed);
+        }
+    }
+}
