@@ -42,10 +42,8 @@ use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
-
-use tokio::sync::Notify;
 
 use annulus_cluster::topology::Leadership;
 use annulus_core::config::settings::NodeSettings;
@@ -103,7 +101,6 @@ use shared::saving::Saving;
 pub use start_error::StartError;
 use users::file::UserFile;
 pub use users::file::UserFileError;
-use users::password::{NodePassword, WrongPasswords};
 use users::shared::UserRegistry;
 use users::thread::UserThread;
 use worker::{Listener, WAKER, Worker};
@@ -266,7 +263,7 @@ impl RunningNode {
         purge::begin(move |grown_bytes| shared.note_memory(grown_bytes))?;
         if config.huge_pages == HugePages::Later {
             let shared = Arc::clone(&self.shared);
-            huge_pages::begin(move || shared.stopping.load(Ordering::Relaxed))?;
+            huge_pages::begin(move || shared.run.stopping.load(Ordering::Relaxed))?;
         }
         Ok(())
     }
@@ -285,7 +282,7 @@ impl RunningNode {
     /// The address for clients.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.shared.address
+        self.shared.clients.address
     }
 
     /// The address that clients with TLS connect to, if there is one.
@@ -309,7 +306,7 @@ impl RunningNode {
     /// Returns a function that changes the password, if the node has one. Authenticated clients stay connected.
     pub fn password_setter(&self) -> impl Fn(Password) + Send + 'static {
         let shared = Arc::clone(&self.shared);
-        move |password| shared.password.replace(password)
+        move |password| shared.users.password.replace(password)
     }
 
     /// Returns a function that changes the token of the HTTP endpoint, if that requires one.
@@ -404,9 +401,15 @@ fn share(
         settings: NodeSettings::new(limits),
         kept_settings: Default::default(),
         run: shared::run::Run::new(),
-        address,
-        unix: config.unix,
-        unused_bytes: AtomicU64::new(0),
+        clients: shared::Clients {
+            address,
+            unix: config.unix,
+            identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
+            buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
+            pause: Default::default(),
+            loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
+            next_id: AtomicU64::new(mirror.as_ref().and(cluster.as_ref()).map_or(1, |it| first_id(&it.own))),
+        },
         programs: Default::default(),
         answer_script: admin::in_script::answer_script,
         freeing: Freeing::new(count),
@@ -414,9 +417,6 @@ fn share(
         holds: Holds::default(),
         saving: saving(config, membership),
         background: background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count))),
-        client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
-        identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
-        client_pause: Default::default(),
         kills: Default::default(),
         trunk_places: Default::default(),
         channels: channels::shared::Channels::new(count),
@@ -426,18 +426,9 @@ fn share(
         tracking: tracking::shared::SharedTracking::new(count),
         monitors: monitor::shared::Monitors::default(),
         users,
-        password: NodePassword::new(config.password.clone()),
-        wrong_passwords: WrongPasswords::default(),
-        next_connection: AtomicU64::new(
-            mirror.as_ref().and(cluster.as_ref()).map_or(1, |it| first_id(&it.own)),
-        ),
         cluster,
         mirror,
         mailboxes,
-        loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
-        http_stop: Notify::new(),
-        stopping: AtomicBool::new(false),
-        next_slow_entry: AtomicU64::new(0),
     }
 }
 
@@ -537,14 +528,14 @@ fn users(
     membership: Option<&Membership>,
 ) -> Result<(Option<UserFile>, UserRegistry), StartError> {
     if let Some((_, beginning)) = membership {
-        let users = UserRegistry::new(beginning.users(), true);
+        let users = UserRegistry::new(beginning.users(), true, config.password.clone());
         users.set_up_to_date(false);
         return Ok((None, users));
     }
     let file = config.data_dir.as_deref().map(UserFile::in_directory);
     let known = file.as_ref().map(UserFile::open).transpose()?;
     let are_stored = known.is_some();
-    Ok((file, UserRegistry::new(known.unwrap_or_default(), are_stored)))
+    Ok((file, UserRegistry::new(known.unwrap_or_default(), are_stored, config.password.clone())))
 }
 
 /// The limits of the node. The cluster decides how long values can be.

@@ -3,7 +3,7 @@
 //! Invariant: no other node is asked, so the reply needs neither a quorum nor a leader, and promises nothing. A page
 //! has tombstones and versions too, so that the reader can merge the pages of several nodes.
 
-use crate::capture::commands::copy_rights::check_reads_all;
+use crate::capture::commands::check_reads_all;
 use crate::execute::context::Context;
 use annulus_command::CommandError;
 use annulus_core::config::durability::PAGE_BYTES;

@@ -99,7 +99,7 @@ pub(super) fn select(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
 
 pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let (user, password) = match arguments.len() {
-        2 if !context.engine.shared.needs_password() => {
+        2 if !context.engine.shared.users.needs_password() => {
             return Err(context.session.refusal(CommandError::NoPassword));
         }
         2 => (DEFAULT_USER.as_bytes(), &arguments[1]),
@@ -126,7 +126,7 @@ pub(crate) fn answer_login(engine: &Engine, session: &mut Session, out: &mut Vec
         LoginReply::Hello { version, name } => {
             session.resp = version;
             if let Some(name) = name {
-                session.name = name;
+                session.details.name = name;
             }
             write_resp(&greeting(engine, session), version, out);
         }
@@ -283,12 +283,12 @@ pub(crate) fn ends_pause(arguments: &Arguments<'_>) -> bool {
 pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match CLIENT.choose(arguments)? {
         Asked::Id => reply::integer(context.out.bytes(), context.session.id as i64),
-        Asked::Name => match &*context.session.name {
+        Asked::Name => match &*context.session.details.name {
             [] => reply::null(context.out.bytes(), context.session.resp),
             name => reply::bulk(context.out.bytes(), name),
         },
         Asked::SetName => {
-            context.session.name = checked_name(&arguments[2], "Client names")?;
+            context.session.details.name = checked_name(&arguments[2], "Client names")?;
             reply::ok(context.out.bytes());
         }
         Asked::SetInfo => {
@@ -366,8 +366,8 @@ fn unblock(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
 
 fn set_info(session: &mut Session, attribute: &[u8], value: &[u8]) -> Result<(), CommandError> {
     match capitals(attribute).as_slice() {
-        b"LIB-NAME" => session.library_name = checked_name(value, "lib-name")?,
-        b"LIB-VER" => session.library_version = checked_name(value, "lib-ver")?,
+        b"LIB-NAME" => session.details.library_name = checked_name(value, "lib-name")?,
+        b"LIB-VER" => session.details.library_version = checked_name(value, "lib-ver")?,
         _ => return Err(CommandError::word(WrongWord::ClientAttribute, attribute)),
     }
     Ok(())

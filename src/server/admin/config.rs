@@ -139,7 +139,7 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
     let names: Vec<String> =
         arguments.iter_from(2, 2).take(arguments.len() / 2 - 1).map(small_letters).collect();
     let shared = &context.engine.shared;
-    if names == ["requirepass"] && !force && !shared.password.is_set() {
+    if names == ["requirepass"] && !force && !shared.users.password.is_set() {
         return crate::users::commands::require_password(context, &arguments[3]);
     }
     let other_descriptors = other_descriptors(shared.mailboxes.len(), shared.cluster.is_some());
@@ -364,7 +364,7 @@ fn settings(engine: &Engine, wanted: &dyn Fn(&str) -> bool) -> Vec<(&'static str
     let mut settings = vec![
         ("appendfsync", if durability == Durability::Always { "always" } else { "everysec" }.into()),
         ("appendonly", if durability == Durability::None { "no" } else { "yes" }.into()),
-        ("bind", shared.address.ip().to_string()),
+        ("bind", shared.clients.address.ip().to_string()),
         ("databases", DATABASES.to_string()),
         ("durability", durability.name().into()),
         ("io-threads", shared.mailboxes.len().to_string()),
@@ -372,9 +372,9 @@ fn settings(engine: &Engine, wanted: &dyn Fn(&str) -> bool) -> Vec<(&'static str
         ("maxmemory", shared.store.memory_bytes_max().unwrap_or(0).to_string()),
         ("maxmemory-policy", shared.kept_settings.eviction_name(shared.store.evictor().policy())),
         (NOTIFY_KEYSPACE_EVENTS, shared.store.announcements().setting().text_of_valkey()),
-        ("port", shared.address.port().to_string()),
-        ("unixsocket", shared.unix.map(|unix| unix.path.to_string()).unwrap_or_default()),
-        ("unixsocketperm", format!("{:o}", shared.unix.map_or(0, |unix| unix.permissions))),
+        ("port", shared.clients.address.port().to_string()),
+        ("unixsocket", shared.clients.unix.map(|unix| unix.path.to_string()).unwrap_or_default()),
+        ("unixsocketperm", format!("{:o}", shared.clients.unix.map_or(0, |unix| unix.permissions))),
     ];
     let of_node = |nodes: Nodes| {
         let rows =

@@ -201,16 +201,16 @@ fn server(text: &mut String, node: &Facts<'_>) {
     line(text, "os", std::env::consts::OS);
     line(text, "arch_bits", usize::BITS);
     line(text, "process_id", std::process::id());
-    line(text, "tcp_port", node.shared.address.port());
+    line(text, "tcp_port", node.shared.clients.address.port());
     line(text, "uptime_in_seconds", node.now.0 / 1_000_000_000);
     line(text, "workers", node.shared.mailboxes.len());
     lines(text, redis_fields::server(node, mode_of(node.shared)));
 }
 
 fn clients(text: &mut String, node: &Facts<'_>) {
-    line(text, "connected_clients", node.shared.connections());
+    line(text, "connected_clients", node.shared.clients.count());
     line(text, "maxclients", node.shared.settings.connections_max());
-    line(text, "blocked_clients", node.shared.waiters.blocked() + node.shared.client_pause.waiting());
+    line(text, "blocked_clients", node.shared.waiters.blocked() + node.shared.clients.pause.waiting());
     lines(text, redis_fields::pause(node));
     line(text, "pubsub_clients", node.shared.channels.counts.subscribers.load(Ordering::Relaxed));
     node.shared.tracking.named()[..1].iter().for_each(|(name, count)| line(text, name, count));
@@ -218,7 +218,7 @@ fn clients(text: &mut String, node: &Facts<'_>) {
         line(text, "buffered_bytes", merged.totals.buffered_bytes);
         line(text, "unfinished_commands", merged.totals.unfinished_commands);
     }
-    for (worker, load) in node.shared.loads.iter().enumerate() {
+    for (worker, load) in node.shared.clients.loads.iter().enumerate() {
         line(text, &format!("worker{worker}_clients"), load.load(Ordering::Relaxed));
     }
 }
@@ -269,7 +269,7 @@ pub(crate) fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder)
     let totals = merged.totals;
     let mut counters = vec![
         ("uptime_seconds", now.0 / 1_000_000_000),
-        ("connections", shared.connections() as u64),
+        ("connections", shared.clients.count() as u64),
         ("connections_accepted", totals.connections_accepted),
         ("connections_refused", totals.connections_refused),
         ("connections_handed_over", totals.connections_handed_over),

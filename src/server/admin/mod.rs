@@ -25,7 +25,6 @@ use annulus_command::CommandError;
 use annulus_command::spec::NodeCommand;
 use annulus_core::protocol::resp::request::Arguments;
 
-pub(crate) use crate::capture::commands::capture_needs_primary;
 pub(crate) use clients::{HelloOptions, answer_login, checked_name, concerns_all_clients, ends_pause};
 pub use redis_settings::is_tuning;
 
@@ -58,14 +57,14 @@ pub(crate) fn run(
         NodeCommand::Ping => clients::ping(context, arguments),
         NodeCommand::Quit => clients::quit(context, arguments),
         NodeCommand::Readonly => node::any_node_serves(context, arguments),
-        NodeCommand::Replconf => capture::commands::rdb_copy::replconf(context, arguments),
+        NodeCommand::Replconf => capture::commands::replconf(context, arguments),
         NodeCommand::Reset => clients::reset(context, arguments),
         NodeCommand::Role => node::role(context, arguments),
         NodeCommand::Save => saving::save(context),
         NodeCommand::Select => clients::select(context, arguments),
         NodeCommand::Shutdown => saving::shutdown(context, arguments),
         NodeCommand::Slowlog => slow_commands::slowlog(context, arguments),
-        NodeCommand::Sync => capture::commands::rdb_copy::sync(context),
+        NodeCommand::Sync => capture::commands::sync(context),
         NodeCommand::Time => node::time(context, arguments),
         NodeCommand::Wait => node::wait(context, arguments),
         NodeCommand::WaitAof => saving::waitaof(context, arguments),

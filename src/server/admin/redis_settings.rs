@@ -157,7 +157,7 @@ const FIXED: &[Fixed] = &[
     },
     Fixed {
         names: &["maxmemory-clients"],
-        value: |shared| Some(shared.client_buffers.bytes_max().to_string()),
+        value: |shared| Some(shared.clients.buffers.bytes_max().to_string()),
         reason: "it is fixed while the node runs: start the node with --buffered-max",
     },
     Fixed {
@@ -182,7 +182,7 @@ const FIXED: &[Fixed] = &[
     },
     Fixed {
         names: &["requirepass"],
-        value: |shared| (!shared.needs_password()).then(String::new),
+        value: |shared| (!shared.users.needs_password()).then(String::new),
         reason: "it is set by a command of its own, and not on a node with --password-file",
     },
     Fixed {

@@ -84,7 +84,7 @@ pub(super) fn commandlog(context: &mut Context<'_>, arguments: &Arguments<'_>) -
 }
 
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>, asked: Asked) -> Result<(), CommandError> {
-    let before = context.engine.shared.next_slow_entry.load(Ordering::Relaxed);
+    let before = context.engine.shared.run.next_slow_entry.load(Ordering::Relaxed);
     match asked {
         Asked::Get => context.ask(Query::SlowLog { count: Some(count(arguments)?), before }),
         Asked::Length => context.ask(Query::SlowLog { count: None, before }),

@@ -1,29 +1,36 @@
 //! CAPTURE: gives `annulus backup` and `annulus export` the keys of one moment, and then their changes.
+//! REPLCONF and SYNC give `valkey-cli --rdb` a file of one moment.
 //!
-//! Invariant: only a user that may read all keys gets anything. No other node is asked. A follower of a mirror begins
+//! Invariant: only a user that may read all keys gets anything. A capture asks no other node. A follower begins
 //! only between two groups, and leaves it to the client to confirm with the primary that these are committed.
-
-pub(crate) mod copy_rights;
-pub(crate) mod rdb_copy;
-mod relay;
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::capture::commands::copy_rights::check_page;
+use crate::capture::execute::RdbCopy;
 use crate::capture::session::Capturing;
 use crate::execute::context::Context;
+use crate::execute::pause::Pause;
 use crate::execute::query::Query;
+use crate::session::Session;
+use crate::session::binding::Binding;
+use crate::session::transaction::Stage;
 use crate::shared::client_pause::Paused;
+use crate::shared::mirror::PrimaryAddress;
 use annulus_command::error::capitals;
+use annulus_command::functions::is_source_key;
 use annulus_command::parse::integer;
 use annulus_command::saving_error::SavingError;
+use annulus_command::users::User;
+use annulus_command::users::error::{Forbidden, UserError};
 use annulus_command::{CommandError, Reply};
 use annulus_core::config::capture::{HOLD, PAGE_BYTES, REPLY_BYTES_MAX};
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::record::Record;
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::space::Space;
+use annulus_core::space::{Space, Spaces};
 use annulus_core::types::WallTime;
 use annulus_store::CaptureKind;
 
@@ -79,10 +86,10 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             reply::integer(context.out.bytes(), now.0 as i64);
             Ok(())
         }
-        Verb::Via => relay::via(context, &arguments[2], &arguments[3]),
+        Verb::Via => via(context, &arguments[2], &arguments[3]),
         Verb::Hold => hold(context),
         Verb::Release => {
-            let until = context.session.capturing.as_mut().and_then(|it| it.holds_until.take());
+            let until = context.session.capture.current.as_mut().and_then(|it| it.holds_until.take());
             until.into_iter().for_each(|until| shared.end_client_pause(until));
             reply::ok(context.out.bytes());
             Ok(())
@@ -112,7 +119,7 @@ fn begin(
     kind: CaptureKind,
     later_than: Option<WallTime>,
 ) -> Result<(), CommandError> {
-    context.session.capturing = None;
+    context.session.capture.current = None;
     let shared = &*context.engine.shared;
     let applied = |earliest| {
         let mirror = shared.mirror.as_ref().filter(|mirror| mirror.is_readable.load(Ordering::SeqCst))?;
@@ -123,7 +130,7 @@ fn begin(
     let capture = shared.store.capture(kind).ok_or(SavingError::ManyCaptures)?;
     let moment = shared.store.begin_pass(&capture, true, moment)?;
     let (unsent, is_read) = (Default::default(), kind == CaptureKind::Names);
-    context.session.capturing =
+    context.session.capture.current =
         Some(Box::new(Capturing { capture, moment, unsent, is_read, holds_until: None }));
     reply::integer(context.out.bytes(), moment.0 as i64);
     Ok(())
@@ -131,7 +138,7 @@ fn begin(
 
 /// Replies with the moment of the pass, whether this is its end, and its next bytes. Then the next pass begins.
 fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let mut capturing = context.session.capturing.take().ok_or(SavingError::NoCapture)?;
+    let mut capturing = context.session.capture.current.take().ok_or(SavingError::NoCapture)?;
     let (store, Capturing { capture, moment, unsent, is_read, .. }) =
         (&context.engine.shared.store, &mut *capturing);
     if unsent.is_empty() {
@@ -156,7 +163,7 @@ fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
     reply::integer(out, is_end.into());
     reply::bulk_head(out, bytes);
     parts.iter().map(|part| &part[..]).chain([reply::END]).for_each(|part| out.extend_from_slice(part));
-    context.session.capturing =
+    context.session.capture.current =
         Some(capturing).filter(|it| !is_end || it.capture.kind() != CaptureKind::Once);
     context.engine.ends_turn = true;
     Ok(())
@@ -165,11 +172,101 @@ fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// Holds the writes of this node's clients for a moment, as CLIENT PAUSE does.
 fn hold(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (shared, now) = (&context.engine.shared, context.engine.time.now());
-    let capturing = context.session.capturing.as_mut().filter(|it| it.capture.kind() == CaptureKind::Names);
+    let capturing =
+        context.session.capture.current.as_mut().filter(|it| it.capture.kind() == CaptureKind::Names);
     let capturing = capturing.ok_or(SavingError::NoCapture)?;
-    shared.client_pause.may_hold(now).then_some(()).ok_or(SavingError::HeldLately)?;
+    shared.clients.pause.may_hold(now).then_some(()).ok_or(SavingError::HeldLately)?;
     capturing.holds_until = Some(now.after(HOLD));
     shared.pause_clients(now, Paused::Writes, now.after(HOLD));
     context.ask(Query::PauseKnown);
     Ok(())
+}
+
+/// After `OK`, the node with this name in the cluster with this id answers the connection.
+/// The client may be unable to reach that node. Its address comes from the topology log, so only a member is reached.
+fn via(context: &mut Context<'_>, cluster: &[u8], name: &[u8]) -> Result<(), CommandError> {
+    let ring = context
+        .engine
+        .shared
+        .ring()
+        .filter(|ring| format!("{:016x}", ring.own.cluster.0).as_bytes() == cluster);
+    let (own, snapshot) =
+        ring.map(|ring| (ring.own.node, ring.snapshot())).ok_or(SavingError::NoSuchMember)?;
+    let found = snapshot.topology.nodes.iter().find(|(_, node)| node.name.text().as_bytes() == name);
+    let (&number, node) = found.ok_or(SavingError::NoSuchMember)?;
+    let session = &mut *context.session;
+    if session.binding() == Binding::Relayed || session.stage() != Stage::None || !session.is_idle() {
+        return Err(SavingError::NotRelayable.into());
+    }
+    session.capture.current = None;
+    if number == own {
+        reply::ok(context.out.bytes());
+    } else if node.protocol.newest < ProtocolVersions::V24 {
+        return Err(SavingError::MemberOutdated.into());
+    } else {
+        context.ask(Pause::Relay(PrimaryAddress {
+            node: number,
+            process_id: node.process_id,
+            peers: node.peer_address,
+        }));
+    }
+    Ok(())
+}
+
+pub(crate) fn replconf(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    match (arguments.get(1).map(capitals).as_deref(), arguments.get(2), arguments.len()) {
+        (Some(b"CAPA"), Some(_), _) => {}
+        (Some(b"RDB-ONLY"), Some(value), 3) => context.session.capture.wants_rdb_only = value == b"1",
+        _ => return Err(SavingError::NoReplicas.into()),
+    }
+    reply::ok(context.out.bytes());
+    Ok(())
+}
+
+/// A replica of Redis is refused, because no changes would follow its file. Only a client that has asked for the file
+/// alone gets one, and its connection is closed afterwards.
+pub(crate) fn sync(context: &mut Context<'_>) -> Result<(), CommandError> {
+    let (engine, store) = (&context.engine, &context.engine.shared.store);
+    if !context.session.capture.wants_rdb_only || context.session.stage() != Stage::None {
+        return Err(SavingError::NoReplicas.into());
+    }
+    if engine.shared.ring().is_some() {
+        return Err(SavingError::NoFileOfRing.into());
+    }
+    check_reads_all(context.session)?;
+    let capture = store.capture(CaptureKind::Once).ok_or(SavingError::ManyCaptures)?;
+    let has_times = store.begin_pass(&capture, true, || store.had_expiring_fields());
+    let libraries = store.lasting_values(Space::FUNCTIONS, is_source_key);
+    let copy = RdbCopy::begin(capture, has_times, libraries, context.out.bytes());
+    context.ask(Pause::RdbCopy(Box::new(copy)));
+    Ok(())
+}
+
+fn check(session: &Session, check: impl Fn(&User) -> Result<(), Forbidden>) -> Result<(), CommandError> {
+    session.restricted_user().map_or(Ok(()), check).map_err(|it| CommandError::User(UserError::Forbidden(it)))
+}
+
+/// Refuses a user that may not list all keys and read their values. SYNC and CLUSTER CELLS give them all.
+pub(crate) fn check_reads_all(session: &Session) -> Result<(), CommandError> {
+    check(session, User::check_reads_all_values)
+}
+
+/// Refuses a page of a capture that has a key of a database which the user cannot select. So a user without SELECT
+/// still gets a backup while only database 0 is in use.
+/// The subcommands of CAPTURE are checked before, by [`User::check_capture`].
+fn check_page(session: &Session, parts: &[Bytes]) -> Result<(), CommandError> {
+    check(session, |user| {
+        if Spaces::DATABASES.iter().all(|space| user.check_selects(space).is_ok()) {
+            return Ok(());
+        }
+        let page = parts.concat();
+        let mut rest = &page[..];
+        while let Some((record, others)) = Record::decode(rest) {
+            if let Record::Stored { key, .. } | Record::Dropped { key, .. } = record {
+                user.check_selects(Space::of(key).0)?;
+            }
+            rest = others;
+        }
+        Ok(())
+    })
 }

@@ -1,4 +1,4 @@
-//! What a session keeps between the requests of CAPTURE.
+//! What a session keeps between the requests of CAPTURE, and before a SYNC.
 //!
 //! Invariant: the capture ends with the session, so a client that vanishes leaves nothing behind.
 
@@ -9,6 +9,13 @@ use bytes::Bytes;
 
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_store::Capture;
+
+#[derive(Default, Debug)]
+pub(crate) struct SessionCapture {
+    pub(crate) current: Option<Box<Capturing>>,
+    /// Whether the client has said that SYNC shall send only an RDB file.
+    pub(crate) wants_rdb_only: bool,
+}
 
 /// The capture of a session.
 #[derive(Debug)]

@@ -8,7 +8,6 @@ use crate::execute::pause::Pause;
 use crate::net::output::Output;
 use crate::replication::Replication;
 use crate::session::{ConnectionId, Presence};
-use crate::shared::messages::ToWorker;
 use crate::users::shared::refused;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
@@ -21,44 +20,41 @@ use annulus_core::protocol::resp::reply;
 use annulus_value::budget::Budget;
 
 impl Connections {
-    /// Delivers messages, changes subscriptions, serves the streams, and answers the clients that need not wait longer.
-    #[cold]
-    pub(crate) fn attend_channels(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>) {
-        // No message is delivered under rules that have been replaced.
-        self.adopt_users(engine);
-        self.prepare_tracking(engine);
+    /// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
+    pub(crate) fn attend_channels(
+        &mut self,
+        engine: &mut Engine,
+        replication: Option<&mut Replication>,
+    ) -> bool {
         if engine.shared.store.announcements().are_waiting() {
             engine.publish_announced();
         }
         self.channels.subscribers.tell(engine);
-        if let Some(replication) = &mut replication {
+        if let Some(replication) = replication {
             replication.receive_relayed(engine, |stream| self.channels.subscribers.introduce(stream));
         }
         let is_unfinished = self.empty_inbox(engine);
         self.channels.subscribers.tell(engine);
-        self.follow_changes(engine, replication.as_deref_mut());
-        let has_paused = replication.as_mut().is_some_and(|replication| replication.send_relayed(engine));
+        is_unfinished
+    }
+
+    /// Adds a query, whose connection already waits.
+    pub(crate) fn ask_behind_messages(&mut self, engine: &Engine, client: ConnectionId, query: ChannelQuery) {
+        let behind = engine.shared.channels.inbox(self.index).added;
+        self.channels.asked.extend(self.tracking.search(engine, ChannelRequest { client, behind, query }));
+        engine.publishing.set_due(true);
+    }
+
+    /// Answers the queries that need not wait longer.
+    pub(crate) fn answer_delayed(&mut self, engine: &mut Engine) {
         let is_over = |delayed: &mut Delayed| engine.now >= delayed.until || delayed.awaited.is_over(engine);
         let over: Vec<Delayed> = self.channels.delayed.extract_if(.., is_over).collect();
         for Delayed { client, reply, awaited, .. } in over {
             if let Awaited::Nodes(marks) = awaited {
-                self.channels.tracking.coverage.doubt(engine, &marks);
+                self.tracking.coverage.doubt(engine, &marks);
             }
             self.end_pause(engine, client, |_, _, output| output.give(reply));
         }
-        self.send_invalidations(engine);
-        self.send_messages(engine);
-        let has_lines = self.send_monitor_lines(engine);
-        let WorkerChannels { subscribers, deliveries, delayed, awaits_saving, .. } = &self.channels;
-        let has_relayed = replication.is_some_and(|replication| replication.has_relayed());
-        let has_more = is_unfinished || subscribers.has_untold() || has_relayed;
-        if has_more {
-            // If the mailbox is full, the worker does not sleep either.
-            let _ = engine.shared.mailboxes[self.index].send(ToWorker::Channels);
-        }
-        let is_waiting =
-            has_paused || has_lines || *awaits_saving || deliveries.holds_any() || !delayed.is_empty();
-        engine.publishing.set_due(has_more || is_waiting || engine.shared.store.is_followed());
     }
 
     /// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
@@ -120,7 +116,7 @@ impl Connections {
         output: &mut Output,
     ) -> Option<Box<Pause>> {
         let (connection, WorkerChannels { asked, taken, .. }) = (&self.slab[slot], &self.channels);
-        let (client, holds_messages) = (connection.id(slot), connection.session.holds_messages);
+        let (client, holds_messages) = (connection.id(slot), connection.session.channels.holds_messages);
         let is_next =
             matches!(*query, Pause::Channels(ChannelQuery::Subscribe(..) | ChannelQuery::Unsubscribe(..)))
                 && engine.standalone
@@ -183,7 +179,7 @@ impl Connections {
                 return Ok(Awaited::Nothing);
             }
             ChannelQuery::Monitor(sample) => {
-                self.channels.monitors.begin(engine, (slot, &mut connection.session), sample)?;
+                self.monitors.begin(engine, (slot, &mut connection.session), sample)?;
                 reply::ok(replies.bytes);
                 return Ok(Awaited::Nothing);
             }

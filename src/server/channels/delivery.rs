@@ -19,7 +19,7 @@ use annulus_value::budget::Budget;
 
 impl Connections {
     /// Hands a message to all its subscribers on this worker.
-    pub(crate) fn deliver_message(
+    pub(super) fn deliver_message(
         &mut self,
         engine: &mut Engine,
         publication: &Publication,
@@ -56,8 +56,8 @@ impl Connections {
         let bytes = MESSAGE_BYTES + publication.bytes.len();
         let unread_bytes =
             connection.waiting_bytes() + deliveries.held.get(&slot).map_or(0, |held| held.bytes);
-        let waits = connection.session.holds_messages || connection.delays_messages();
-        let holds_too_much = waits && deliveries.held_bytes > engine.shared.client_buffers.bytes_max();
+        let waits = connection.session.channels.holds_messages || connection.delays_messages();
+        let holds_too_much = waits && deliveries.held_bytes > engine.shared.clients.buffers.bytes_max();
         if unread_bytes + bytes > engine.limits.output_bytes_max || holds_too_much {
             engine.shared.channels.note_dropped(1);
             self.note_cut(
@@ -67,7 +67,7 @@ impl Connections {
             );
             self.close(engine, slot);
         } else if waits {
-            connection.session.holds_messages = true;
+            connection.session.channels.holds_messages = true;
             let held = deliveries.held.entry(slot).or_default();
             held.messages.push((pattern, publication.clone()));
             held.bytes += bytes;
@@ -92,7 +92,7 @@ impl Connections {
 
     /// Writes the held messages of a connection whose output ends with a complete reply.
     pub(crate) fn release_messages(&mut self, slot: usize) {
-        self.slab[slot].session.holds_messages = false;
+        self.slab[slot].session.channels.holds_messages = false;
         for (pattern, publication) in self.channels.deliveries.take_held(slot) {
             self.write_message(slot, pattern.as_deref(), &publication);
         }
@@ -110,7 +110,7 @@ impl Connections {
         for slot in mem::take(&mut self.channels.deliveries.written) {
             if let Some(output) = self.slab.get_mut(slot).and_then(|connection| connection.output.take()) {
                 let is_tracking = self.slab[slot].session.tracking().is_some();
-                if is_tracking || self.channels.tracking.is_recipient(slot) {
+                if is_tracking || self.tracking.is_recipient(slot) {
                     engine.await_changes_in_mirror();
                     self.hold(engine, slot);
                 }

@@ -7,21 +7,28 @@ use annulus_core::protocol::resp::RespVersion;
 /// The numbers of a client's subscriptions, by their kind.
 pub(crate) type SubscriptionCounts = [u32; Subscription::ALL.len()];
 
+#[derive(Default, Debug)]
+pub(crate) struct SessionChannels {
+    subscriptions: SubscriptionCounts,
+    /// Published messages wait until the replies to earlier requests are complete.
+    pub(crate) holds_messages: bool,
+}
+
 impl Session {
     /// The numbers of its subscriptions.
     pub(crate) const fn subscriptions(&self) -> SubscriptionCounts {
-        self.subscriptions
+        self.channels.subscriptions
     }
 
     pub(crate) fn set_subscriptions(&mut self, subscriptions: SubscriptionCounts) {
-        self.subscriptions = subscriptions;
+        self.channels.subscriptions = subscriptions;
         self.update_plain();
     }
 
     /// Whether the client has a subscription.
     #[inline]
     pub(crate) const fn is_subscriber(&self) -> bool {
-        let [channels, patterns, shard_channels] = self.subscriptions;
+        let [channels, patterns, shard_channels] = self.channels.subscriptions;
         channels | patterns | shard_channels != 0
     }
 

@@ -9,22 +9,21 @@
 //!                     └─► stream ─► link ─► other node ─► the same
 //! ```
 
-mod held;
 pub(super) mod subscribers;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
 
 use crate::channels::execute::ChannelQuery;
 use crate::channels::shared::Route;
 use crate::execute::engine::Engine;
 use crate::session::ConnectionId;
 use annulus_cluster::link::{Backlog, StreamMark};
+use annulus_core::message::peer::Publication;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 
-use crate::monitor::worker::WorkerMonitors;
-use crate::tracking::worker::WorkerTracking;
-use held::Deliveries;
 use subscribers::Subscribers;
 
 /// A query that waits for its place among the messages.
@@ -82,26 +81,46 @@ pub(crate) struct WorkerChannels {
     /// Whether the next one waits for the commit log.
     pub(super) awaits_saving: bool,
     pub(super) delayed: Vec<Delayed>,
-    pub(crate) tracking: WorkerTracking,
-    pub(crate) monitors: WorkerMonitors,
 }
 
 impl WorkerChannels {
-    /// Adds a query, whose connection already waits.
-    pub(crate) fn ask(&mut self, engine: &Engine, client: ConnectionId, query: ChannelQuery) {
-        let behind = engine.shared.channels.inbox(engine.publishing.worker).added;
-        self.asked.extend(self.tracking.search(engine, ChannelRequest { client, behind, query }));
-        engine.publishing.set_due(true);
+    /// Whether messages or replies wait for a later turn.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.awaits_saving || !self.deliveries.held.is_empty() || !self.delayed.is_empty()
     }
 
-    /// Ends the subscriptions, the tracking and the monitoring of a closed connection, and drops its held messages.
+    /// Ends the subscriptions of a closed connection, and drops its held messages.
     pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
         self.subscribers.remove(engine, slot);
-        self.tracking.forget(engine, slot);
-        self.monitors.forget(engine, slot);
         let dropped = self.deliveries.take_held(slot).len();
         if dropped > 0 {
             engine.shared.channels.note_dropped(dropped);
         }
+    }
+}
+
+/// The messages of a connection that waits for a reply, each with the pattern that it has matched.
+#[derive(Default)]
+pub(crate) struct Held {
+    pub(crate) messages: Vec<(Option<Bytes>, Publication)>,
+    pub(crate) bytes: usize,
+}
+
+/// The messages of a worker that have left its inbox and were not sent yet.
+#[derive(Default)]
+pub(crate) struct Deliveries {
+    pub(crate) held: BTreeMap<usize, Held>,
+    pub(crate) held_bytes: usize,
+    /// The connections that have got messages in this turn, and the number of these messages.
+    pub(crate) written: BTreeSet<usize>,
+    pub(crate) count: u64,
+}
+
+impl Deliveries {
+    /// Removes the held messages of a connection.
+    pub(crate) fn take_held(&mut self, slot: usize) -> Vec<(Option<Bytes>, Publication)> {
+        let held = self.held.remove(&slot).unwrap_or_default();
+        self.held_bytes -= held.bytes;
+        held.messages
     }
 }

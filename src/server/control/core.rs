@@ -185,7 +185,7 @@ impl Core {
     /// Writes the metadata to disk. If that is full, it waits for space: no message may be sent before.
     pub(super) fn persist(&mut self) -> io::Result<()> {
         while !self.try_persist()? {
-            if self.shared.stopping.load(Ordering::Relaxed) {
+            if self.shared.run.stopping.load(Ordering::Relaxed) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             pause(SPACE_INTERVAL);

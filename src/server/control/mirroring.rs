@@ -49,7 +49,7 @@ impl MirrorWishes {
                 now
             });
             if mirror.may_stop.load(Ordering::Relaxed) || now >= since.after(STOP_HAND_OVER_MAX) {
-                core.shared.stopping.store(true, Ordering::Relaxed);
+                core.shared.run.stopping.store(true, Ordering::Relaxed);
             }
         }
         Ok(())

@@ -263,7 +263,7 @@ impl Control {
             .idle_for(&self.core)
             .or(self.unowned_cells.idle_for())
             .map_or(idle, |pause| idle.min(pause));
-        if shared.stopping.load(Ordering::Relaxed) { idle.min(STOP_PAUSE) } else { idle }
+        if shared.run.stopping.load(Ordering::Relaxed) { idle.min(STOP_PAUSE) } else { idle }
     }
 
     fn note(&mut self, event: &Event) {
@@ -505,7 +505,7 @@ impl Control {
     /// Before it stops, transfers leadership to another node if this one is the leader; returns `true` when it may
     /// stop.
     fn has_stopped(&mut self, now: Timestamp) -> io::Result<bool> {
-        if !self.core.shared.stopping.load(Ordering::Relaxed) {
+        if !self.core.shared.run.stopping.load(Ordering::Relaxed) {
             return Ok(false);
         }
         // The other nodes break their links to a node that leaves, so its workers must have answered them before.

@@ -59,7 +59,7 @@ impl Reports {
         let saving = &core.shared.saving;
         let predecessors = core.log.topology().predecessors(core.metadata.number);
         let is_old = self.state.is_none() && saving.kept().are_of_another_time(predecessors);
-        while is_old && !saving.mark(saving.kept()) && !core.shared.stopping.load(Ordering::Relaxed) {
+        while is_old && !saving.mark(saving.kept()) && !core.shared.run.stopping.load(Ordering::Relaxed) {
             pause(MARK_PAUSE);
         }
         is_old

@@ -86,7 +86,7 @@ impl Transfers {
     /// Stops the node if it was told to, and no recovery needs it any more.
     pub(super) fn stop_if_free(&mut self, core: &Core, now: Timestamp) {
         if !core.cluster.is_told_to_stop.load(Ordering::Relaxed)
-            || core.shared.stopping.load(Ordering::Relaxed)
+            || core.shared.run.stopping.load(Ordering::Relaxed)
         {
             return;
         }
@@ -112,7 +112,7 @@ impl Transfers {
             }
             None => {}
         }
-        core.shared.stopping.store(true, Ordering::Relaxed);
+        core.shared.run.stopping.store(true, Ordering::Relaxed);
     }
 
     /// A node that recovers from this one, or is about to. Without durability, this node would take with it writes

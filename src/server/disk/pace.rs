@@ -30,7 +30,7 @@ impl Pace {
     /// Ends a piece of work. Rests, unless the disk is full or the commit log has more than `log_bytes_max` bytes.
     /// Returns whether the work goes on.
     pub(super) fn rest(&mut self, log_bytes_max: u64) -> bool {
-        let Shared { background, saving, stopping, store, .. } = &*self.shared;
+        let Shared { background, saving, run, store, .. } = &*self.shared;
         let now = self.clock.now();
         let worked_ns = now.nanos_since(self.begun);
         if store.journal().is_full() || saving.log_bytes.load(Ordering::Relaxed) > log_bytes_max {
@@ -39,6 +39,6 @@ impl Pace {
             pause(Duration::from_nanos(background.spent(Job::Snapshot, now, worked_ns).nanos_since(now)));
         }
         self.begun = self.clock.now();
-        !stopping.load(Ordering::Relaxed) && !self.cancels.load(Ordering::Relaxed)
+        !run.stopping.load(Ordering::Relaxed) && !self.cancels.load(Ordering::Relaxed)
     }
 }

@@ -243,7 +243,7 @@ impl Snapshots {
                 self.shared.saving.note_snapshot(self.manifest.bytes(), self.clock.wall());
                 self.shared.saving.requests.note_ended(request, true);
             }
-            Ok(None) if self.shared.stopping.load(Ordering::Relaxed) => {}
+            Ok(None) if self.shared.run.stopping.load(Ordering::Relaxed) => {}
             Ok(None) => self.note_failed(&io::ErrorKind::StorageFull.into(), request),
             Err(error) => self.note_failed(&error, request),
         }

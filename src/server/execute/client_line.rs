@@ -36,8 +36,8 @@ pub(crate) struct Traffic {
 impl Traffic {
     /// That of a connection whose request is running, without its buffers.
     pub(crate) fn of(session: &Session, peer: Option<SocketAddr>, now: Timestamp, shared: &Shared) -> Self {
-        let age_s = now.nanos_since(session.connected_at) / 1_000_000_000;
-        Self { ends: shared.ends_of(peer), is_unix: peer.is_none(), age_s, ..Self::default() }
+        let age_s = now.nanos_since(session.details.connected_at) / 1_000_000_000;
+        Self { ends: shared.clients.ends_of(peer), is_unix: peer.is_none(), age_s, ..Self::default() }
     }
 }
 
@@ -48,8 +48,8 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let mut line = format!(
         "id={} addr={peer} laddr={local} fd={} name={} age={age_s} idle={idle_s}",
         session.id,
-        session.descriptor,
-        text(&session.name)
+        session.details.descriptor,
+        text(&session.details.name)
     );
     let queuing = session.transaction.as_ref().filter(|_| session.stage() == Stage::Queuing);
     let multi = queuing.map_or(-1, |transaction| transaction.program.commands.len() as i64);
@@ -75,12 +75,12 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let _ = writeln!(
         line,
         " cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
-        session.command.map_or("NULL", |id| entry(id).name),
+        session.details.command.map_or("NULL", |id| entry(id).name),
         session.user_name(),
         redirection(session.tracking()),
         if session.resp == RespVersion::Three { 3 } else { 2 },
-        text(&session.library_name),
-        text(&session.library_version)
+        text(&session.details.library_name),
+        text(&session.details.library_version)
     );
     line
 }

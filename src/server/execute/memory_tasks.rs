@@ -41,7 +41,7 @@ fn figures(shared: &Shared) -> Reply<'static> {
     Reply::fields([
         ("peak.allocated", number(peak)),
         ("total.allocated", number(used)),
-        ("clients.normal", number(shared.client_buffers.total() as u64)),
+        ("clients.normal", number(shared.clients.buffers.total() as u64)),
         ("cluster.links", number(links as u64)),
         ("lua.caches", number(scripts as u64)),
         ("overhead.total", number(used - values)),

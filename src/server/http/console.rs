@@ -176,7 +176,7 @@ fn state(
     let checks = health::ready(shared, now);
     let mut state = json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "address": shared.address.to_string(),
+        "address": shared.clients.address.to_string(),
         "at_ms": wall.0,
         "window_s": WATCH_INTERVAL.as_secs() * WATCH_WINDOW as u64,
         "ready": checks.passed(),

@@ -78,7 +78,7 @@ fn encode(shared: &Shared, now: Timestamp, merged: &Recorder, health: &Health) -
     }
     samples.add_labelled("turn_duration_seconds", Labels::new(), (&merged.turns).into());
     let peers = shared.cluster.as_ref().and_then(|cluster| cluster.identity.get());
-    for (port, identity) in [("clients", shared.identity.get()), ("peers", peers)] {
+    for (port, identity) in [("clients", shared.clients.identity.get()), ("peers", peers)] {
         if let Some(expires_at_s) = identity.and_then(|identity| identity.expires_at_s()) {
             let labels = vec![("port", port.to_owned())];
             let expires_at_s = Value::Fraction(expires_at_s as f64);
@@ -214,7 +214,7 @@ fn encode_as_redis(shared: &Shared, now: Timestamp, merged: &Recorder) -> String
     for (name, value) in [
         ("up", 1),
         ("uptime_in_seconds", now.0 / 1_000_000_000),
-        ("connected_clients", shared.connections() as u64),
+        ("connected_clients", shared.clients.count() as u64),
         ("blocked_clients", shared.waiters.blocked()),
         ("config_maxclients", connections_max),
         ("config_maxmemory", memory_max_bytes),

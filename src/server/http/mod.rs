@@ -103,7 +103,7 @@ impl HttpPort {
             (Arc::clone(endpoint), Arc::clone(&endpoint.shared), Arc::clone(&self.stop));
         self.runtime.spawn(async move { publisher.updates.publish(&publisher).await });
         self.runtime.spawn(async move {
-            shared.http_stop.notified().await;
+            shared.run.http_stop.notified().await;
             stop.notify_one();
         });
     }
@@ -282,7 +282,7 @@ impl Endpoint {
         }
         let users = self.shared.users.current();
         let anyone = &users.default_user().user;
-        if self.shared.needs_password() || !anyone.is_enabled() || !anyone.is_unrestricted() {
+        if self.shared.users.needs_password() || !anyone.is_enabled() || !anyone.is_unrestricted() {
             let why =
                 "clients of this node must log in, so this needs a token: start it with --http-token-file\n";
             return Some(text(StatusCode::FORBIDDEN, why.into()));

@@ -20,7 +20,7 @@ impl Connections {
     /// Sends the lines that wait; returns `true` if some must wait longer.
     pub(crate) fn send_monitor_lines(&mut self, engine: &mut Engine) -> bool {
         let mut has_more = false;
-        for (slot, monitor) in self.channels.monitors.0.clone() {
+        for (slot, monitor) in self.monitors.0.clone() {
             let connection = &self.slab[slot];
             let is_busy = connection.waiting_bytes() > 0 || connection.delays_messages();
             let backlog = (!is_busy).then(|| monitor.take());
@@ -28,10 +28,10 @@ impl Connections {
             self.adopt_users(engine);
             let session = &mut self.slab[slot].session;
             if !session.monitoring.is_monitor || session.closing {
-                self.channels.monitors.forget(engine, slot);
+                self.monitors.forget(engine, slot);
             } else if !may_monitor(session) {
                 session.closing = true;
-                self.channels.monitors.forget(engine, slot);
+                self.monitors.forget(engine, slot);
                 self.queue(slot);
             } else if let Some(backlog) = backlog {
                 self.send_backlog(engine, slot, backlog);
@@ -49,7 +49,7 @@ impl Connections {
         let mut output = self.take_output(slot);
         output.give(backlog.lines);
         if backlog.dropped > 0 {
-            let (at_us, client) = (engine.time.wall_us(), Some(engine.shared.address.into()));
+            let (at_us, client) = (engine.time.wall_us(), Some(engine.shared.clients.address.into()));
             write_gap(output.bytes(), Origin { at_us, database: Space::DEFAULT, client }, backlog.dropped);
         }
         self.send_unless_held(engine, slot, output);

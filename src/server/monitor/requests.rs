@@ -69,7 +69,7 @@ impl Ran<'_> {
                 let is_exec = matches!(behind_level(id, &arguments), Ok((EXEC, ..)));
                 if ends && is_exec && (may_run || before != Stage::Queuing) {
                     // As in Valkey, what a transaction has run stands before its EXEC.
-                    let client = Some(engine.shared.origin_of(engine.peer));
+                    let client = Some(engine.shared.clients.origin_of(engine.peer));
                     show_calls(engine, session.monitoring.transaction.as_ref().map(|it| &it.queued), client);
                     show_calls(engine, calls.take().as_deref(), None);
                 }
@@ -157,7 +157,7 @@ fn show_command(
 
 /// Gives the line of the running request to the monitors whose samples have `lot`.
 fn show(engine: &mut Engine, lot: u32, database: Space, write: impl Fn(&mut Vec<u8>, Origin)) {
-    let client = Some(engine.shared.origin_of(engine.peer));
+    let client = Some(engine.shared.clients.origin_of(engine.peer));
     let write = |out: &mut Vec<u8>| write(out, Origin { at_us: engine.time.wall_us(), database, client });
     let wake = |worker| {
         engine.wake_for_messages([worker]);

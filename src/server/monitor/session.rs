@@ -20,7 +20,7 @@ pub(crate) struct Monitoring {
     /// Whether the client has sent MONITOR, and no RESET since.
     pub(crate) is_monitor: bool,
     /// Whether the node has a monitor.
-    pub(crate) is_monitored: bool,
+    is_monitored: bool,
     /// The transaction that is being queued, if its MULTI was shown.
     pub(crate) transaction: Option<Box<ShownTransaction>>,
 }

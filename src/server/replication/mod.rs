@@ -433,7 +433,7 @@ impl Replication {
         self.other_work.background_ns += pages.serve(clock, local, &operations.view, links);
         let mut changes = LinkEvents::new();
         // A stopping node sends everything.
-        let all = shared.stopping.load(Ordering::Relaxed);
+        let all = shared.run.stopping.load(Ordering::Relaxed);
         self.links.send(now, all, operations, &mut changes);
         operations.send_answers(now, shared, &mut self.inbound_links);
         operations.outbox.turn.forget_shareable();

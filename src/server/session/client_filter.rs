@@ -62,9 +62,9 @@ impl Condition {
                 .rsplit_once(':')
                 .is_some_and(|(ip, _)| ip.trim_matches(['[', ']']).as_bytes() == wanted),
             Self::User(wanted) => session.user_name().as_bytes() == wanted,
-            Self::Name(wanted) => *session.name == **wanted,
-            Self::LibraryName(wanted) => *session.library_name == **wanted,
-            Self::LibraryVersion(wanted) => *session.library_version == **wanted,
+            Self::Name(wanted) => *session.details.name == **wanted,
+            Self::LibraryName(wanted) => *session.details.library_name == **wanted,
+            Self::LibraryVersion(wanted) => *session.details.library_version == **wanted,
             Self::Database(wanted) => session.database() == *wanted,
             Self::Age(least_s) => age_s >= least_s,
             Self::Idle(least_s) => idle_s >= least_s,

@@ -9,31 +9,22 @@ pub(crate) mod passed;
 pub(crate) mod readiness;
 pub(crate) mod transaction;
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use crate::capture::session::Capturing;
-use crate::channels::session::SubscriptionCounts;
+use crate::capture::session::SessionCapture;
+use crate::channels::session::SessionChannels;
 use crate::monitor::session::Monitoring;
 use crate::session::binding::Binding;
 use crate::session::last_write::LastWrite;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::{Stage, Transaction};
 use crate::tracking::session::Tracking;
-use crate::users::password::Account;
-use annulus_command::CommandError;
+use crate::users::session::SessionLogin;
 use annulus_command::spec::CommandId;
-use annulus_command::users::error::Forbidden;
-use annulus_command::users::forbidden_of_command;
-use annulus_command::users::{DEFAULT_USER, User};
-use annulus_core::config::work::STEPS_OF_PERMISSION;
 use annulus_core::protocol::resp::RespVersion;
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, RequestContext, Timestamp};
-use annulus_program::rights::{Caller, Origin};
-use annulus_value::budget::Budget;
+use annulus_program::rights::Origin;
 
 /// The protocol, determined by the first byte.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,6 +66,19 @@ pub(crate) struct ConnectionId {
     pub(crate) session: u64,
 }
 
+/// What only describes a client, as in CLIENT LIST.
+#[derive(Default, Debug)]
+pub(crate) struct ClientDetails {
+    pub(crate) name: Box<[u8]>,
+    pub(crate) library_name: Box<[u8]>,
+    pub(crate) library_version: Box<[u8]>,
+    pub(crate) connected_at: Timestamp,
+    /// The file descriptor of its connection.
+    pub(crate) descriptor: i32,
+    /// The last command.
+    pub(crate) command: Option<CommandId>,
+}
+
 /// One client's session.
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -88,29 +92,15 @@ pub(crate) struct Session {
     has_own_level: bool,
     /// The selected database.
     database: Space,
-    pub(crate) name: Box<[u8]>,
-    pub(crate) library_name: Box<[u8]>,
-    pub(crate) library_version: Box<[u8]>,
-    pub(crate) connected_at: Timestamp,
-    /// The file descriptor of its connection.
-    pub(crate) descriptor: i32,
-    /// Whether the client needs no password: none is set, or it has presented a certificate.
-    trusted: bool,
-    /// Whether the client is authenticated, or needs no password.
-    authenticated: bool,
-    /// Whether it is judged by users that may lack the changes made while the node was down.
-    pub(crate) is_provisional: bool,
-    pub(crate) has_logged_in: bool,
-    /// Whether it has shown this node a certificate.
-    pub(crate) is_certified: bool,
-    /// The user; `None` is the default user who may do everything.
-    user: Option<Arc<Account>>,
-    /// The user that the client is without a login.
-    first_user: Option<Arc<Account>>,
-    /// Whether the user's permissions must be checked for other things than channels.
-    restricted: bool,
-    /// The last command.
-    pub(crate) command: Option<CommandId>,
+    pub(crate) details: ClientDetails,
+    pub(crate) login: SessionLogin,
+    pub(crate) channels: SessionChannels,
+    /// Its choices for client-side caching, if it tracks.
+    tracking: Option<Box<Tracking>>,
+    pub(crate) monitoring: Monitoring,
+    pub(crate) capture: SessionCapture,
+    /// The encoded records that it has not taken yet, if it reads the node's trace.
+    pub(crate) trace: Option<Arc<Mutex<Vec<u8>>>>,
     /// The replicas that have the last write.
     pub(crate) last_write: LastWrite,
     /// What happens to replies.
@@ -123,17 +113,6 @@ pub(crate) struct Session {
     stage: Stage,
     /// A MULTI was refused, and neither EXEC nor DISCARD has followed.
     refuses_transaction: bool,
-    /// Its choices for client-side caching, if it tracks.
-    tracking: Option<Box<Tracking>>,
-    /// The encoded records that it has not taken yet, if it reads the node's trace.
-    pub(crate) trace: Option<Arc<Mutex<Vec<u8>>>>,
-    pub(crate) capturing: Option<Box<Capturing>>,
-    /// Whether it has said that SYNC shall send only an RDB file.
-    pub(crate) wants_rdb_only: bool,
-    pub(crate) subscriptions: SubscriptionCounts,
-    pub(crate) monitoring: Monitoring,
-    /// Published messages wait until the replies to earlier requests are complete.
-    pub(crate) holds_messages: bool,
     /// Whether the node has a CLIENT PAUSE.
     is_under_pause: bool,
     /// Whether it has that or a monitor, so that other requests test only one field.
@@ -158,20 +137,13 @@ impl Session {
             context: RequestContext::default(),
             has_own_level: false,
             database: Space::DEFAULT,
-            name: Box::default(),
-            library_name: Box::default(),
-            library_version: Box::default(),
-            connected_at,
-            descriptor: -1,
-            trusted,
-            authenticated: trusted,
-            is_provisional: false,
-            has_logged_in: false,
-            is_certified: false,
-            user: None,
-            first_user: None,
-            restricted: false,
-            command: None,
+            details: ClientDetails { connected_at, descriptor: -1, ..ClientDetails::default() },
+            login: SessionLogin::new(trusted),
+            channels: SessionChannels::default(),
+            tracking: None,
+            monitoring: Monitoring::default(),
+            capture: SessionCapture::default(),
+            trace: None,
             last_write: LastWrite::None,
             replies: Replies::All,
             replicated,
@@ -179,13 +151,6 @@ impl Session {
             transaction: None,
             stage: Stage::None,
             refuses_transaction: false,
-            tracking: None,
-            trace: None,
-            capturing: None,
-            wants_rdb_only: false,
-            subscriptions: SubscriptionCounts::default(),
-            monitoring: Monitoring::default(),
-            holds_messages: false,
             is_under_pause: false,
             is_intercepted: false,
             plain: trusted && !replicated,
@@ -200,85 +165,6 @@ impl Session {
     #[inline]
     pub(crate) const fn is_plain(&self) -> bool {
         self.plain
-    }
-
-    /// Whether the client is authenticated, or no password is set.
-    pub(crate) const fn is_authenticated(&self) -> bool {
-        self.authenticated
-    }
-
-    /// Whether the client is the default user without a login.
-    pub(crate) fn begins_as_default(&self) -> bool {
-        self.trusted && self.first_user.as_ref().is_none_or(|first| first.user.name() == DEFAULT_USER)
-    }
-
-    /// Makes the client this user without a login, if it is trusted: the default user, or that of its certificate.
-    pub(crate) fn begin_as(&mut self, account: &Arc<Account>, trusted: bool) {
-        self.trusted = trusted && account.user.is_enabled();
-        self.authenticated = self.trusted;
-        self.set_user(Arc::clone(account));
-        self.first_user = self.user.clone();
-    }
-
-    /// Makes the client this user, whose password was right.
-    pub(crate) fn log_in(&mut self, account: Arc<Account>) {
-        (self.authenticated, self.has_logged_in) = (true, true);
-        self.set_user(account);
-    }
-
-    /// The error for a refusal by the users. Clients give up at a final error, so outdated users give none.
-    pub(crate) fn refusal(&self, error: CommandError) -> CommandError {
-        seeded_bug!(RefusedByOldUsers => return error);
-        if self.is_provisional { CommandError::UsersLoading } else { error }
-    }
-
-    /// The error for a missing login. A certificate is an attempt to log in, which outdated users may have failed.
-    /// Other clients are asked for a password even by a Redis that is loading.
-    pub(crate) fn demand_for_login(&self, error: CommandError) -> CommandError {
-        if self.is_certified { self.refusal(error) } else { error }
-    }
-
-    fn set_user(&mut self, account: Arc<Account>) {
-        let is_plain = account.user.is_unrestricted();
-        let may_do_all = is_plain && !account.user.limits_channels();
-        self.user = Some(account).filter(|account| !may_do_all || account.user.name() != DEFAULT_USER);
-        self.restricted = !is_plain;
-        self.update_plain();
-    }
-
-    /// The name of the user.
-    pub(crate) fn user_name(&self) -> &str {
-        self.user.as_ref().map_or(DEFAULT_USER, |account| account.user.name())
-    }
-
-    /// Whether the client is still this user, possibly with other rules.
-    pub(crate) fn is_user(&self, account: &Account) -> bool {
-        self.user.as_ref().map_or(account.user.name() == DEFAULT_USER, |own| own.is_same_user(account))
-    }
-
-    /// The user, if its permissions must be checked.
-    #[inline]
-    pub(crate) fn restricted_user(&self) -> Option<&User> {
-        self.user
-            .as_ref()
-            .map(|account| &account.user)
-            .filter(|user| self.restricted || user.limits_channels())
-    }
-
-    /// The same for a program.
-    #[inline]
-    pub(crate) fn caller(&self) -> Option<Caller> {
-        let name = self.restricted_user()?.name().to_owned();
-        Some(Caller { name, revision: self.user.as_ref().map(|it| it.changed_at.load(Ordering::Relaxed)) })
-    }
-
-    /// Adopts the present rules of its user. RESET will make it `first`, as [`Self::begin_as`] does.
-    pub(crate) fn adopt_rules(&mut self, present: &Arc<Account>, first: &Arc<Account>, trusted: bool) {
-        let authenticated = self.authenticated && (self.has_logged_in || !self.is_provisional);
-        self.begin_as(first, trusted);
-        if authenticated {
-            self.log_in(Arc::clone(present));
-        }
     }
 
     /// Whether nothing runs for it, and nothing is sent to it, before its next request.
@@ -296,19 +182,6 @@ impl Session {
     /// The database in which the next command will run. A queued SELECT chooses it for the rest of its transaction.
     pub(crate) fn next_database(&self) -> Space {
         self.transaction.as_ref().and_then(|transaction| transaction.selected).unwrap_or(self.database)
-    }
-
-    /// What its user may not do of a command.
-    pub(crate) fn forbidden(&self, id: CommandId, arguments: &Arguments<'_>) -> Option<Forbidden> {
-        let budget = &mut Budget::new(STEPS_OF_PERMISSION);
-        forbidden_of_command(
-            self.restricted_user()?,
-            id,
-            arguments,
-            self.database,
-            self.context.level,
-            budget,
-        )
     }
 
     /// Where the present command stands.
@@ -431,23 +304,21 @@ impl Session {
         let unguarded = self.replies == Replies::All && !self.refuses_transaction && self.tracking.is_none();
         let unguarded = unguarded && self.database == Space::DEFAULT && !self.is_subscriber();
         let unguarded = unguarded && !self.is_intercepted && self.stage == Stage::None && !self.is_gated();
-        self.plain = self.authenticated && !self.replicated && !self.restricted && unguarded;
+        self.plain = self.is_authenticated() && !self.replicated && !self.login.restricted && unguarded;
     }
 
     /// Resets the session to its initial state, except for the id.
     pub(crate) fn reset(&mut self) {
-        self.authenticated = self.trusted;
-        self.user.clone_from(&self.first_user);
-        self.restricted = self.user.as_ref().is_some_and(|account| !account.user.is_unrestricted());
+        self.login.reset();
         (self.refuses_transaction, self.transaction, self.stage) = (false, None, Stage::None);
         (self.tracking, self.trace, self.database) = (None, None, Space::DEFAULT);
-        (self.capturing, self.wants_rdb_only) = (None, false);
+        self.capture = SessionCapture::default();
         // The reply to RESET itself may have to be skipped.
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });
         self.resp = RespVersion::Two;
         self.set_level(Level::default());
         self.has_own_level = false;
-        self.name = Box::default();
+        self.details.name = Box::default();
         self.monitoring.is_monitor = false;
     }
 }

@@ -45,11 +45,11 @@ impl Session {
             is_encrypted: credentials.is_encrypted,
             misses_watch: self.transaction.as_ref().is_some_and(|transaction| transaction.misses_watch),
             users_revision,
-            user_created_at: self.user.as_ref().map_or(0, |account| account.created_at),
+            user_created_at: self.login.user.as_ref().map_or(0, |account| account.created_at),
             user: self.user_name(),
-            name: &self.name,
-            library_name: &self.library_name,
-            library_version: &self.library_version,
+            name: &self.details.name,
+            library_name: &self.details.library_name,
+            library_version: &self.details.library_version,
             peer,
             certificate_names: credentials.certificate_names.iter().map(String::as_str).collect(),
             id: Some(self.id),
@@ -71,8 +71,8 @@ impl Session {
         if passed.misses_watch {
             self.transaction.get_or_insert_default().misses_watch = true;
         }
-        self.name = passed.name.into();
-        (self.library_name, self.library_version) =
+        self.details.name = passed.name.into();
+        (self.details.library_name, self.details.library_version) =
             (passed.library_name.into(), passed.library_version.into());
         self.log_in(account);
     }

@@ -3,14 +3,17 @@
 //! Invariant: memory that other threads free costs a worker time when it collects its heap. So a thread that frees very
 //! much does it in steps, and after each one waits until all workers have collected, or for a bounded time.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crate::machine::threads;
 use annulus_core::config::purge;
 use annulus_store::Garbage;
 
 /// The steps of a node.
+#[derive(Default)]
 pub(crate) struct Freeing {
+    /// Unused memory of the allocator at the last measurement, in bytes.
+    pub(crate) unused_bytes: AtomicU64,
     taken: AtomicU32,
     /// The step after which each worker has last collected.
     followed: Box<[AtomicU32]>,
@@ -18,7 +21,7 @@ pub(crate) struct Freeing {
 
 impl Freeing {
     pub(crate) fn new(workers: usize) -> Self {
-        Self { taken: AtomicU32::new(0), followed: (0..workers).map(|_| AtomicU32::new(0)).collect() }
+        Self { followed: (0..workers).map(|_| AtomicU32::new(0)).collect(), ..Self::default() }
     }
 
     /// The number of the last step.

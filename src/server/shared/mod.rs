@@ -32,15 +32,18 @@ pub(crate) mod until_saved;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use tokio::sync::Notify;
-
+use crate::blocking::shared::Waiters;
+use crate::channels::shared::Channels;
 use crate::machine::clock::Clock;
 use crate::machine::threads;
+use crate::monitor::shared::Monitors;
 use crate::net::link::LinkBuffers;
 use crate::net::mailbox::Mailbox;
-use crate::users::password::{NodePassword, WrongPasswords};
+use crate::trace::shared::Traces;
+use crate::tracking::shared::SharedTracking;
+use crate::users::shared::UserRegistry;
 use annulus_cluster::mirror::BacklogSizes;
 use annulus_command::CommandError;
 use annulus_core::config::settings::NodeSettings;
@@ -55,8 +58,6 @@ use annulus_core::types::{Timestamp, WallTime};
 use annulus_program::evaluate::Question;
 use annulus_store::{Garbage, Store};
 
-use crate::channels::shared::Channels;
-use crate::users::shared::UserRegistry;
 use background::BackgroundBudget;
 use cluster::ClusterHandle;
 use freeing::Freeing;
@@ -66,60 +67,22 @@ use saving::Saving;
 /// Answers a script's command about the node. That code is in a layer above the one that evaluates scripts.
 type AnswerScript = fn(&Shared, Clock, Question<'_>, &mut Vec<u8>) -> Result<usize, CommandError>;
 
-/// The shared state.
-pub(crate) struct Shared {
-    pub(crate) store: Store,
-    pub(crate) limits: Limits,
-    pub(crate) settings: NodeSettings,
-    pub(crate) kept_settings: kept_settings::KeptSettings,
-    pub(crate) run: run::Run,
+/// Where clients reach the node, and what all their connections share.
+pub(crate) struct Clients {
     pub(crate) address: SocketAddr,
     pub(crate) unix: Option<UnixConfig>,
-    /// Unused memory of the allocator at the last measurement, in bytes.
-    pub(crate) unused_bytes: AtomicU64,
-    pub(crate) freeing: Freeing,
-    pub(crate) helpers: aside::Helpers,
-    pub(crate) holds: holds::Holds,
-    pub(crate) programs: programs::Programs,
-    pub(crate) answer_script: AnswerScript,
-    pub(crate) saving: Saving,
-    pub(crate) background: Arc<BackgroundBudget>,
-    /// The memory account of clients' buffers.
-    pub(crate) client_buffers: LinkBuffers,
-    pub(crate) client_pause: client_pause::ClientPause,
-    pub(crate) kills: kills::Kills,
-    pub(crate) trunk_places: trunk_places::TrunkPlaces,
-    pub(crate) channels: Channels,
-    pub(crate) time: time::NodeTime,
-    pub(crate) traces: crate::trace::shared::Traces,
-    pub(crate) tracking: crate::tracking::shared::SharedTracking,
-    pub(crate) monitors: crate::monitor::shared::Monitors,
-    pub(crate) users: UserRegistry,
-    pub(crate) waiters: crate::blocking::shared::Waiters,
-    /// The password of the default user.
-    pub(crate) password: NodePassword,
-    /// Addresses that have sent wrong passwords.
-    pub(crate) wrong_passwords: WrongPasswords,
     /// The certificate that is presented to clients.
     pub(crate) identity: CurrentIdentity,
-    /// The cluster, unless the node is standalone.
-    pub(crate) cluster: Option<Arc<ClusterHandle>>,
-    /// The mirror, if that is the cluster's layout.
-    pub(crate) mirror: Option<mirror::MirrorHandle>,
-    pub(crate) mailboxes: Box<[Mailbox<ToWorker>]>,
+    /// The memory account of clients' buffers.
+    pub(crate) buffers: LinkBuffers,
+    pub(crate) pause: client_pause::ClientPause,
     /// Number of connections of each worker, including those that are being passed to it.
     pub(crate) loads: Box<[AtomicUsize]>,
-    /// Stops the thread of the HTTP endpoint.
-    pub(crate) http_stop: Notify,
-    /// Whether the node is stopping.
-    pub(crate) stopping: AtomicBool,
     /// The id of the next connection.
-    pub(crate) next_connection: AtomicU64,
-    /// The id of the next slow command.
-    pub(crate) next_slow_entry: AtomicU64,
+    pub(crate) next_id: AtomicU64,
 }
 
-impl Shared {
+impl Clients {
     /// Where a client has connected from. One without an address of its own has that of the Unix socket.
     pub(crate) fn origin_of(&self, peer: Option<SocketAddr>) -> Address {
         match (peer, self.unix) {
@@ -136,6 +99,44 @@ impl Shared {
         }
     }
 
+    /// Number of connections.
+    pub(crate) fn count(&self) -> usize {
+        self.loads.iter().map(|load| load.load(Ordering::Relaxed)).sum()
+    }
+}
+
+/// The shared state.
+pub(crate) struct Shared {
+    pub(crate) store: Store,
+    pub(crate) limits: Limits,
+    pub(crate) settings: NodeSettings,
+    pub(crate) kept_settings: kept_settings::KeptSettings,
+    pub(crate) run: run::Run,
+    pub(crate) clients: Clients,
+    pub(crate) users: UserRegistry,
+    pub(crate) channels: Channels,
+    pub(crate) tracking: SharedTracking,
+    pub(crate) waiters: Waiters,
+    pub(crate) monitors: Monitors,
+    pub(crate) traces: Traces,
+    pub(crate) freeing: Freeing,
+    pub(crate) helpers: aside::Helpers,
+    pub(crate) holds: holds::Holds,
+    pub(crate) programs: programs::Programs,
+    pub(crate) answer_script: AnswerScript,
+    pub(crate) saving: Saving,
+    pub(crate) background: Arc<BackgroundBudget>,
+    pub(crate) kills: kills::Kills,
+    pub(crate) trunk_places: trunk_places::TrunkPlaces,
+    pub(crate) time: time::NodeTime,
+    /// The cluster, unless the node is standalone.
+    pub(crate) cluster: Option<Arc<ClusterHandle>>,
+    /// The mirror, if that is the cluster's layout.
+    pub(crate) mirror: Option<mirror::MirrorHandle>,
+    pub(crate) mailboxes: Box<[Mailbox<ToWorker>]>,
+}
+
+impl Shared {
     /// The cluster, if it is a ring. Otherwise the store has all keys, and commands run as on a standalone node.
     pub(crate) fn ring(&self) -> Option<&ClusterHandle> {
         self.cluster.as_deref().filter(|_| self.mirror.is_none())
@@ -181,7 +182,7 @@ impl Shared {
 
     /// Whether the node stops, or serves only until a recovery does not need it any more.
     pub(crate) fn is_told_to_stop(&self) -> bool {
-        self.stopping.load(Ordering::Relaxed)
+        self.run.stopping.load(Ordering::Relaxed)
             || self.cluster.as_ref().is_some_and(|cluster| cluster.is_told_to_stop.load(Ordering::Relaxed))
     }
 
@@ -191,7 +192,7 @@ impl Shared {
             return;
         }
         let shared = Arc::clone(self);
-        let free = move || shared.freeing.free(garbage, &shared.stopping);
+        let free = move || shared.freeing.free(garbage, &shared.run.stopping);
         if let Err(error) = threads::spawn("free", free) {
             tracing::warn!(%error, "no thread to free memory in: freed in the event loop");
         }
@@ -204,22 +205,12 @@ impl Shared {
         BacklogSizes { kept_bytes, behind_bytes }.within(self.store.memory_bytes_max())
     }
 
-    /// Number of connections.
-    pub(crate) fn connections(&self) -> usize {
-        self.loads.iter().map(|load| load.load(Ordering::Relaxed)).sum()
-    }
-
-    /// Whether the default user needs a password: that of the node, or one of its own.
-    pub(crate) fn needs_password(&self) -> bool {
-        self.password.is_set() || self.users.current().default_has_password()
-    }
-
     /// Replaces the users, and tells the workers. A starting member's users may lag behind those of its cluster.
     pub(crate) fn set_users(&self, table: UserTable, are_up_to_date: bool) {
         let has_changed = self.users.replace(table);
         if has_changed && !self.users.are_up_to_date() {
             // They may have been right.
-            self.wrong_passwords.forget();
+            self.users.wrong_passwords.forget();
         }
         if has_changed | self.users.set_up_to_date(are_up_to_date) {
             for mailbox in &self.mailboxes {
@@ -237,13 +228,13 @@ impl Shared {
 
     /// Begins or extends a pause of clients, and tells the workers.
     pub(crate) fn pause_clients(&self, now: Timestamp, paused: client_pause::Paused, until: Timestamp) {
-        self.client_pause.begin(now, paused, until);
+        self.clients.pause.begin(now, paused, until);
         self.announce_pause();
     }
 
     /// Ends the pause of clients if it lasts no longer than until `time`, and tells the workers.
     pub(crate) fn end_client_pause(&self, time: Timestamp) {
-        if self.client_pause.end_by(time) {
+        if self.clients.pause.end_by(time) {
             self.announce_pause();
         }
     }
@@ -262,7 +253,7 @@ impl Shared {
     /// Records the number of resident bytes since the start; returns how many of them are unused, and whether they are
     /// half of the limit or more. `None` when the node stops.
     pub(crate) fn note_memory(&self, grown_bytes: u64) -> Option<(u64, bool)> {
-        if self.stopping.load(Ordering::Relaxed) {
+        if self.run.stopping.load(Ordering::Relaxed) {
             return None;
         }
         // Buffers have separate limits.
@@ -271,10 +262,10 @@ impl Shared {
             [&it.held_bytes, &it.freed_bytes].map(|it| it.load(Ordering::Relaxed))
         };
         let [held, freed] = self.mirror.as_ref().map_or([0, 0], of_mirror);
-        let bytes = grown_bytes.saturating_sub((links + self.client_buffers.total()) as u64 + held);
+        let bytes = grown_bytes.saturating_sub((links + self.clients.buffers.total()) as u64 + held);
         let freed = freed.min(bytes.saturating_sub(self.store.used_bytes() + self.store.dead_bytes()));
         let unused_bytes = self.store.note_resident_bytes(bytes - freed, self.ring().is_some()) + freed;
-        self.unused_bytes.store(unused_bytes, Ordering::Relaxed);
+        self.freeing.unused_bytes.store(unused_bytes, Ordering::Relaxed);
         Some((unused_bytes, self.store.memory_bytes_max().is_some_and(|max| grown_bytes >= max / 2)))
     }
 }

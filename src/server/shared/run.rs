@@ -1,20 +1,29 @@
-//! What INFO says about this run of the node as a whole.
+//! This run of the node as a whole: what INFO says about it, and whether it ends.
 //!
 //! Invariant: no request pays for it. The peak is sampled by housekeeping and by INFO.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use tokio::sync::Notify;
 
 use crate::machine::clock::Clock;
 use annulus_core::types::WallTime;
 
 /// The time from the start of a node to its end.
+#[derive(Default)]
 pub(crate) struct Run {
     /// Forty random hexadecimal digits, by which clients notice a restart.
     pub(crate) id: String,
     started_at: OnceLock<WallTime>,
     peak_bytes: AtomicU64,
+    /// Whether the node is stopping.
+    pub(crate) stopping: AtomicBool,
+    /// Stops the thread of the HTTP endpoint.
+    pub(crate) http_stop: Notify,
+    /// The id of the next slow command.
+    pub(crate) next_slow_entry: AtomicU64,
 }
 
 impl Run {
@@ -22,7 +31,7 @@ impl Run {
         // This takes no number from the generator whose sequence a simulation repeats.
         let random = RandomState::new();
         let id = (0..5).map(|part: u8| format!("{:08x}", random.hash_one(part) as u32)).collect();
-        Self { id, started_at: OnceLock::new(), peak_bytes: AtomicU64::new(0) }
+        Self { id, ..Self::default() }
     }
 
     /// When the node has started, by the machine's clock.

@@ -22,8 +22,8 @@ impl Shared {
 
     /// Tells all workers to stop.
     pub(crate) fn stop(&self) {
-        self.stopping.store(true, Ordering::Relaxed);
-        self.http_stop.notify_one();
+        self.run.stopping.store(true, Ordering::Relaxed);
+        self.run.http_stop.notify_one();
         for mailbox in &self.mailboxes {
             // If the mailbox is full, the worker was already woken, and checks the flag.
             let _ = mailbox.send(ToWorker::Stop);

@@ -4,5 +4,6 @@
 //! them with `commands`.
 
 mod attend;
+pub(crate) mod commands;
 pub(crate) mod shared;
 pub(crate) mod worker;

@@ -18,10 +18,10 @@ use annulus_core::types::Timestamp;
 pub(crate) struct Tracer {
     pub(crate) worker: usize,
     pub(crate) recording: Recording,
-    pub(crate) published_at: Timestamp,
-    pub(crate) lookout: Lookout,
+    pub(super) published_at: Timestamp,
+    pub(super) lookout: Lookout,
     /// The end of the last part of this turn.
-    pub(crate) lap_at: Timestamp,
+    pub(super) lap_at: Timestamp,
     /// The thread's CPU time, and when it was read.
     cpu: (Duration, Timestamp),
     /// By slot: the connections whose command goes on in later turns, and since when.

@@ -6,7 +6,6 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::channels::worker::WorkerChannels;
 use crate::execute::engine::Engine;
 use crate::replication::Replication;
 use crate::session::ConnectionId;
@@ -19,7 +18,7 @@ use annulus_command::tracking_error::TrackingError;
 impl Connections {
     /// Removes closed clients, answers the searches of all workers, and lets the queries go on whose search has ended.
     pub(crate) fn prepare_tracking(&mut self, engine: &mut Engine) {
-        let WorkerChannels { tracking, asked, .. } = &mut self.channels;
+        let tracking = &mut self.tracking;
         tracking.closed.drain(..).for_each(|slot| engine.tracker.remove(slot));
         let searches = mem::take(&mut engine.shared.tracking.notices(self.index).searches);
         for search in searches {
@@ -34,7 +33,7 @@ impl Connections {
         }
         let ended =
             tracking.searching.extract_if(.., |(_, search)| search.unanswered.load(Ordering::Acquire) == 0);
-        asked.extend(ended.map(|(asked, _)| asked));
+        self.channels.asked.extend(ended.map(|(asked, _)| asked));
     }
 
     /// Switches tracking on for a client, or gives it other options.
@@ -56,13 +55,13 @@ impl Connections {
             engine.tracker.invalidate_client(slot);
         }
         session.set_tracking(Some(tracking));
-        self.channels.tracking.coverage.tell(engine);
+        self.tracking.coverage.tell(engine);
         Ok(())
     }
 
     /// Handles the changes of this node and of others, and reports the former to other nodes.
     pub(crate) fn follow_changes(&mut self, engine: &mut Engine, replication: Option<&mut Replication>) {
-        let (tracking, changes) = (&mut self.channels.tracking, engine.collect_changes());
+        let (tracking, changes) = (&mut self.tracking, engine.collect_changes());
         let mut follows = engine.tracker.has_clients();
         if let Some(replication) = replication {
             follows |= replication.report_changes(&changes);

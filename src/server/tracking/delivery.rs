@@ -39,8 +39,8 @@ impl Connections {
             }
         }
         let notified = mem::take(&mut engine.shared.tracking.notices(self.index).recipients);
-        for slot in mem::take(&mut self.channels.tracking.due_recipients).into_iter().chain(notified) {
-            let Some(recipient) = self.channels.tracking.recipients.get(&slot).cloned() else { continue };
+        for slot in mem::take(&mut self.tracking.due_recipients).into_iter().chain(notified) {
+            let Some(recipient) = self.tracking.recipients.get(&slot).cloned() else { continue };
             if self.takes_invalidations(slot, false) {
                 let (held, mut output) = (mem::take(&mut *lock(&recipient.held)), self.take_output(slot));
                 encode(&held, &self.slab[slot].session, true, output.bytes());
@@ -53,7 +53,7 @@ impl Connections {
                 held.add_everything();
             }
             held_bytes += held.bytes();
-            self.channels.tracking.due_recipients.insert(slot);
+            self.tracking.due_recipients.insert(slot);
         }
         engine.tracker.held_bytes = held_bytes;
     }
@@ -64,7 +64,7 @@ impl Connections {
         let connection = &mut self.slab[slot];
         seeded_bug!(InvalidationOvertakesReply => return true);
         if connection.is_within_reply() {
-            connection.session.holds_messages = true;
+            connection.session.channels.holds_messages = true;
             return false;
         }
         let (waits, is_deaf) =

@@ -118,7 +118,7 @@ pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
                 return Err(CommandError::User(UserError::Name));
             }
             if name == DEFAULT_USER
-                && context.engine.shared.password.is_set()
+                && context.engine.shared.users.password.is_set()
                 && let Some(rule) = rules.iter().find(|rule| is_about_passwords(rule))
             {
                 return Err(CommandError::word(
@@ -172,7 +172,7 @@ fn texts(arguments: &Arguments<'_>) -> Result<Vec<String>, CommandError> {
 
 /// Whether clients need no password for this user, because neither it nor the node has one.
 fn is_open(engine: &Engine, user: &User) -> bool {
-    user.name() == DEFAULT_USER && !engine.shared.needs_password()
+    user.name() == DEFAULT_USER && !engine.shared.users.needs_password()
 }
 
 /// A line of ACL LIST.

@@ -5,8 +5,7 @@ use std::sync::{Arc, Weak};
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::session::Session;
-use crate::shared::Shared;
-use crate::users::shared::{Login, LoginReply};
+use crate::users::shared::{Login, LoginReply, UserRegistry};
 use annulus_command::CommandError;
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::PASSWORD_BYTES_MAX;
@@ -25,7 +24,7 @@ pub(crate) fn log_in(
 ) -> Result<LoginReply, Box<Pause>> {
     // What is longer than any password is wrong, whatever follows.
     let guess = &guess[..guess.len().min(PASSWORD_BYTES_MAX + 1)];
-    let Shared { password, wrong_passwords, users, .. } = &**shared;
+    let users @ UserRegistry { password, wrong_passwords, .. } = &shared.users;
     let current = users.current();
     let account = current.get(user).filter(|account| account.user.is_enabled());
     let error = match account {

@@ -4,9 +4,12 @@
 //! `execute` begins a login, `thread` does the slow hashing and changes users, and `file` keeps them on disk. `attend`
 //! ends logins and gives sessions their new rules, with the state in `worker`.
 
+mod attend;
 pub(crate) mod commands;
 pub(crate) mod execute;
 pub(crate) mod file;
 pub(crate) mod password;
+pub(crate) mod session;
 pub(crate) mod shared;
 pub(crate) mod thread;
+pub(crate) mod worker;

@@ -19,11 +19,12 @@ use crate::machine::clock::Clock;
 use crate::machine::threads::{self, Thread};
 use crate::net::link::{LimitedLog, client_name};
 use crate::shared::messages::Requester;
-use crate::users::password::{Account, PasswordKey};
+use crate::users::password::{Account, NodePassword, PasswordKey, WrongPasswords};
 use crate::users::shared::login_queue::LoginQueue;
-use annulus_command::CommandError;
 use annulus_command::users::error::Forbidden;
 use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER, User};
+use annulus_command::{CommandError, Dialect};
+use annulus_core::config::Password;
 use annulus_core::config::users::{LOG_ENTRIES_MAX, LOG_GROUPED_FOR, WAITING_MAX};
 use annulus_core::message::RequestId;
 use annulus_core::message::topology::{StoredUser, UserTable};
@@ -116,6 +117,16 @@ pub(crate) enum LoginReply {
     Hello { version: RespVersion, name: Option<Box<[u8]>> },
     /// Authenticate of the native protocol.
     Native(RequestId),
+}
+
+impl LoginReply {
+    /// The protocol of the client that gets this reply.
+    pub(crate) const fn dialect(&self) -> Dialect {
+        match self {
+            Self::Native(id) => Dialect::Native(*id),
+            Self::Ok | Self::Hello { .. } => Dialect::Resp(RespVersion::Two),
+        }
+    }
 }
 
 /// A login whose password must be hashed.
@@ -261,6 +272,10 @@ pub(crate) struct UserRegistry {
     /// Whether they outlive the process.
     pub(crate) are_stored: bool,
     pub(crate) key: PasswordKey,
+    /// The password of the default user.
+    pub(crate) password: NodePassword,
+    /// Addresses that have sent wrong passwords.
+    pub(crate) wrong_passwords: WrongPasswords,
     tasks: Mutex<Tasks>,
     /// The number of answers to logins that are in the mailboxes of the workers.
     pub(crate) login_answers: AtomicUsize,
@@ -270,18 +285,25 @@ pub(crate) struct UserRegistry {
 }
 
 impl UserRegistry {
-    pub(crate) fn new(table: UserTable, are_stored: bool) -> Self {
+    pub(crate) fn new(table: UserTable, are_stored: bool, password: Option<Password>) -> Self {
         Self {
             users: RwLock::new(Arc::new(Users::new(table, None))),
             version: CachePadded::new(AtomicU64::new(0)),
             are_up_to_date: AtomicBool::new(true),
             are_stored,
             key: PasswordKey::new(),
+            password: NodePassword::new(password),
+            wrong_passwords: WrongPasswords::default(),
             tasks: Mutex::default(),
             login_answers: AtomicUsize::new(0),
             thread: OnceLock::new(),
             records: Mutex::default(),
         }
+    }
+
+    /// Whether the default user needs a password: that of the node, or one of its own.
+    pub(crate) fn needs_password(&self) -> bool {
+        self.password.is_set() || self.current().default_has_password()
     }
 
     /// The present users.
@@ -516,7 +538,7 @@ mod tests {
             let user = StoredUser { rules: UserRules("on nopass -@all".into()), created_at, changed_at };
             UserTable { users: [("a".into(), user)].into(), revision: changed_at, deleted_at: 0 }
         };
-        let registry = UserRegistry::new(table(1, 1), true);
+        let registry = UserRegistry::new(table(1, 1), true, None);
         let account = || Arc::clone(registry.current().get(b"a").expect("it exists"));
         let first = account();
         assert!(first.accepts(&registry.key, b"secret"));
@@ -557,7 +579,7 @@ mod tests {
 
     #[test]
     fn a_login_waits_for_one_of_each_other_address_and_a_change_for_none() {
-        let registry = UserRegistry::new(UserTable::default(), true);
+        let registry = UserRegistry::new(UserTable::default(), true, None);
         let requester = |session| Requester {
             worker: 0,
             client: ConnectionId { slot: 0, session },
@@ -603,7 +625,7 @@ mod tests {
 
     #[test]
     fn guessed_passwords_displace_no_other_refusal() {
-        let registry = UserRegistry::new(UserTable::default(), true);
+        let registry = UserRegistry::new(UserTable::default(), true, None);
         let refuse = |user: &str, (reason, object): (&'static str, &[u8])| {
             let refusal = Refusal { user, origin: Origin::Client, reason, object, count: 1 };
             registry.note_refusal(Timestamp(1), WallTime(1), refusal, None, "");

@@ -54,7 +54,7 @@ impl UserThread {
     /// # Errors
     /// None; the other threads of a node can fail.
     pub(crate) fn run(mut self) -> io::Result<()> {
-        while !self.shared.stopping.load(Ordering::Relaxed) {
+        while !self.shared.run.stopping.load(Ordering::Relaxed) {
             match self.shared.users.next_task(if self.unsent.is_empty() { IDLE } else { AGAIN }) {
                 Some(UserTask::Login(login, requester)) => self.log_in(login, requester),
                 Some(UserTask::Change(change, requester, actor)) => self.change(&change, requester, &actor),
@@ -82,7 +82,7 @@ impl UserThread {
     }
 
     fn log_in(&mut self, login: Box<Login>, requester: Requester) {
-        let Shared { users, wrong_passwords, .. } = &*self.shared;
+        let users = &self.shared.users;
         let current = users.current();
         let account = current.get(&login.user).filter(|account| account.user.is_enabled());
         let accepts = || match account {
@@ -95,7 +95,7 @@ impl UserThread {
                 false
             }
         };
-        let checked = wrong_passwords.look_at(login.peer, login.asked_at, accepts);
+        let checked = users.wrong_passwords.look_at(login.peer, login.asked_at, accepts);
         let outcome = checked.map(|()| Arc::clone(account.expect("it has accepted the password")));
         self.unsent.push_back((requester.worker, ToWorker::LoggedIn { login, requester, outcome }));
     }
@@ -206,7 +206,7 @@ mod tests {
             let rules = UserRules(rules.into());
             topology.users.users.insert(name.into(), StoredUser { rules, created_at: 0, changed_at: 0 });
         }
-        let registry = UserRegistry::new(topology.users.clone(), true);
+        let registry = UserRegistry::new(topology.users.clone(), true, None);
         let current = registry.current();
         let delete = |name: &str| UserCommand::Delete { names: vec![name.into()] };
         let limit = UserCommand::Set { name: "b".into(), rules: vec!["-acl".into()] };

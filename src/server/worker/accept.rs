@@ -139,7 +139,7 @@ impl Acceptor {
         engine.recorder.totals.connections_accepted += 1;
         let most = connections_max_for(engine.shared.settings.connections_max(), host_of(peer));
         let has_descriptor = spares_files_and_links(&stream);
-        let is_full = engine.shared.connections() >= most || !has_descriptor;
+        let is_full = engine.shared.clients.count() >= most || !has_descriptor;
         let has_place = !is_full || close_silent(engine, connections, host_of(peer));
         if !has_descriptor {
             let why =
@@ -154,18 +154,18 @@ impl Acceptor {
             return;
         }
         let shared = &engine.shared;
-        let load = |worker: &usize| shared.loads[*worker].load(Ordering::Relaxed);
-        let least = (0..shared.loads.len()).min_by_key(load).unwrap_or(self.index);
+        let load = |worker: &usize| shared.clients.loads[*worker].load(Ordering::Relaxed);
+        let least = (0..shared.clients.loads.len()).min_by_key(load).unwrap_or(self.index);
         let target = if load(&least) < load(&self.index) { least } else { self.index };
-        shared.loads[target].fetch_add(1, Ordering::Relaxed);
+        shared.clients.loads[target].fetch_add(1, Ordering::Relaxed);
         if target == self.index {
             return serve(self.index, engine, connections, registry, stream, port, peer);
         }
         match shared.mailboxes[target].send(ToWorker::Serve(stream, port, peer)) {
             Ok(()) => engine.recorder.totals.connections_handed_over += 1,
             Err(ToWorker::Serve(stream, ..)) => {
-                shared.loads[target].fetch_sub(1, Ordering::Relaxed);
-                shared.loads[self.index].fetch_add(1, Ordering::Relaxed);
+                shared.clients.loads[target].fetch_sub(1, Ordering::Relaxed);
+                shared.clients.loads[self.index].fetch_add(1, Ordering::Relaxed);
                 serve(self.index, engine, connections, registry, stream, port, peer);
             }
             Err(_) => {}
@@ -191,20 +191,21 @@ pub(super) fn serve(
         PortKind::Unix => registry.register(&mut socket, token, Interest::READABLE),
         _ => socket.set_nodelay(true).and_then(|()| registry.register(&mut socket, token, BOTH_WAYS)),
     };
-    let opened =
-        registered.and_then(|()| match engine.shared.identity.get().filter(|_| port == PortKind::Tls) {
+    let opened = registered.and_then(|()| {
+        match engine.shared.clients.identity.get().filter(|_| port == PortKind::Tls) {
             Some(identity) => Stream::serve(socket, identity),
             None => Ok(Stream::open(socket)),
-        });
+        }
+    });
     let stream = match opened {
         Ok(stream) => stream,
         Err(error) => {
             tracing::warn!(%error, "cannot serve a connection");
-            engine.shared.loads[index].fetch_sub(1, Ordering::Relaxed);
+            engine.shared.clients.loads[index].fetch_sub(1, Ordering::Relaxed);
             return;
         }
     };
-    let id = engine.shared.next_connection.fetch_add(1, Ordering::Relaxed);
+    let id = engine.shared.clients.next_id.fetch_add(1, Ordering::Relaxed);
     let mut session = Session::new(id, engine.now, false, !engine.standalone);
     if engine.shared.mirror.is_some() {
         session.set_binding(Binding::Unbound);

@@ -36,7 +36,7 @@ impl Ran<'_> {
     /// Whether a request must wait for the end of the pause. One that is refused anyway does not.
     #[cold]
     pub(super) fn is_held_back(&self, engine: &mut Engine, session: &Session, request: &Request) -> bool {
-        let Some((paused, _)) = engine.shared.client_pause.at(engine.now) else { return false };
+        let Some((paused, _)) = engine.shared.clients.pause.at(engine.now) else { return false };
         let is_served_here = match session.binding() {
             Binding::Needless | Binding::Relayed | Binding::Bound => true,
             Binding::Draining => false,
@@ -131,18 +131,18 @@ impl Connections {
     #[cold]
     pub(super) fn hold_back(&mut self, engine: &Engine, slot: usize) {
         self.held_back.push(self.slab[slot].id(slot));
-        engine.shared.client_pause.waiting.fetch_add(1, Ordering::Relaxed);
+        engine.shared.clients.pause.waiting.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Has all requests that are held back judged anew.
-    pub(super) fn release_held_back(&mut self, engine: &Engine) {
+    pub(crate) fn release_held_back(&mut self, engine: &Engine) {
         self.release_if(engine, |_| true);
     }
 
     /// Ends a pause whose time is over. A request whose client has left, or whose node stops, is dropped.
     pub(super) fn attend_client_pause(&mut self, engine: &Engine) {
         engine.shared.end_client_pause(engine.now);
-        let is_stopping = engine.shared.stopping.load(Ordering::Relaxed);
+        let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
         self.release_if(engine, |connection| {
             let owes_replies = connection.pending_replies.as_ref().is_some_and(|it| !it.is_empty());
             connection.session.closing |= (is_stopping || connection.read_closed) && !owes_replies;
@@ -160,7 +160,7 @@ impl Connections {
                 (connection.session.readiness, connection.active_at) = (Readiness::Ready, engine.now);
                 self.queue(client.slot);
             }
-            engine.shared.client_pause.waiting.fetch_sub(1, Ordering::Relaxed);
+            engine.shared.clients.pause.waiting.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }

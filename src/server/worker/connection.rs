@@ -106,7 +106,7 @@ impl Connection {
         mut session: Session,
         now: Timestamp,
     ) -> Self {
-        session.descriptor = stream.descriptor();
+        session.details.descriptor = stream.descriptor();
         Self {
             stream,
             peer,
@@ -150,24 +150,24 @@ impl Connection {
 
     /// The user that a new connection of this client would be, and whether that needs no login. A certificate logs in
     /// only a user that it names, so that its rights never grow because a user was deleted.
-    pub(super) fn first_user<'u>(&self, users: &'u Users, shared: &Shared) -> (&'u Arc<Account>, bool) {
+    pub(crate) fn first_user<'u>(&self, users: &'u Users, shared: &Shared) -> (&'u Arc<Account>, bool) {
         let Credentials { is_encrypted, certificate_names } = self.credentials();
         let named = certificate_names.iter().find_map(|name| users.get(name.as_bytes()));
         // The port with TLS may be open to all: it requires a certificate or a password.
-        let needs_no_login =
-            named.is_some() || !is_encrypted && !shared.password.is_set() && !users.default_has_password();
+        let needs_no_login = named.is_some()
+            || !is_encrypted && !shared.users.password.is_set() && !users.default_has_password();
         (named.unwrap_or(users.default_user()), needs_no_login)
     }
 
     /// Makes the client the user that it is without a login.
     pub(super) fn begin_session(&mut self, shared: &Shared) {
-        self.session.is_provisional = !shared.users.are_up_to_date();
-        self.session.is_certified = self.stream.is_certified();
+        self.session.login.is_provisional = !shared.users.are_up_to_date();
+        self.session.login.is_certified = self.stream.is_certified();
         let users = shared.users.current();
         let (account, needs_no_login) = self.first_user(&users, shared);
         self.session.begin_as(account, needs_no_login);
         self.session.set_monitored(shared.monitors.are_present());
-        self.session.set_under_pause(shared.client_pause.is_present());
+        self.session.set_under_pause(shared.clients.pause.is_present());
     }
 
     /// Has what this thread does next wait for the changes of its earlier requests, so that no message overtakes them.
@@ -307,7 +307,7 @@ impl Connection {
     pub(crate) fn is_late(&self, now: Timestamp, limits: &Limits, idle_timeout: Option<Duration>) -> bool {
         let longer = |since: Timestamp, than: Duration| now > since.after(than);
         let first_byte_late = self.session.protocol == Protocol::Unknown
-            && longer(self.session.connected_at, limits.first_byte_timeout);
+            && longer(self.session.details.connected_at, limits.first_byte_timeout);
         let deaf = self.waiting_bytes() > 0 && longer(self.active_at, limits.stalled_timeout);
         let half_said =
             !self.input.is_empty() && !self.has_requests() && longer(self.active_at, limits.stalled_timeout);

@@ -20,12 +20,15 @@ use crate::blocking::worker::BlockedClients;
 use crate::channels::worker::WorkerChannels;
 use crate::execute::deferred::WaitingProgram;
 use crate::execute::engine::Engine;
+use crate::monitor::worker::WorkerMonitors;
 use crate::net::input::Input;
 use crate::net::link::LimitedLog;
 use crate::net::output::Output;
-use crate::session::readiness::{PauseEnd, Readiness};
+use crate::session::readiness::PauseEnd;
 use crate::session::{ConnectionId, Presence, Protocol, Session};
 use crate::trace::worker::Tracer;
+use crate::tracking::worker::WorkerTracking;
+use crate::users::worker::WorkerUsers;
 use crate::worker::confirming::Confirming;
 use crate::worker::connection::{BySession, Connection, Received};
 use crate::worker::passage::Primary;
@@ -57,8 +60,6 @@ pub(crate) struct Connections {
         reason = "a connection holds one as a pointer, so that an idle one stays small"
     )]
     pub(super) spare_outputs: Vec<Box<Output>>,
-    /// The version of the users that the sessions have.
-    users_version: u64,
     /// Bytes charged for all of them.
     pub(super) buffered_bytes: usize,
     /// Bytes written in this turn.
@@ -68,7 +69,10 @@ pub(crate) struct Connections {
     /// Those whose next request waits for the end of CLIENT PAUSE.
     pub(super) held_back: Vec<ConnectionId>,
     pub(super) confirming: Confirming,
+    pub(crate) users: WorkerUsers,
     pub(crate) channels: WorkerChannels,
+    pub(crate) tracking: WorkerTracking,
+    pub(crate) monitors: WorkerMonitors,
     pub(crate) blocked: BlockedClients,
     /// Present while connections of this worker are traced.
     pub(crate) tracer: Option<Box<Tracer>>,
@@ -88,13 +92,15 @@ impl Connections {
             handshakes: VecDeque::new(),
             congested: Vec::new(),
             spare_outputs: Vec::new(),
-            users_version: 0,
             buffered_bytes: 0,
             written_bytes: 0,
             held: HeldReplies::default(),
             held_back: Vec::new(),
             confirming: Confirming::default(),
+            users: WorkerUsers::default(),
             channels: WorkerChannels::default(),
+            tracking: WorkerTracking::default(),
+            monitors: WorkerMonitors::default(),
             blocked: BlockedClients::default(),
             tracer: None,
             deferred: Vec::new(),
@@ -112,69 +118,6 @@ impl Connections {
         if written_bytes >= turn::ALL_WRITTEN_BYTES && !self.active.is_empty() {
             self.active.rotate_left(1);
         }
-    }
-
-    /// If users have changed, gives the sessions their new rules, and closes the connections of deleted users, and
-    /// those of subscribers that have lost a channel. The same step tells the sessions whether the node has a monitor
-    /// or a pause.
-    #[inline]
-    pub(crate) fn adopt_users(&mut self, engine: &Engine) {
-        if engine.shared.users.version() != self.users_version {
-            self.adopt_changed_users(engine);
-        }
-    }
-
-    #[cold]
-    fn adopt_changed_users(&mut self, engine: &Engine) {
-        self.users_version = engine.shared.users.version();
-        let are_up_to_date = engine.shared.users.are_up_to_date();
-        let users = engine.shared.users.current();
-        let is_monitored = engine.shared.monitors.are_present();
-        let is_under_pause = engine.shared.client_pause.is_present();
-        self.release_held_back(engine);
-        for (slot, connection) in &mut self.slab {
-            // The primary knows who such a client is by now.
-            if matches!(connection.session.readiness, Readiness::PassedOn) {
-                continue;
-            }
-            connection.session.set_monitored(is_monitored);
-            connection.session.set_under_pause(is_under_pause);
-            let (first, trusted) = connection.first_user(&users, &engine.shared);
-            let present = users.get(connection.session.user_name().as_bytes());
-            match present.filter(|present| connection.session.is_user(present)) {
-                Some(present) => {
-                    let session = &mut connection.session;
-                    let is_same =
-                        session.restricted_user().is_some_and(|user| std::ptr::eq(user, &present.user));
-                    session.closing |=
-                        !is_same && !self.channels.subscribers.are_allowed(slot, &present.user);
-                    // Its password is not kept, so it cannot be checked again.
-                    let is_in_doubt = session.is_provisional
-                        && session.has_logged_in
-                        && users.with_lost_logins.contains(session.user_name());
-                    seeded_bug!(OldLoginOutlivesStart => let is_in_doubt = false);
-                    session.closing |= is_in_doubt;
-                    let was_authenticated = session.is_authenticated();
-                    session.adopt_rules(present, first, trusted);
-                    // The next request of an idle client is checked, but nothing checks what is under way.
-                    let must_log_in = !session.is_authenticated();
-                    seeded_bug!(BegunWithoutLoginGoesOn => let must_log_in = false);
-                    let may_do_less =
-                        session.is_provisional && !is_same && session.restricted_user().is_some();
-                    seeded_bug!(BegunByOldRulesGoesOn => let may_do_less = false);
-                    session.closing |=
-                        was_authenticated && (must_log_in || may_do_less) && !session.is_idle();
-                    session.is_provisional &= !are_up_to_date;
-                }
-                // What its client has not sent yet is not executed; a reply that it waits for is sent.
-                None => connection.session.closing = true,
-            }
-        }
-        let has_work =
-            |session: &Session| session.closing || matches!(session.readiness, Readiness::AwaitsSession);
-        let affected = self.slab.iter().filter(|(_, connection)| has_work(&connection.session));
-        let affected: Vec<usize> = affected.map(|(slot, _)| slot).collect();
-        affected.into_iter().for_each(|slot| self.queue(slot));
     }
 
     /// The output buffer of a connection, or a spare one.
@@ -339,14 +282,14 @@ impl Connections {
     /// Closes connections while those of all workers exceed the memory limit.
     #[inline]
     pub(super) fn bound_buffers(&mut self, engine: &mut Engine) {
-        engine.shared.client_buffers.report(self.index, self.buffered_bytes);
+        engine.shared.clients.buffers.report(self.index, self.buffered_bytes);
         if self.buffered_bytes > engine.limits.buffered_bytes_max && self.holds_too_much(engine) {
             self.cut(engine);
         }
     }
 
     fn holds_too_much(&self, engine: &Engine) -> bool {
-        let account = &engine.shared.client_buffers;
+        let account = &engine.shared.clients.buffers;
         account.report(self.index, self.buffered_bytes);
         account.exceeds(self.index)
     }
@@ -381,7 +324,7 @@ impl Connections {
 
     /// Closes a connection, and sends the reason if the client cannot take it for another reply.
     fn cut_one(&mut self, engine: &mut Engine, slot: usize) {
-        let limit = engine.shared.client_buffers.bytes_max();
+        let limit = engine.shared.clients.buffers.bytes_max();
         let held = self.slab[slot].charged_bytes;
         let why =
             format!("its buffers held {held} bytes, the most of all, beyond the limit of {limit} for all");
@@ -422,7 +365,7 @@ impl Connections {
 
     /// Closes the sending side to a client that has all its replies, and waits for the client to close.
     pub(super) fn half_close(&mut self, engine: &Engine, slot: usize) {
-        self.channels.forget(engine, slot);
+        self.leave_features(engine, slot);
         let connection = &mut self.slab[slot];
         self.buffered_bytes -= mem::take(&mut connection.charged_bytes);
         connection.input = Input::default();
@@ -455,7 +398,7 @@ impl Connections {
 
     /// Closes a connection.
     pub(crate) fn close(&mut self, engine: &Engine, slot: usize) {
-        self.channels.forget(engine, slot);
+        self.leave_features(engine, slot);
         // Closing the descriptor also removes it from the poll.
         let connection = self.slab.remove(slot);
         let Connection { stream, session, peer, .. } = &connection;
@@ -478,7 +421,7 @@ impl Connections {
             self.limited_log.log_client(engine.now, "did not log in", *peer, &why);
         }
         self.buffered_bytes -= connection.charged_bytes;
-        engine.shared.loads[self.index].fetch_sub(1, Ordering::Relaxed);
+        engine.shared.clients.loads[self.index].fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Closes a connection that cannot be read. A client that TLS has refused sees only an alert, so the log says why.
@@ -530,7 +473,7 @@ impl Connections {
     }
 
     /// Sends a waiting connection the outcome of its request.
-    pub(super) fn answer(
+    pub(crate) fn answer(
         &mut self,
         engine: &mut Engine,
         client: ConnectionId,

@@ -219,12 +219,12 @@ pub(crate) fn log_if_slow(
 ) {
     if engine.is_slow(duration_us) && !tells_secrets(operation) {
         let entry = SlowEntry {
-            id: engine.shared.next_slow_entry.fetch_add(1, Ordering::Relaxed),
+            id: engine.shared.run.next_slow_entry.fetch_add(1, Ordering::Relaxed),
             at: engine.clock.wall(),
             duration_us,
             arguments: excerpt(),
             peer: engine.peer,
-            client_name: session.name.clone(),
+            client_name: session.details.name.clone(),
         };
         engine.slow_log.add(entry, engine.shared.settings.slow_entries_max());
     }

@@ -298,14 +298,14 @@ impl Ran<'_> {
         let forbidden = self.forbidden(engine, &connection.session, request);
         if let (Some(_), Kind::Command(id)) = (connection.session.restricted_user(), request.kind) {
             // ACL LOG names the command that is running.
-            connection.session.command = Some(id);
+            connection.session.details.command = Some(id);
         }
         let barred = self.barred(&connection.session, request);
         let refused = in_transaction || forbidden.is_some() || barred.is_some();
         let queued = if refused { None } else { self.to_queue(&connection.session, request) };
         // Held messages would never be sent to a client that always has a request under way.
         let has_many = || connection.pending_replies.as_ref().is_some_and(|it| it.len() > HELD_REPLIES_MAX);
-        let waits = refused || connection.session.holds_messages || queued.is_some() && has_many();
+        let waits = refused || connection.session.channels.holds_messages || queued.is_some() && has_many();
         let begun = if waits && self.is_under_way(connection) {
             Dispatch::AFTER_ALL
         } else if refused || queued.is_some() {

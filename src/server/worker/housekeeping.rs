@@ -67,7 +67,7 @@ impl Housekeeping {
         mut ring: Option<&mut Replication>,
         frees: Frees,
     ) {
-        let unused_bytes = engine.shared.unused_bytes.load(Ordering::Relaxed);
+        let unused_bytes = engine.shared.freeing.unused_bytes.load(Ordering::Relaxed);
         let freeing = &engine.shared.freeing;
         let looks = self.purge.look(engine.now, unused_bytes, freeing.last(), engine.time);
         freeing.follow(self.index, self.purge.followed());

@@ -213,7 +213,7 @@ impl Intake {
             share_input(engine, replication, None);
         }
         if let Some(Kind::Command(id)) = batch.requests[span.first..span.end].last().map(|last| last.kind) {
-            connection.session.command = Some(id);
+            connection.session.details.command = Some(id);
         }
         // How far the rest was parsed, and how many bytes are needed before parsing continues.
         let (mut needed, mut progress) = (0, ParseProgress::default());
@@ -264,7 +264,7 @@ fn begin_pause(engine: &mut Engine, slot: usize, connection: &mut Connection, pa
     pause.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
     let end = if matches!(pause, Pause::Silent(_)) { PauseEnd::Silent } else { PauseEnd::Replies };
     connection.session.readiness.wait(Readiness::Paused(end));
-    let is_provisional = connection.session.is_provisional;
+    let is_provisional = connection.session.login.is_provisional;
     Asked { client: connection.id(slot), peer: connection.peer, is_provisional, pause }
 }
 

@@ -14,9 +14,9 @@ use annulus_core::protocol::resp::{RespVersion, reply};
 
 impl Connection {
     pub(super) fn matches(&self, engine: &Engine, filter: &ClientFilter) -> bool {
-        let (session, ends) = (&self.session, &|| engine.shared.ends_of(self.peer));
-        let [age_s, idle_s] =
-            [session.connected_at, self.active_at].map(|since| engine.now.nanos_since(since) / 1_000_000_000);
+        let (session, ends) = (&self.session, &|| engine.shared.clients.ends_of(self.peer));
+        let [age_s, idle_s] = [session.details.connected_at, self.active_at]
+            .map(|since| engine.now.nanos_since(since) / 1_000_000_000);
         self.half_closed_since.is_none()
             && !matches!(session.readiness, Readiness::PassedOn | Readiness::AwaitsSession)
             && filter.matches(&Candidate { session, age_s, idle_s, ends })

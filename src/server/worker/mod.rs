@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! poll -> blocked clients -> read (parse, hash) -> execute (prefetch ahead, run in order) -> write -> other nodes
-//!      -> messages -> accept -> wake-ups and subscribers
+//!      -> messages -> accept -> features (in the order that `features` states)
 //! ```
 
 mod accept;
@@ -19,6 +19,7 @@ pub(crate) mod connections;
 mod deferred;
 pub(crate) mod dispatch;
 pub(crate) mod execute;
+mod features;
 mod field_sweep;
 mod handshakes;
 mod housekeeping;
@@ -191,11 +192,10 @@ impl Worker {
             let (queries, mut context) = self.queries_with_context();
             queries.attend(&mut context);
             if self.engine.publishing.is_due() {
-                self.connections.exchange_notices(&mut self.engine, self.peers.get_mut());
-                self.connections.attend_channels(&mut self.engine, self.peers.get_mut());
+                self.connections.attend_features(&mut self.engine, self.peers.get_mut());
                 self.due_at = self.housekeeping.next_at.min(self.connections.blocked.next_at);
             }
-            if self.engine.shared.stopping.load(Ordering::Relaxed) && self.has_stopped() {
+            if self.engine.shared.run.stopping.load(Ordering::Relaxed) && self.has_stopped() {
                 // Delayed messages to other nodes are sent before the worker ends.
                 self.peers.attend(&mut self.engine, &mut self.connections, self.poll.registry());
                 // This reports the versions of the last turn, which the lowered clock bound must cover.
@@ -326,7 +326,7 @@ impl Worker {
                 self.queries.changes.finish(engine, connections, requester, outcome);
             }
             ToWorker::LoggedIn { login, requester, outcome } => {
-                self.queries.finish_login(engine, connections, login, requester, outcome);
+                connections.finish_login(engine, login, requester, outcome);
             }
             ToWorker::Notices(batch) => {
                 engine.notices.add_batch(engine.own_destination(), batch);
@@ -370,11 +370,11 @@ impl Worker {
         self.housekeeping.keep(engine, connections, peers.get_mut(), frees);
         connections.renew_waiters(engine, peers.get_mut().as_deref());
         self.acceptors.iter_mut().for_each(Acceptor::try_again);
-        self.queries.answer_denied(engine, connections);
+        connections.answer_denied(engine);
         self.queries.snapshots.attend(engine, connections);
         connections.attend_client_pause(engine);
         connections.attend_relays(engine);
-        if let Some((_, until)) = engine.shared.client_pause.at(engine.now) {
+        if let Some((_, until)) = engine.shared.clients.pause.at(engine.now) {
             self.housekeeping.next_at = self.housekeeping.next_at.min(until);
         }
         engine.shared.store.end_dropped_captures();

@@ -8,11 +8,10 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::admin::{answer_login, info};
+use crate::admin::info;
 use crate::capture::worker::RdbCopies;
 use crate::execute::client_line;
 use crate::execute::engine::Engine;
@@ -27,8 +26,8 @@ use crate::shared::census::{Census, Collected, Forget, Wanted};
 use crate::shared::kills::Kill;
 use crate::shared::messages::{Requester, ToWorker};
 use crate::shared::slow_log;
-use crate::users::password::Account;
-use crate::users::shared::{Actor, Login, LoginReply, UserTask};
+use crate::users::shared::{Actor, UserTask};
+use crate::users::worker::Denied;
 use crate::worker::changes::Changes;
 use crate::worker::connection::{BySession, Connection};
 use crate::worker::connections::Connections;
@@ -37,13 +36,11 @@ use crate::worker::killing::answer_kill;
 use crate::worker::primary::kills::spread_kill;
 use crate::worker::snapshot_waits::SnapshotWaits;
 use crate::worker::unfinished::UnfinishedCommands;
-use annulus_command::error::quoted;
 use annulus_command::{CommandError, Dialect, Reply, write_resp};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::work;
 use annulus_core::metrics::{ErrorKind, Histograms};
 use annulus_core::protocol::resp::{RespVersion, reply};
-use annulus_core::types::Timestamp;
 use annulus_value::budget::Budget;
 
 /// A waiting client and its query.
@@ -127,32 +124,20 @@ pub(super) struct Queries {
     served: VecDeque<PendingQuery>,
     /// Queries that wait for the next census.
     waiting: VecDeque<PendingQuery>,
-    /// Errors that are delayed.
-    denied: Vec<Denied>,
     /// Changes of the cluster, and surveys of its nodes.
     pub(super) changes: Changes,
     pub(super) snapshots: SnapshotWaits,
     rdb_copies: RdbCopies,
 }
 
-/// A delayed error.
-struct Denied {
-    at: Timestamp,
-    client: ConnectionId,
-    dialect: Dialect,
-    error: CommandError,
-}
-
 impl Queries {
     pub(super) fn new(index: usize) -> Self {
-        let (served, waiting, denied) = (VecDeque::new(), VecDeque::new(), Vec::new());
         Self {
             index,
             census: None,
             merged: None,
-            served,
-            waiting,
-            denied,
+            served: VecDeque::new(),
+            waiting: VecDeque::new(),
             changes: Changes::default(),
             snapshots: SnapshotWaits::default(),
             rdb_copies: RdbCopies::default(),
@@ -182,12 +167,7 @@ impl Queries {
         };
         match pause {
             Pause::Denied { at, user, reply, error } => {
-                self.deny(
-                    engine,
-                    connections,
-                    &user,
-                    Denied { at, client, dialect: dialect_of(&reply), error },
-                );
+                connections.deny(engine, &user, Denied { at, client, dialect: reply.dialect(), error });
             }
             Pause::Login(mut login) => {
                 if let Some(connection) = connections.slab.client_mut(client) {
@@ -204,10 +184,10 @@ impl Queries {
                 } else {
                     let error = CommandError::ControlOverloaded;
                     engine.recorder.error(ErrorKind::Overloaded, None);
-                    self.denied.push(Denied { at: engine.now, client, dialect, error });
+                    connections.users.denied.push(Denied { at: engine.now, client, dialect, error });
                 }
             }
-            Pause::Channels(query) => connections.channels.ask(engine, client, query),
+            Pause::Channels(query) => connections.ask_behind_messages(engine, client, query),
             Pause::Blocked(wait) => connections.park(engine, client, wait),
             Pause::Deferred(request) => connections.defer_request(engine, client, request),
             Pause::Rest(rest) => unfinished.add(client, rest, engine.now),
@@ -228,53 +208,6 @@ impl Queries {
                 self.waiting.push_back(PendingQuery { client, query, place: 0, spread: None });
             }
         }
-    }
-
-    /// Replies to a login whose password was checked.
-    pub(super) fn finish_login(
-        &mut self,
-        engine: &mut Engine,
-        connections: &mut Connections,
-        login: Box<Login>,
-        requester: Requester,
-        outcome: Result<Arc<Account>, Timestamp>,
-    ) {
-        engine.shared.users.login_answers.fetch_sub(1, Ordering::Relaxed);
-        let (client, dialect) = (requester.client, dialect_of(&login.reply));
-        let account = match outcome {
-            Ok(account) => account,
-            Err(at) => {
-                return self.deny(
-                    engine,
-                    connections,
-                    &login.user,
-                    Denied { at, client, dialect, error: login.error },
-                );
-            }
-        };
-        let current = engine.shared.users.current();
-        let account = current.get(&login.user).filter(|current| Arc::ptr_eq(current, &account));
-        let Some(account) = account else {
-            // The user has changed since, and perhaps its passwords: they are checked again.
-            engine.shared.users.send(UserTask::Login(login, requester));
-            return;
-        };
-        connections.end_pause(engine, client, |engine, session, output| {
-            engine.shared.users.note_login(engine.now, account.user.name(), engine.peer);
-            session.log_in(Arc::clone(account));
-            answer_login(engine, session, output.bytes(), login.reply);
-        });
-    }
-
-    /// Records a wrong password, and refuses the login when that is due.
-    fn deny(&mut self, engine: &mut Engine, connections: &Connections, user: &[u8], denied: Denied) {
-        engine.recorder.totals.wrong_passwords += 1;
-        engine.recorder.error_reply(ErrorKind::Command, None, denied.error.code_of_refusal());
-        if let Some(connection) = connections.slab.client(denied.client) {
-            let user = String::from_utf8_lossy(quoted(user, work::QUOTED_BYTES_MAX));
-            connection.note_refusal(engine, &user, ("auth", b"AUTH"));
-        }
-        self.denied.push(denied);
     }
 
     /// Answers queries with the collected data, and starts the next census.
@@ -328,29 +261,6 @@ impl Queries {
         if self.served.is_empty() {
             self.merged = None;
         }
-    }
-
-    /// Sends delayed errors that are due.
-    pub(super) fn answer_denied(&mut self, engine: &mut Engine, connections: &mut Connections) {
-        let now = engine.now;
-        // Clients that leave before their answer occupy no memory.
-        let is_open = |denied: &Denied| connections.slab.client(denied.client).is_some();
-        self.denied.retain(is_open);
-        if self.denied.iter().all(|denied| denied.at > now) {
-            return;
-        }
-        for denied in self.denied.extract_if(.., |denied| denied.at <= now).collect::<Vec<_>>() {
-            let Denied { client, dialect, error, .. } = denied;
-            connections.answer(engine, client, dialect, &Err(error));
-        }
-    }
-}
-
-/// The protocol of the client that gets this reply.
-const fn dialect_of(reply: &LoginReply) -> Dialect {
-    match reply {
-        LoginReply::Native(id) => Dialect::Native(*id),
-        LoginReply::Ok | LoginReply::Hello { .. } => Dialect::Resp(RespVersion::Two),
     }
 }
 
@@ -467,7 +377,8 @@ fn answer(
             let entries = known.slow.iter().filter(|entry| entry.id < *before);
             let Some(count) = *count else { return reply::integer(out, entries.count() as i64) };
             let entries = entries.take(count);
-            let entries = entries.map(|entry| slow_log::describe(entry, engine.shared.ends_of(entry.peer)));
+            let entries =
+                entries.map(|entry| slow_log::describe(entry, engine.shared.clients.ends_of(entry.peer)));
             write_resp(&Reply::array(entries), version, out);
         }
         (Query::Clients(_), _) => {

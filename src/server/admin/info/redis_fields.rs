@@ -62,7 +62,7 @@ pub(super) fn server(node: &Facts<'_>, mode: &str) -> Fields {
 
 pub(super) fn pause(node: &Facts<'_>) -> Fields {
     let now = node.time.now();
-    let (reason, actions, until) = match node.shared.client_pause.at(now) {
+    let (reason, actions, until) = match node.shared.clients.pause.at(now) {
         None => ("none", "none", now),
         Some((Paused::Writes, until)) => ("client_pause", "write", until),
         Some((Paused::All, until)) => ("client_pause", "all", until),
@@ -100,7 +100,7 @@ pub(super) fn memory(node: &Facts<'_>, Sizes { used, tables, resident, scripts }
         ("maxmemory_human", human(shared.store.memory_bytes_max().unwrap_or(0))),
         ("mem_fragmentation_ratio", format!("{:.2}", resident as f64 / used.max(1) as f64)),
         ("mem_fragmentation_bytes", (i128::from(resident) - i128::from(used)).to_string()),
-        ("mem_clients_normal", shared.client_buffers.total().to_string()),
+        ("mem_clients_normal", shared.clients.buffers.total().to_string()),
         ("mem_cluster_links", links.to_string()),
         ("active_defrag_running", "0".into()),
     ];

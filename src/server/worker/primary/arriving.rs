@@ -44,7 +44,7 @@ impl Connections {
         let slot = self.slab.vacant_key();
         if let Err(error) = registry.register(stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS) {
             tracing::warn!(%error, "cannot serve a connection");
-            engine.shared.loads[self.index].fetch_sub(1, Ordering::Relaxed);
+            engine.shared.clients.loads[self.index].fetch_sub(1, Ordering::Relaxed);
             return;
         }
         tolerate_full_buffers(&mut stream);
@@ -79,7 +79,7 @@ impl Connections {
     /// cluster gets only the replies for the clients that it has.
     pub(super) fn attend_follower(&mut self, engine: &Engine, key: usize) {
         self.catch_up_on_kills(engine);
-        let serves = self.primary.serves() && !engine.shared.stopping.load(Ordering::Relaxed);
+        let serves = self.primary.serves() && !engine.shared.run.stopping.load(Ordering::Relaxed);
         let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } = &mut self.primary.trunks[key]
         else {
             return;
@@ -111,7 +111,7 @@ impl Connections {
         let (Trunk { end, peer, side, .. }, slot) = (&self.primary.trunks[key], self.slab.vacant_key());
         let circuit = end.accept(id, slot)?;
         if matches!(side, Side::Primary(inbound) if inbound.is_present) {
-            engine.shared.loads[self.index].fetch_add(1, Ordering::Relaxed);
+            engine.shared.clients.loads[self.index].fetch_add(1, Ordering::Relaxed);
             self.await_session(engine, Transport::Circuit(circuit), *peer, self.last_answered_kill(key));
         }
         Ok(())
@@ -125,7 +125,7 @@ impl Connections {
         last_kill: u64,
     ) {
         engine.recorder.totals.connections_accepted += 1;
-        let id = engine.shared.next_connection.fetch_add(1, Ordering::Relaxed);
+        let id = engine.shared.clients.next_id.fetch_add(1, Ordering::Relaxed);
         let mut session = Session::new(id, engine.now, false, !engine.standalone);
         session.set_binding(if engine.shared.mirror.is_some() { Binding::Unbound } else { Binding::Relayed });
         session.readiness.wait(Readiness::AwaitsSession);
@@ -164,7 +164,7 @@ impl Connections {
             && self.has_escaped_kill(engine, slot, *last_kill)
         {
             self.slab[slot].broken = true;
-        } else if engine.shared.connections()
+        } else if engine.shared.clients.count()
             > connections_max_for(engine.shared.settings.connections_max(), host_of(peer))
         {
             engine.recorder.totals.connections_refused += 1;

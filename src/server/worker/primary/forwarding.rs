@@ -137,7 +137,7 @@ impl Upstream {
         };
         engine.now >= since.after(ENDING_SILENCE)
             && !self.readable
-            && !engine.shared.stopping.load(Ordering::Relaxed)
+            && !engine.shared.run.stopping.load(Ordering::Relaxed)
             && !primary.trunks.iter().any(|(_, trunk)| may_go_on(trunk))
     }
 }

@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::admin::{self, unknown};
+use crate::capture::commands::capture_needs_primary;
 use crate::execute::engine::Engine;
 use crate::net::output::Output;
 use crate::session::Session;
@@ -122,7 +123,7 @@ fn need_of_command(id: CommandId, arguments: &Arguments<'_>, level: Level) -> Ne
             Err(_) => Need::Nothing,
         },
         Subject::Node(NodeCommand::Client) if admin::concerns_all_clients(arguments) => Need::Primary,
-        Subject::Node(NodeCommand::Capture) if admin::capture_needs_primary(arguments) => Need::Primary,
+        Subject::Node(NodeCommand::Capture) if capture_needs_primary(arguments) => Need::Primary,
         Subject::Node(
             NodeCommand::Messages
             | NodeCommand::Monitor

@@ -63,7 +63,8 @@ impl Connections {
         let (kills, last) = (&engine.shared.kills, engine.shared.kills.last());
         for (number, kill) in kills.between(mem::replace(&mut self.primary.last_kill, last), last) {
             if !kill.is_own {
-                let closed = self.kill(engine, &kill.filter, |session| kill.concerns(session.connected_at));
+                let closed =
+                    self.kill(engine, &kill.filter, |session| kill.concerns(session.details.connected_at));
                 kill.closed[self.index].fetch_add(closed, Ordering::Relaxed);
             }
             self.primary.trunks.iter_mut().for_each(|(_, trunk)| trunk.send_kill(engine.now, number, &kill));

@@ -100,7 +100,7 @@ impl Connections {
         let (WorkerRole::Passes(primary), Some(cluster)) = (self.primary.role, &engine.shared.cluster) else {
             return;
         };
-        let is_stopping = engine.shared.stopping.load(Ordering::Relaxed);
+        let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
         if self.primary.outbound().is_some() || is_stopping || !has_trunks(engine, primary) {
             return;
         }
@@ -196,7 +196,7 @@ impl Connections {
         else {
             return;
         };
-        if connection.session.closing || shared.stopping.load(Ordering::Relaxed) {
+        if connection.session.closing || shared.run.stopping.load(Ordering::Relaxed) {
             return self.primary.attend_by(engine.now);
         }
         match opening.is_welcomed(cluster) {

@@ -47,14 +47,14 @@ impl Connections {
         session.readiness.wait(Readiness::AwaitsPrimary(deadline));
         self.primary.waiting.push((connection.id(slot), engine.time.now()));
         let passes = matches!(self.primary.role, WorkerRole::Passes(_));
-        let is_due = passes || engine.shared.stopping.load(Ordering::Relaxed);
+        let is_due = passes || engine.shared.run.stopping.load(Ordering::Relaxed);
         self.primary.attend_by(if is_due { engine.now } else { deadline });
         false
     }
 
     /// Ends the waits that can end, and opens the passages that are due.
     pub(super) fn attend_waiting(&mut self, engine: &Engine, registry: &Registry) {
-        let is_stopping = engine.shared.stopping.load(Ordering::Relaxed);
+        let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
         let without_trunks = match self.primary.role {
             WorkerRole::Passes(primary) if !has_trunks(engine, primary) => Some(primary),
             _ => None,

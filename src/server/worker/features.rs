@@ -1,0 +1,48 @@
+//! The order in which a worker attends to the features.
+//!
+//! Before the requests of a turn, it adopts changed users and makes the tries of blocked clients. After them come the
+//! files of captures, and then [`Connections::attend_features`]. The trace times the whole turn.
+//!
+//! CLIENT TRACKING and MONITOR wait in the queue of SUBSCRIBE, and invalidations leave with the published messages:
+//! one connection may get all of these, and they must keep one order among its replies.
+
+use crate::execute::engine::Engine;
+use crate::replication::Replication;
+use crate::shared::messages::ToWorker;
+use crate::worker::connections::Connections;
+
+impl Connections {
+    /// Ends a turn in which a feature has work. Clients can see the order of these steps.
+    #[cold]
+    pub(super) fn attend_features(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>) {
+        // Blocking comes first, so that its wake-ups leave with the streams of this turn.
+        self.exchange_notices(engine, replication.as_deref_mut());
+        // No message is delivered under rules that have been replaced.
+        self.adopt_users(engine);
+        self.prepare_tracking(engine);
+        let is_unfinished = self.attend_channels(engine, replication.as_deref_mut());
+        // Changes are followed before a client learns that it tracks.
+        self.follow_changes(engine, replication.as_deref_mut());
+        let has_paused = replication.as_mut().is_some_and(|replication| replication.send_relayed(engine));
+        self.answer_delayed(engine);
+        self.send_invalidations(engine);
+        self.send_messages(engine);
+        let has_lines = self.send_monitor_lines(engine);
+
+        let has_relayed = replication.is_some_and(|replication| replication.has_relayed());
+        let has_more = is_unfinished || self.channels.subscribers.has_untold() || has_relayed;
+        if has_more {
+            // If the mailbox is full, the worker does not sleep either.
+            let _ = engine.shared.mailboxes[self.index].send(ToWorker::Channels);
+        }
+        let is_waiting = has_paused || has_lines || self.channels.is_waiting();
+        engine.publishing.set_due(has_more || is_waiting || engine.shared.store.is_followed());
+    }
+
+    /// Ends the subscriptions, the tracking and the monitoring of a connection that is being closed.
+    pub(super) fn leave_features(&mut self, engine: &Engine, slot: usize) {
+        self.channels.forget(engine, slot);
+        self.tracking.forget(engine, slot);
+        self.monitors.forget(engine, slot);
+    }
+}
