@@ -13,7 +13,7 @@ use crate::program_error::ProgramError;
 use crate::role::{Blocking, ChannelUse, OtherDatabases, Role};
 use crate::sorted_set::geo;
 use crate::string::{fields, parse as string, parse_integer};
-use crate::users::categories::Categories;
+use crate::users::categories::{Categories, has_subcommands};
 use crate::{hash, hyperloglog, list, set, sort, sorted_set, stream};
 use annulus_core::config::work;
 use annulus_core::message::peer::Subscription;
@@ -218,6 +218,7 @@ pub struct KeyPlaces {
 impl Iterator for KeyPlaces {
     type Item = usize;
 
+    #[inline]
     fn next(&mut self) -> Option<usize> {
         self.before.take().or_else(|| {
             let place = Some(self.next).filter(|place| *place < self.end)?;
@@ -350,6 +351,9 @@ pub struct Spec {
     /// The categories that do not follow from its flags.
     pub group: Categories,
     pub keys: Keys,
+    names_one_key: bool,
+    /// Whether it has subcommands with permissions of their own.
+    pub has_subcommands: bool,
     accesses: Accesses,
     pub subject: Subject,
     pub role: Role,
@@ -385,6 +389,11 @@ const fn command(
         flags,
         group,
         keys,
+        names_one_key: matches!(
+            keys,
+            Keys { first: Some(NonZeroUsize::MIN), last: 1, count_at: None, marked: None, .. }
+        ),
+        has_subcommands: has_subcommands(name),
         accesses,
         subject,
         role: Role::Ordinary,
@@ -423,10 +432,7 @@ impl Spec {
     /// Whether its first argument is its only key.
     #[inline]
     pub const fn names_one_key(&self) -> bool {
-        matches!(
-            self.keys,
-            Keys { first: Some(NonZeroUsize::MIN), last: 1, count_at: None, marked: None, .. }
-        )
+        self.names_one_key
     }
 
     /// Whether it changes the collection of that key or reads little of it, and never blocks.
@@ -497,7 +503,11 @@ impl Spec {
     }
 
     /// The indexes of its keys among `arguments`, in ascending order.
+    #[inline]
     pub fn key_places(&self, arguments: &Arguments<'_>) -> KeyPlaces {
+        if self.names_one_key {
+            return KeyPlaces { before: None, next: 1, end: arguments.len().min(2), step: 1 };
+        }
         self.keys.places(arguments)
     }
 
@@ -507,16 +517,37 @@ impl Spec {
         self.flags.names().chain(are_movable.then_some("movablekeys"))
     }
 
+    #[inline(always)]
+    fn accesses(&self, arguments: &Arguments<'_>) -> Accesses {
+        match self.role {
+            Role::AlsoReadsIf(test) if test(arguments) => BOTH,
+            Role::OnlyReadsIf(test) if test(arguments) => READS,
+            _ => self.accesses,
+        }
+    }
+
+    /// Its first key among `arguments`, if that has a fixed place.
+    #[inline(always)]
+    pub fn first_key<'a>(&self, arguments: &Arguments<'a>) -> Option<&'a [u8]> {
+        arguments.get(self.keys.first?.get())
+    }
+
+    /// Its first argument and what is done with its value, if that is its only key and no other database is used.
+    #[inline(always)]
+    pub fn only_key<'a>(&self, arguments: &Arguments<'a>) -> Option<(KeyAccess, &'a [u8])> {
+        let is_one = self.names_one_key && !matches!(self.role, Role::OtherDatabases(_))
+            || arguments.len() == 2 && matches!(self.role, Role::KeyByKey);
+        let key = arguments.get(1).filter(|_| is_one && self.fits(arguments.len()))?;
+        Some((self.accesses(arguments)[0], key))
+    }
+
     /// Its keys among `arguments`, each with what is done with its value.
+    #[inline]
     pub fn accessed_keys<'a>(
         &self,
         arguments: &Arguments<'a>,
     ) -> impl Iterator<Item = (KeyAccess, &'a [u8])> + Clone + use<'a> {
-        let [of_first, of_others] = match self.role {
-            Role::AlsoReadsIf(test) if test(arguments) => BOTH,
-            Role::OnlyReadsIf(test) if test(arguments) => READS,
-            _ => self.accesses,
-        };
+        let [of_first, of_others] = self.accesses(arguments);
         let (whole, access) = (*arguments, move |number| if number == 0 { of_first } else { of_others });
         let places = self.key_places(arguments).enumerate();
         places.filter_map(move |(number, index)| Some((access(number), whole.get(index)?)))
@@ -533,7 +564,7 @@ impl Spec {
 fn tells_value(set: &Arguments<'_>) -> bool {
     const OPTIONS: [&str; 6] = ["get", "ifeq", "ifne", "ifdeq", "ifdne", "ifv"];
     let tells = |option: &[u8]| OPTIONS.iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()));
-    set.iter_from(3, 1).any(tells)
+    set.iter_from(3, 1).any(|option| matches!(option, [b'g' | b'G' | b'i' | b'I', ..]) && tells(option))
 }
 
 /// Whether XGROUP creates a group or a consumer.
@@ -1010,7 +1041,7 @@ pub fn find(name: &[u8]) -> Option<CommandId> {
 
 /// Packs a name of 1 to 8 bytes into an integer, with overlapping loads instead of a loop.
 #[inline]
-fn pack(name: &[u8]) -> Option<u64> {
+pub(crate) fn pack(name: &[u8]) -> Option<u64> {
     match *name {
         [one] => Some(u64::from(one)),
         [first, .., last] if name.len() < 4 => {

@@ -3,8 +3,8 @@
 //! Invariant: commands come from the table in [`spec`](crate::spec), and subcommands from that of their
 //! categories. Their numbers are never stored.
 
-use crate::spec::{COMMANDS, CommandId, Flags, Spec, find};
-use crate::users::categories::{Categories, has_subcommands, subcommand_count, subcommands};
+use crate::spec::{COMMANDS, CommandId, Flags, Spec, entry, find};
+use crate::users::categories::{Categories, place_of_subcommand, subcommand_count, subcommands};
 
 impl Categories {
     /// The categories of a command.
@@ -12,7 +12,7 @@ impl Categories {
         let speed = if command.flags.has(Flags::FAST) { Self::FAST } else { Self::SLOW };
         // The command itself concerns no keys if it has subcommands.
         let access = match command.flags {
-            _ if has_subcommands(command.name) => Self::NONE,
+            _ if command.has_subcommands => Self::NONE,
             _ if command.group == Self::SCRIPTING => Self::NONE,
             flags if flags.has(Flags::READONLY) => Self::READ,
             flags if flags.has(Flags::WRITE) => Self::WRITE,
@@ -38,10 +38,10 @@ impl Action {
     }
 
     /// The subcommand of `command` with this name, in upper or lower case.
+    #[inline]
     pub fn subcommand(command: CommandId, name: &[u8]) -> Option<Self> {
-        let of = COMMANDS[usize::from(command.0)].name;
-        let place =
-            subcommands().position(|(it, sub, _)| it == of && name.eq_ignore_ascii_case(sub.as_bytes()));
+        let spec = Some(entry(command)).filter(|spec| spec.has_subcommands)?;
+        let place = place_of_subcommand(spec.name, name);
         place.map(|place| Self((COMMANDS.len() + place) as u16))
     }
 

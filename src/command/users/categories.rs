@@ -244,6 +244,23 @@ pub(crate) const fn has_categories(command: &str, subcommand: &str) -> bool {
 }
 
 /// Whether the command with this name has subcommands with permissions of their own.
-pub fn has_subcommands(command: &str) -> bool {
-    SUBCOMMANDS.iter().any(|(name, ..)| *name == command)
+pub const fn has_subcommands(command: &str) -> bool {
+    let mut rows = SUBCOMMANDS;
+    while let [(of, ..), other_rows @ ..] = rows {
+        if of.eq_ignore_ascii_case(command) {
+            return true;
+        }
+        rows = other_rows;
+    }
+    false
+}
+
+/// The place of a subcommand, in upper or lower case, among all [`subcommands`].
+pub(super) fn place_of_subcommand(command: &str, name: &[u8]) -> Option<usize> {
+    let mut end = 0;
+    SUBCOMMANDS.iter().find_map(|(of, _, names)| {
+        end += names.len();
+        let mut own = (*of == command).then_some(names)?.iter();
+        Some(end - names.len() + own.position(|it| name.eq_ignore_ascii_case(it.as_bytes()))?)
+    })
 }

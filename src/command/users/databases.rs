@@ -8,16 +8,19 @@ use crate::role::{OtherDatabases, Role};
 use crate::spec::Spec;
 use crate::users::error::{Forbidden, RuleError};
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::space::{DATABASES, Space};
+use annulus_core::space::{Space, Spaces};
 
-/// The numbers of the allowed databases, in ascending order; `None` allows all. As in Valkey, a number need not be that
-/// of a database.
+/// The allowed databases.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct AllowedDatabases(Option<Vec<u32>>);
+pub(crate) struct AllowedDatabases {
+    /// The numbers in the rule, if there is one, in ascending order. As in Valkey, they need not be those of databases.
+    numbers: Option<Vec<u32>>,
+    spaces: Spaces,
+}
 
 impl AllowedDatabases {
-    pub(super) const ALL: Self = Self(None);
-    pub(super) const NONE: Self = Self(Some(Vec::new()));
+    pub(super) const ALL: Self = Self { numbers: None, spaces: Spaces::ALL };
+    pub(super) const NONE: Self = Self { numbers: Some(Vec::new()), spaces: Spaces::from_bits(0) };
 
     /// Parses what follows `db=`.
     pub(super) fn parse(text: &str) -> Result<Self, RuleError> {
@@ -28,30 +31,33 @@ impl AllowedDatabases {
         let mut numbers = text.split(',').map(number).collect::<Result<Vec<_>, _>>()?;
         numbers.sort_unstable();
         numbers.dedup();
-        Ok(Self(Some(numbers)))
+        let spaces = numbers.iter().filter_map(|number| Space::database((*number).into())).collect();
+        Ok(Self { numbers: Some(numbers), spaces })
     }
 
     /// Whether every database is allowed.
     pub(super) fn are_all(&self) -> bool {
-        self.0.as_ref().is_none_or(|numbers| (0..DATABASES).all(|number| numbers.contains(&number.into())))
+        self.spaces.intersection(Spaces::DATABASES) == Spaces::DATABASES
     }
 
     /// Whether a rule names them.
     pub(super) const fn are_named(&self) -> bool {
-        self.0.is_some()
+        self.numbers.is_some()
     }
 
+    #[inline]
     pub(super) fn has(&self, space: Space) -> bool {
-        self.0.as_ref().is_none_or(|numbers| space.is_database() && numbers.contains(&space.number().into()))
+        self.spaces.contains(space)
     }
 
     /// The rule that gives these databases; `None` if none is needed.
     pub(super) fn rule(&self) -> Option<String> {
-        let numbers: Vec<String> = self.0.as_ref()?.iter().map(u32::to_string).collect();
+        let numbers: Vec<String> = self.numbers.as_ref()?.iter().map(u32::to_string).collect();
         Some(if numbers.is_empty() { "resetdbs".into() } else { format!("db={}", numbers.join(",")) })
     }
 
     /// Checks the databases that the command `name` needs.
+    #[inline(always)]
     pub(super) fn check(&self, name: &str, needed: NeededDatabases) -> Result<(), Forbidden> {
         match needed {
             NeededDatabases::All if !self.are_all() => Err(Forbidden::Database(name.into())),
@@ -81,6 +87,7 @@ impl NeededDatabases {
     pub(super) const NONE: Self = Self::Some { selected: None, named: None };
 
     /// Those of a command in the database `selected`. A wrong number needs no permission, because the command fails.
+    #[inline(always)]
     pub(super) fn of(spec: &Spec, arguments: &Arguments<'_>, selected: Space) -> Self {
         let named = match spec.role {
             Role::OtherDatabases(OtherDatabases::All) => return Self::All,

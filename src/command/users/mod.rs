@@ -11,6 +11,7 @@ pub(crate) mod databases;
 pub mod error;
 mod foreign;
 pub mod password;
+mod pattern;
 pub mod selector;
 
 use crate::error::{CommandError, WrongWord};
@@ -23,6 +24,7 @@ use crate::users::password::{PasswordHash, Salt};
 use crate::users::selector::{Needs, Selector};
 use annulus_core::config::PASSWORD_BYTES_MAX;
 use annulus_core::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
+use annulus_core::config::work::STEPS_OF_ONE_KEY;
 use annulus_core::message::peer::Subscription;
 use annulus_core::message::{Condition, Envelope, Request};
 use annulus_core::protocol::FrameLimits;
@@ -261,6 +263,25 @@ impl User {
         Ok(())
     }
 
+    /// Whether a few steps show that the user may run a command on its [only key](crate::spec::Spec::only_key). If not,
+    /// [`Self::check`] decides, and finds the reason of a refusal.
+    #[inline(always)]
+    pub fn allows_at_once(
+        &self,
+        command: CommandId,
+        (access, name): (KeyAccess, &[u8]),
+        space: Space,
+        level: Level,
+    ) -> bool {
+        let budget = &mut Budget::new(STEPS_OF_ONE_KEY);
+        for selector in &self.selectors {
+            if selector.has_command(command, space) && selector.has_key(access, name, budget) {
+                return self.levels.has(level) && !budget.is_spent();
+            }
+        }
+        false
+    }
+
     /// Checks whether the user may run a command with these arguments, in this database and at this consistency level.
     /// The keys and channels are compared with its patterns within the budget.
     ///
@@ -309,6 +330,7 @@ impl User {
     ///
     /// # Errors
     /// What the user may not do.
+    #[inline(always)]
     pub(crate) fn check_keys<'a>(
         &self,
         command: CommandId,
@@ -390,7 +412,8 @@ pub fn forbidden_of_command(
     budget: &mut Budget,
 ) -> Option<Forbidden> {
     let spec = entry(id);
-    if !spec.fits(arguments.len()) {
+    let is_allowed = spec.only_key(arguments).is_some_and(|key| user.allows_at_once(id, key, space, level));
+    if is_allowed || !spec.fits(arguments.len()) {
         return None;
     }
     match spec.subject {
@@ -428,19 +451,20 @@ pub fn forbidden_of_frame(
     }
 }
 
+#[inline(always)]
 fn of_request(user: &User, envelope: &Envelope<'_>, level: Level, budget: &mut Budget) -> Option<Forbidden> {
     let (command, access) = match envelope.request {
         Request::Ping | Request::Authenticate { .. } | Request::Batch(_) => return None,
-        Request::Stats => (named("info"), KeyAccess::NONE),
-        Request::Cluster => (named("cluster"), KeyAccess::NONE),
-        Request::Scan { .. } => (named("scan"), KeyAccess::NONE),
-        Request::Get { .. } => (named("get"), KeyAccess::READ),
-        Request::GetRange { .. } => (named("getrange"), KeyAccess::READ),
-        Request::Put { condition, .. } => (named("set"), access_of_write(condition)),
-        Request::Remove { condition, .. } => (named("del"), access_of_write(condition)),
-        Request::Increment { .. } => (named("incrby"), KeyAccess::BOTH),
-        Request::Append { .. } => (named("append"), KeyAccess::WRITE),
-        Request::Expire { .. } => (named("pexpire"), KeyAccess::WRITE),
+        Request::Stats => (const { named("info") }, KeyAccess::NONE),
+        Request::Cluster => (const { named("cluster") }, KeyAccess::NONE),
+        Request::Scan { .. } => (const { named("scan") }, KeyAccess::NONE),
+        Request::Get { .. } => (const { named("get") }, KeyAccess::READ),
+        Request::GetRange { .. } => (const { named("getrange") }, KeyAccess::READ),
+        Request::Put { condition, .. } => (const { named("set") }, access_of_write(condition)),
+        Request::Remove { condition, .. } => (const { named("del") }, access_of_write(condition)),
+        Request::Increment { .. } => (const { named("incrby") }, KeyAccess::BOTH),
+        Request::Append { .. } => (const { named("append") }, KeyAccess::WRITE),
+        Request::Expire { .. } => (const { named("pexpire") }, KeyAccess::WRITE),
     };
     let (selected, name) = envelope.request.key().map(Space::of).unzip();
     let databases = match envelope.request {
@@ -450,12 +474,18 @@ fn of_request(user: &User, envelope: &Envelope<'_>, level: Level, budget: &mut B
         _ => NeededDatabases::Some { selected, named: None },
     };
     let (keys, needs) = (name.map(|name| (access, name)).into_iter(), Needs { databases, ..Needs::NOTHING });
-    let checked = user.check_keys(command, None, &keys, needs, envelope.level.unwrap_or(level), budget);
+    let level = envelope.level.unwrap_or(level);
+    let is_allowed = selected
+        .zip(name)
+        .is_some_and(|(space, name)| user.allows_at_once(command, (access, name), space, level));
+    if !is_allowed && let Err(forbidden) = user.check_keys(command, None, &keys, needs, level, budget) {
+        return Some(forbidden);
+    }
     // A scan needs no SELECT, because every backup scans all databases, also the empty ones.
     // Native clients never send that command, so only a rule that names it keeps them in database 0.
     let is_banned =
         |space: &Space| *space != Space::DEFAULT && user.selectors.iter().any(Selector::limits_select);
-    checked.and_then(|()| selected.filter(is_banned).map_or(Ok(()), |space| user.check_selects(space))).err()
+    user.check_selects(selected.filter(is_banned)?).err()
 }
 
 /// The access that a native write needs. If a condition does not hold, the error contains the present version.
@@ -622,6 +652,31 @@ mod tests {
         ] {
             assert_eq!(forbidden(&user(rules), allowed), None, "{rules}");
             assert!(forbidden(&user(rules), refused).is_some(), "{rules}");
+        }
+    }
+
+    #[test]
+    fn the_check_of_an_only_key_agrees_with_the_whole_check() {
+        let rules = [
+            "~k* +@all",
+            "%R~k +@all",
+            "%W~k +@all db=0",
+            "~j +@all (~k +@hash db=1)",
+            "~* +@read levels=one",
+        ];
+        let places =
+            [(0, Level::One), (1, Level::Quorum)].map(|(it, level)| (Space::database(it).unwrap(), level));
+        for (user, (space, level)) in rules.iter().flat_map(|rules| places.map(|it| (user(rules), it))) {
+            for id in (0..crate::spec::COMMANDS.len() as u16).map(CommandId) {
+                let (spec, mut words) = (entry(id), crate::words::Words::default());
+                for word in [spec.name, "k", "1", "get", "x", "store", "y"] {
+                    words.push(word.as_bytes());
+                    let Some(key) = spec.only_key(&words.arguments()) else { continue };
+                    let whole = user.check(id, &words.arguments(), space, level, &mut Budget::unlimited());
+                    assert_eq!(user.allows_at_once(id, key, space, level), whole.is_ok(), "{}", spec.name);
+                    assert!(!spec.has_subcommands, "{}", spec.name);
+                }
+            }
         }
     }
 

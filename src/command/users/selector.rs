@@ -3,44 +3,21 @@
 //! Invariant: a selector can be written as rules, and these rules give the same selector.
 
 use std::fmt::Write;
-use std::sync::Arc;
 
-use crate::spec::{CommandId, KeyAccess, entry, find, named};
+use crate::spec::{CommandId, GET, KeyAccess, entry, find, named};
 use crate::unsupported;
 use crate::users::actions::{Action, Actions};
 use crate::users::categories::{Categories, has_subcommands};
 use crate::users::databases::{AllowedDatabases, NeededDatabases};
 use crate::users::error::{Forbidden, RuleError};
 use crate::users::foreign::{is_foreign, was_refused};
+use crate::users::pattern::{KeyPattern, first_word};
 use annulus_core::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
 use annulus_core::config::work::STEPS_PER_PATTERN;
 use annulus_core::message::peer::Subscription;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
 use annulus_value::budget::Budget;
-use annulus_value::glob::{Pattern, Search};
-
-/// A pattern of keys, and what may be done with their values; or a pattern of channels.
-#[derive(Clone, Debug)]
-struct KeyPattern {
-    access: KeyAccess,
-    text: Box<str>,
-    pattern: Arc<Pattern>,
-}
-
-impl PartialEq for KeyPattern {
-    fn eq(&self, other: &Self) -> bool {
-        (self.access, &self.text) == (other.access, &other.text)
-    }
-}
-
-impl Eq for KeyPattern {}
-
-impl KeyPattern {
-    fn new(access: KeyAccess, text: &str) -> Self {
-        Self { access, text: text.into(), pattern: Arc::new(Pattern::new(text.as_bytes(), usize::MAX)) }
-    }
-}
 
 /// What a request needs besides its command and its keys.
 #[derive(Clone, Copy)]
@@ -103,16 +80,39 @@ impl Selector {
     /// Whether a channel or pattern is allowed. As in Valkey, a pattern must be one of the rules, letter by letter.
     pub(super) fn has_channel(&self, kind: Subscription, name: &[u8], budget: &mut Budget) -> bool {
         budget.charge(STEPS_PER_PATTERN * self.channels.len());
-        let fits = |KeyPattern { text, pattern, .. }: &KeyPattern| match kind {
-            Subscription::Pattern => text.as_bytes() == name,
-            _ => pattern.search(name, &mut Search::default(), budget) == Some(true),
+        let fits = |pattern: &KeyPattern| match kind {
+            Subscription::Pattern => pattern.text.as_bytes() == name,
+            _ => pattern.allows(KeyAccess::NONE, name, first_word(name), budget),
         };
         self.all_channels || self.channels.iter().any(fits)
     }
 
+    /// Whether this access to the key with this name is allowed.
+    #[inline(always)]
+    pub(super) fn has_key(&self, access: KeyAccess, name: &[u8], budget: &mut Budget) -> bool {
+        if self.all_keys {
+            return true;
+        }
+        budget.charge(STEPS_PER_PATTERN * self.keys.len());
+        let word = first_word(name);
+        // A loop, because `any` is not always inlined.
+        for pattern in &self.keys {
+            if pattern.allows(access, name, word, budget) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether a command without subcommands is allowed in this database, with any first argument.
+    #[inline(always)]
+    pub(super) fn has_command(&self, command: CommandId, space: Space) -> bool {
+        self.allowed.has(Action::of(command)) && self.databases.has(space)
+    }
+
     /// Whether GET is allowed for every key of every database.
     pub fn reads_all_keys(&self) -> bool {
-        self.allowed.has(Action::of(named("get"))) && self.covers_all_keys()
+        self.allowed.has(Action::of(GET)) && self.covers_all_keys()
     }
 
     /// Whether its commands may read every key of every database.
@@ -277,6 +277,7 @@ impl Selector {
 
     /// Checks a command with its keys and channels, which are compared within the budget. The error has the number of
     /// the refused key or channel, or none if the command or a database is refused.
+    #[inline(always)]
     pub fn check<'a>(
         &self,
         command: CommandId,
@@ -316,11 +317,7 @@ impl Selector {
             return Err((Some(0), Forbidden::Key(b"*"[..].into())));
         }
         for (place, (access, key)) in keys.enumerate() {
-            budget.charge(STEPS_PER_PATTERN * self.keys.len());
-            let fits = |KeyPattern { access: allowed, pattern, .. }: &KeyPattern| {
-                allowed.has(access) && pattern.search(key, &mut Search::default(), budget) == Some(true)
-            };
-            let is_allowed = self.keys.iter().any(fits);
+            let is_allowed = self.has_key(access, key, budget);
             if budget.is_spent() {
                 return Err((Some(usize::MAX), Forbidden::ManyKeys));
             }

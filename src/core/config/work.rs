@@ -13,6 +13,9 @@ pub const STEPS: u64 = 1_000_000;
 /// Budget of a request for comparing its keys with the patterns of its user, in steps. It is refused if it needs more.
 pub const STEPS_OF_PERMISSION: u64 = 10 * STEPS;
 
+/// Steps up to which the permission for a single key is checked without charging the turn.
+pub const STEPS_OF_ONE_KEY: u64 = 1000;
+
 /// Cost of comparing a key with a pattern, in addition to its bytes, in steps.
 pub const STEPS_PER_PATTERN: usize = 5;
 
