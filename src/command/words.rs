@@ -1,6 +1,6 @@
 //! Builds the arguments of requests that no client has sent in this form.
 //!
-//! Invariant: the words are copied, so they outlive their source. The buffers can be reused.
+//! Invariant: words that are added are copied, so they outlive their source. The buffers can be reused.
 
 use crate::spec::Spec;
 use annulus_core::config::program::KEPT_BYTES_MAX;
@@ -27,30 +27,46 @@ impl Words {
         self.list.push(Argument::of_input(start..start + word.len()));
     }
 
-    /// Adds the stored key of a name in `space`.
-    fn push_key(&mut self, space: Space, name: &[u8]) {
-        let start = self.bytes.len();
-        space.put_prefix(&mut self.bytes);
-        self.bytes.extend_from_slice(name);
-        self.list.push(Argument::of_input(start..self.bytes.len()));
-    }
-
     pub fn arguments(&self) -> Arguments<'_> {
         Arguments::new(&self.bytes, &[], &self.list)
     }
 
-    /// Returns the `arguments` of a command with the stored keys of `space` in the places of its names.
+    /// Returns the `arguments` of a command with the stored keys of `space` in the places of its names. Other
+    /// words stay in their input, so a long value can still be shared.
     #[inline]
     pub fn in_space<'a>(&'a mut self, space: Space, spec: &Spec, arguments: &Arguments<'a>) -> Arguments<'a> {
         if space == Space::DEFAULT {
             return *arguments;
         }
+        self.with_stored_keys(space, spec, arguments)
+    }
+
+    fn with_stored_keys<'a>(&'a mut self, space: Space, spec: &Spec, arguments: &Arguments<'a>) -> Arguments<'a> {
         self.clear();
-        let mut places = spec.key_places(arguments).peekable();
-        for (place, word) in arguments.iter_from(0, 1).enumerate() {
-            self.push_key(places.next_if_eq(&place).map_or(Space::DEFAULT, |_| space), word);
+        let (input, scratch, list) = arguments.parts();
+        self.list.extend_from_slice(list);
+        // These words become the scratch buffer, so those of an inline request must move too.
+        if !scratch.is_empty() {
+            (0..list.len()).for_each(|place| self.replace(place, Space::DEFAULT, &arguments[place]));
         }
-        self.arguments()
+        for place in spec.key_places(arguments) {
+            let Some(name) = arguments.get(place) else { break };
+            self.replace(place, space, name);
+        }
+        Arguments::new(input, &self.bytes, &self.list)
+    }
+
+    #[inline(always)]
+    fn replace(&mut self, place: usize, space: Space, name: &[u8]) {
+        let start = self.bytes.len();
+        space.put_key(name, &mut self.bytes);
+        self.list[place] = Argument::of_scratch(start..self.bytes.len());
+    }
+
+    /// Bytes of memory that the words take.
+    #[inline]
+    pub const fn bytes(&self) -> usize {
+        self.bytes.len() + self.list.len() * size_of::<Argument>()
     }
 }
 
@@ -82,7 +98,7 @@ impl Commands {
 
     /// Bytes of memory that the commands take.
     pub const fn bytes(&self) -> usize {
-        self.words.bytes.len() + self.words.list.len() * size_of::<Argument>()
+        self.words.bytes()
     }
 
     /// Bytes of memory that a command with these words would take.
@@ -100,8 +116,8 @@ impl Commands {
     /// Adds a request. The input of a short one is copied at once, with what stands between its words.
     #[inline]
     pub fn push_request(&mut self, arguments: &Arguments<'_>) {
-        let (input, _, list) = arguments.parts();
-        if input.is_empty() || input.len() > KEPT_BYTES_MAX / 2 {
+        let (input, scratch, list) = arguments.parts();
+        if input.is_empty() || !scratch.is_empty() || input.len() > KEPT_BYTES_MAX / 2 {
             return self.push(arguments.iter_from(0, 1));
         }
         let offset = self.words.bytes.len();

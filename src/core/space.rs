@@ -53,6 +53,7 @@ impl Space {
     /// Its index in a table of [`Spaces::PLACES`] entries. The last entry stands for all higher numbers, which no
     /// release uses.
     #[must_use]
+    #[inline]
     pub fn place(self) -> usize {
         usize::from(self.0).min(Spaces::PLACES - 1)
     }
@@ -86,17 +87,24 @@ impl Space {
     #[inline]
     pub fn put_prefix(self, key: &mut Vec<u8>) {
         if self != Self::DEFAULT {
-            key.extend_from_slice(&MARK);
-            key.push(self.0);
+            let mut prefix = [self.0; PREFIX_BYTES];
+            prefix[..MARK.len()].copy_from_slice(&MARK);
+            key.extend_from_slice(&prefix);
         }
+    }
+
+    /// Appends the stored key of a name in this space.
+    #[inline(always)]
+    pub fn put_key(self, name: &[u8], key: &mut Vec<u8>) {
+        self.put_prefix(key);
+        key.extend_from_slice(name);
     }
 
     /// The stored key of a name in this space.
     #[must_use]
     pub fn key(self, name: &[u8]) -> Vec<u8> {
         let mut key = Vec::with_capacity(PREFIX_BYTES + name.len());
-        self.put_prefix(&mut key);
-        key.extend_from_slice(name);
+self.put_key(name, &mut key);
         key
     }
 }

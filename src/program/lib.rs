@@ -164,8 +164,7 @@ impl Program {
                     continue;
                 }
                 buffer.clear();
-                space.put_prefix(buffer);
-                buffer.extend_from_slice(name);
+                space.put_key(name, buffer);
                 visit(buffer);
             }
         }

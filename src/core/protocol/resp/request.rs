@@ -72,7 +72,7 @@ pub enum RequestError {
     RequestTooLong(usize),
 }
 
-/// The position of an argument: in the input, or in the scratch buffer of inline commands.
+/// The position of an argument: in the input, or in the scratch buffer of inline commands and stored keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Argument {
     start: u32,
@@ -97,6 +97,14 @@ impl Argument {
     #[must_use]
     pub const fn of_input(range: std::ops::Range<usize>) -> Self {
         Self { start: range.start as u32, length: (range.end - range.start) as u32 }
+    }
+
+    /// The argument in this range of the scratch buffer.
+    #[cfg(feature = "node")]
+    #[inline]
+    #[must_use]
+    pub const fn of_scratch(range: std::ops::Range<usize>) -> Self {
+        Self { start: range.start as u32 | SCRATCH, ..Self::of_input(range) }
     }
 }
 
@@ -152,14 +160,13 @@ impl<'a> Arguments<'a> {
 
     /// The parameters for [`Self::new`] that create the same arguments, with only the part of the input that they use.
     #[must_use]
+    #[inline]
     pub fn parts(&self) -> (&'a [u8], &'a [u8], &'a [Argument]) {
-        match self.list.last() {
-            Some(last) if last.start & SCRATCH == 0 => {
-                (&self.input[..last.start as usize + last.length as usize], &[], self.list)
-            }
-            // All arguments of an inline request are in the scratch buffer.
-            _ => (&[], self.scratch, self.list),
-        }
+        let is_in_input = |argument: &Argument| argument.start & SCRATCH == 0;
+        let last = self.list.iter().rfind(|argument| is_in_input(argument));
+        let input = &self.input[..last.map_or(0, |last| last.start as usize + last.length as usize)];
+        let needs_scratch = !self.scratch.is_empty() && !self.list.iter().all(is_in_input);
+        (input, if needs_scratch { self.scratch } else { &[] }, self.list)
     }
 
     /// The same request without its first `count` arguments.
