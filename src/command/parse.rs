@@ -19,7 +19,7 @@ pub use crate::bounds::Bounds;
 pub(crate) type Parsed<'a> = Result<Command<'a>, CommandError>;
 
 /// The parser of a command about keys.
-pub(crate) type Parser = for<'a> fn(&Arguments<'a>, &Bounds) -> Parsed<'a>;
+pub type Parser = for<'a> fn(&Arguments<'a>, &Bounds) -> Parsed<'a>;
 
 /// Parses a command with its `parser`, and checks its sizes.
 #[inline(always)]

@@ -41,7 +41,12 @@ impl Words {
         self.with_stored_keys(space, spec, arguments)
     }
 
-    fn with_stored_keys<'a>(&'a mut self, space: Space, spec: &Spec, arguments: &Arguments<'a>) -> Arguments<'a> {
+    fn with_stored_keys<'a>(
+        &'a mut self,
+        space: Space,
+        spec: &Spec,
+        arguments: &Arguments<'a>,
+    ) -> Arguments<'a> {
         self.clear();
         let (input, scratch, list) = arguments.parts();
         self.list.extend_from_slice(list);

@@ -104,7 +104,7 @@ impl Space {
     #[must_use]
     pub fn key(self, name: &[u8]) -> Vec<u8> {
         let mut key = Vec::with_capacity(PREFIX_BYTES + name.len());
-self.put_key(name, &mut key);
+        self.put_key(name, &mut key);
         key
     }
 }

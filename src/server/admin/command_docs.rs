@@ -8,7 +8,7 @@ use annulus_command::key_flags::flagged_keys;
 use annulus_command::spec::{COMMANDS, Spec, Subject, entry, find};
 use annulus_command::subcommand::{ANY, Subcommands};
 use annulus_command::users::actions::Action;
-use annulus_command::users::categories::{Categories, has_subcommands};
+use annulus_command::users::categories::Categories;
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 
@@ -111,7 +111,7 @@ fn get_keys(
     let id = find(&arguments[0]).ok_or(CommandError::NoSuchCommand)?;
     let command = entry(id);
     if let (Subject::Collection(_), Some(subcommand)) = (command.subject, arguments.get(1))
-        && has_subcommands(command.name)
+        && command.has_subcommands
     {
         Action::subcommand(id, subcommand).ok_or(CommandError::NoSuchCommand)?;
         if subcommand.eq_ignore_ascii_case(b"help") {

@@ -11,7 +11,6 @@ use annulus_command::error::{WrongWord, quoted};
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::{CommandId, entry};
 use annulus_command::users::actions::Action;
-use annulus_command::users::categories::has_subcommands;
 use annulus_command::{CommandError, Dialect, unsupported};
 use annulus_core::config::work::QUOTED_BYTES_MAX;
 use annulus_core::metrics::ErrorKind;
@@ -41,7 +40,7 @@ pub(crate) fn is_http(arguments: &Arguments<'_>) -> bool {
 /// connect, which is no violation of their rules.
 pub(crate) fn subcommand(id: CommandId, arguments: &Arguments<'_>) -> Option<CommandError> {
     let (name, given) = (entry(id).name, arguments.get(1)?);
-    let is_unknown = has_subcommands(name) && Action::subcommand(id, given).is_none();
+    let is_unknown = entry(id).has_subcommands && Action::subcommand(id, given).is_none();
     is_unknown.then(|| CommandError::name(WrongWord::Subcommand(name), given))
 }
 

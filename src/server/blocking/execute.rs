@@ -11,7 +11,7 @@ use crate::execute::context::Context;
 use crate::execute::deferred::Deferred;
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
-use crate::execute::programs::prepare;
+use crate::execute::programs::prepare_admitted;
 use crate::session::Session;
 use crate::session::transaction::Watches;
 use annulus_command::CommandError;
@@ -73,8 +73,7 @@ pub(crate) fn begin(
 /// The program of the try that is due. The caller checks the rules of the user.
 pub(crate) fn next_try(engine: &mut Engine, session: &Session, wait: &mut Wait) -> Program {
     let mut program = wait.begin_try();
-    prepare(&mut program, engine, session, false);
-    program.user = None;
+    prepare_admitted(&mut program, engine, session, false);
     program
 }
 

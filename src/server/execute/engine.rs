@@ -224,10 +224,18 @@ impl Engine {
         OwnedCommand::of(arguments, |input| self.shareable().share(input))
     }
 
-    /// The hash of a command's first key; 0 if it has none.
-    pub(crate) fn first_hash(&self, spec: &Spec, arguments: &Arguments<'_>) -> KeyHash {
-        let key = spec.keys.first.and_then(|first| arguments.get(first.get()));
-        key.map_or(KeyHash(0), |key| self.shared.store.hash(key))
+    /// The hash of the first stored key of a command in this database; 0 if it has none.
+    pub(crate) fn first_hash(&mut self, space: Space, spec: &Spec, arguments: &Arguments<'_>) -> KeyHash {
+        let (Some(name), key) = (spec.first_key(arguments), &mut self.workbench.key) else {
+            return KeyHash(0);
+        };
+        // A name that is too long is refused, and must not leave a long buffer behind.
+        if space == Space::DEFAULT || name.len() > self.shared.limits.key_bytes_max {
+            return self.shared.store.hash(name);
+        }
+        key.clear();
+        space.put_key(name, key);
+        self.shared.store.hash(key)
     }
 
     /// The limits and the time for parsing commands in a database.
@@ -241,21 +249,11 @@ impl Engine {
         }
     }
 
-    /// Refuses a key of database 0 that is too long or reserved.
+    /// Refuses a stored key of this database that is too long or reserved.
     #[inline(always)]
-    pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), CommandError> {
+    pub(crate) fn check_key(&self, space: Space, key: &[u8]) -> Result<(), CommandError> {
         let key_bytes_max = self.shared.limits.key_bytes_max;
-        Bounds { now: WallTime(0), key_bytes_max, value_bytes_max: 0, space: Space::DEFAULT }.check_key(key)
-    }
-
-    /// Refuses a key or value that is too long.
-    #[inline]
-    pub(crate) fn check_sizes(&self, key: &[u8], value_bytes: usize) -> Result<(), CommandError> {
-        self.check_key(key)?;
-        if value_bytes > self.shared.settings.value_bytes_max() {
-            return Err(CommandError::ValueTooLarge);
-        }
-        Ok(())
+        Bounds { now: WallTime(0), key_bytes_max, value_bytes_max: 0, space }.check_key(key)
     }
 
     /// Resets the counters or the slow log.

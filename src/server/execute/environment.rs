@@ -11,6 +11,7 @@ use crate::machine::clock::{Clock, thread_time};
 use crate::shared::Shared;
 use crate::shared::programs::RunningScript;
 use crate::shared::slow_log::excerpt;
+use crate::users::password::Account;
 use crate::users::shared::Users;
 use annulus_command::CommandError;
 use annulus_command::spec::entry;
@@ -57,6 +58,8 @@ pub(crate) struct Node<'a> {
     /// Its script, once that has become slow.
     running: Option<RunningScript>,
     users: Option<Arc<Users>>,
+    /// The account of the present program's user, once it was found.
+    account: Option<Arc<Account>>,
     /// In a cluster, the present epoch and that of the last flush.
     pub(crate) epochs: (Epoch, Epoch),
     /// The work after which a program counts as large; `None` on a helper.
@@ -88,16 +91,26 @@ impl<'a> Node<'a> {
             thread_started: None,
             running: None,
             users: None,
+            account: None,
             epochs: (Epoch(0), Epoch(0)),
             steps_max: None,
             notices: Notices::default(),
         }
+    }
+
+    fn account(&mut self, user: &Caller) -> Option<&Account> {
+        if self.account.is_none() {
+            self.account =
+                self.users.get_or_insert_with(|| self.shared.users.current()).of_caller(user).cloned();
+        }
+        self.account.as_deref()
     }
 }
 
 impl Environment for Node<'_> {
     fn begin(&mut self, commands: usize) -> ProgramLimits {
         (self.started, self.thread_started, self.elapsed) = (None, None, Duration::ZERO);
+        self.account = None;
         self.allowed = self.time_max.saturating_add(TIME_PER_COMMAND * commands as u32);
         let Shared { limits, settings, store, .. } = self.shared;
         // The longest message between nodes must hold the collection with a lock.
@@ -179,8 +192,8 @@ impl Environment for Node<'_> {
 
     fn forbidden(&mut self, user: &Caller, asked: Asked<'_>) -> Option<Forbidden> {
         let Asked { id, arguments, level, space } = asked;
-        let (registry, budget) = (&self.shared.users, &mut Budget::new(STEPS_OF_PERMISSION));
-        match self.users.get_or_insert_with(|| registry.current()).of_caller(user) {
+        let budget = &mut Budget::new(STEPS_OF_PERMISSION);
+        match self.account(user) {
             Some(account) => forbidden_of_command(&account.user, id, &arguments, space, level, budget),
             None => Some(Forbidden::Command(entry(id).name.into())),
         }
@@ -188,9 +201,8 @@ impl Environment for Node<'_> {
 
     fn may_read_any_key(&mut self, user: &Caller, asked: Asked<'_>) -> bool {
         let Asked { id, arguments, level, space } = asked;
-        let (registry, budget) = (&self.shared.users, &mut Budget::new(STEPS_OF_PERMISSION));
-        let account = self.users.get_or_insert_with(|| registry.current()).of_caller(user);
-        account
+        let budget = &mut Budget::new(STEPS_OF_PERMISSION);
+        self.account(user)
             .is_some_and(|account| account.user.may_read_any_key_with(id, &arguments, space, level, budget))
     }
 

@@ -45,7 +45,11 @@ impl Act {
             (self.each, &engine.shared.store, mem::take(&mut engine.workbench.hashes));
         let keys = || words.iter_from(each.place(numbers.start), each.step()).take(numbers.len());
         hashes.clear();
-        hashes.extend(keys().map(|key| store.hash(key)));
+        let mut bytes = 0;
+        for key in keys() {
+            bytes += key.len();
+            hashes.push(store.hash(key));
+        }
         let mut ahead = keys();
         for group in hashes.chunks(KEYS_AHEAD) {
             group.iter().for_each(|hash| store.prefetch_slot(*hash));
@@ -59,12 +63,13 @@ impl Act {
             PerKey::Get | PerKey::Count => self.read(engine, keys, out),
             PerKey::Remove => self.remove(engine, keys),
             PerKey::Put => {
+                bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
                 let (pairs, shareable) = (keys.zip(values), Shareable(engine.long_input.as_ref()));
                 let pairs = pairs.map(|((hash, key), value)| (hash, key, value));
                 store.put_all(pairs, shareable, &mut engine.clock).map_err(CommandError::from)
             }
         };
-        let bytes = numbers.len() * words.parts().0.len() / words.len() + out.waiting_bytes() - before;
+        bytes += out.waiting_bytes() - before;
         engine.budget.charge(numbers.len() * work::STEPS_PER_KEY + bytes / work::BYTES_PER_STEP);
         hashes.clear();
         hashes.shrink_to(work::KEYS_PER_STEP);

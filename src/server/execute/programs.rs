@@ -51,6 +51,17 @@ const SCRIPT_HELP: &[&str] = &[
 
 /// Notes in a program the circumstances of its client, at this moment.
 pub(crate) fn prepare(program: &mut Program, engine: &mut Engine, session: &Session, is_block: bool) {
+    prepare_admitted(program, engine, session, is_block);
+    program.user = session.caller();
+}
+
+/// Prepares a program whose commands need no further check of their user's rules.
+pub(crate) fn prepare_admitted(
+    program: &mut Program,
+    engine: &mut Engine,
+    session: &Session,
+    is_block: bool,
+) {
     let (space, resp, level) = (session.database(), session.resp, session.context.level);
     let durable = program.setting.durable || session.context.durable;
     program.setting = Setting {
@@ -64,7 +75,6 @@ pub(crate) fn prepare(program: &mut Program, engine: &mut Engine, session: &Sess
         ..Setting::default()
     };
     engine.workbench.microseconds.stamp(&mut program.setting, engine.clock.wall(), 1);
-    program.user = session.caller();
 }
 
 /// Why EXEC does not run its transaction, if it does not: an error, or `None` for the reply nil.
@@ -85,7 +95,7 @@ pub(crate) fn keys_to_watch<'w>(
     arguments: &Arguments<'w>,
 ) -> Result<Arguments<'w>, CommandError> {
     let space = session.database();
-    let keys = words.in_space(space, entry(named("watch")), arguments).behind(1);
+    let keys = words.in_space(space, entry(const { named("watch") }), arguments).behind(1);
     let (bounds, transaction) = (engine.bounds(space), session.transaction.get_or_insert_default());
     let checked = keys.iter_from(0, 1).try_for_each(|key| bounds.check_key(key));
     let checked =
@@ -164,8 +174,11 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     let mut buffers = engine.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
     program.commands.push_request(arguments);
-    prepare(program, engine, session, false);
-    let result = match entry(*id).names_one_key() && session.database() == Space::DEFAULT {
+    prepare_admitted(program, engine, session, false);
+    if entry(*id).needs_rules() {
+        program.user = session.caller();
+    }
+    let result = match entry(*id).names_one_key() {
         true => carry_out_at(engine, program, [*hash], outcome),
         false => carry_out(engine, program, None, Manner::First, outcome),
     };
@@ -184,7 +197,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     Ok(())
 }
 
-/// Runs requests about the keys with these hashes as one program, for a client whose rules need no check.
+/// Runs admitted requests about the stored keys with these hashes as one program.
 /// `on_error` gets the number of each request that has failed, and the replies from its own on. Returns `None` if
 /// nothing was done.
 #[inline]
@@ -198,7 +211,7 @@ pub(crate) fn run_series<'a>(
     let mut buffers = engine.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
     requests.for_each(|arguments| program.commands.push_request(&arguments));
-    prepare(program, engine, session, false);
+    prepare_admitted(program, engine, session, false);
     program.setting.is_pipeline = true;
     let is_done = matches!(carry_out_at(engine, program, hashes, outcome), Ok(None));
     if is_done {

@@ -10,6 +10,7 @@ use annulus_command::string::versions;
 use annulus_command::{CommandError, Dialect, Read, Reply, begin_value, end_value, write_value};
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version};
 use annulus_store::{LiveCell, is_long};
 
@@ -119,11 +120,11 @@ fn read_versioned(engine: &mut Engine, hash: KeyHash, key: &[u8], dialect: Diale
 pub(crate) fn get(
     engine: &mut Engine,
     hash: KeyHash,
-    key: &[u8],
+    (space, key): (Space, &[u8]),
     version: RespVersion,
     out: &mut Output,
 ) -> Result<(), CommandError> {
-    engine.check_key(key)?;
+    engine.check_key(space, key)?;
     read_one(engine, hash, key, Read::Value, version, out);
     Ok(())
 }

@@ -15,6 +15,7 @@ use crate::net::output::Output;
 use annulus_command::string::versions;
 use annulus_command::{CommandError, Computed, Dialect, Reply, Update};
 use annulus_core::protocol::resp::reply;
+use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Stamp, WallTime};
 use annulus_store::{LiveCell, Shareable, Updated};
 use annulus_value::mutation::{Mutation, NewValue};
@@ -58,7 +59,7 @@ pub(crate) fn run(
     }
 }
 
-/// The same while keyspace notifications are on. A client of RESP then waits while their subscribers are behind.
+/// Runs such a command while keyspace notifications are on. A client of RESP then waits while their subscribers are behind.
 #[inline(never)]
 fn run_with_events(
     local: &mut Standalone<'_>,
@@ -145,11 +146,14 @@ fn change<const ANNOUNCES: bool>(
 pub(crate) fn set(
     engine: &mut Engine,
     hash: KeyHash,
-    key: &[u8],
+    (space, key): (Space, &[u8]),
     value: &[u8],
     out: &mut Output,
 ) -> Result<(), CommandError> {
-    engine.check_sizes(key, value.len())?;
+    engine.check_key(space, key)?;
+    if value.len() > engine.shared.settings.value_bytes_max() {
+        return Err(CommandError::ValueTooLarge);
+    }
     put(engine, hash, key, value)?;
     reply::ok(out.bytes());
     Ok(())

@@ -1,5 +1,6 @@
 //! What a worker keeps from one program to the next, so that a program allocates little.
 
+use annulus_command::words::Words;
 use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::types::KeyHash;
 use annulus_program::evaluate::Evaluator;
@@ -13,6 +14,8 @@ pub(crate) struct Workbench {
     buffers: Option<Box<Buffers>>,
     pub(super) hashes: Vec<KeyHash>,
     pub(super) key: Vec<u8>,
+    /// For the stored keys of a command outside database 0.
+    pub(crate) words: Option<Box<Words>>,
     pub(super) microseconds: Microseconds,
 }
 

@@ -6,16 +6,12 @@
 use std::num::NonZeroU32;
 
 use crate::execute::engine::Engine;
-use crate::execute::pause::Pause;
 use crate::execute::programs::obstacle;
 use crate::monitor::session::ShownTransaction;
-use crate::net::output::Output;
-use crate::replication::Replication;
 use crate::session::Session;
 use crate::session::transaction::Stage;
 use crate::worker::batch::{Kind, Request};
-use crate::worker::connection::Connection;
-use crate::worker::execute::{Later, Ran};
+use crate::worker::execute::Ran;
 use crate::worker::transactions::behind_level;
 use annulus_command::monitor::{Origin, is_shown, words_of, write_command, write_words};
 use annulus_command::parse::database;
@@ -31,40 +27,50 @@ use annulus_program::calls::Calls;
 const SELECT: CommandId = named("select");
 const EXEC: CommandId = named("exec");
 
+/// What is kept from before a request, to show it afterwards.
+#[derive(Clone, Copy)]
+pub(crate) struct BeforeMonitored {
+    stage: Stage,
+    lot: Option<u32>,
+    /// Whether an EXEC would run its transaction.
+    may_run: bool,
+}
+
 impl Ran<'_> {
-    /// Runs a request while the node has a monitor.
+    /// Draws the lot of a request, and has the calls of its scripts held.
     #[cold]
-    pub(crate) fn run_monitored(
+    pub(crate) fn begin_monitored(
         &self,
         engine: &mut Engine,
-        replication: Option<&mut Replication>,
-        connection: &mut Connection,
-        output: &mut Output,
+        session: &Session,
         request: &Request,
-    ) -> Result<Option<Box<Pause>>, Later> {
-        let before = connection.session.stage();
-        let is_admitted = self.is_admitted(engine, &connection.session, request);
-        let lot = match before {
+    ) -> BeforeMonitored {
+        let lot = match session.stage() {
             Stage::None => Some(fastrand::u32(1..)),
-            _ => connection.session.monitoring.transaction.as_ref().map(|transaction| transaction.queued.lot),
+            _ => session.monitoring.transaction.as_ref().map(|transaction| transaction.queued.lot),
         };
-        let may_run = obstacle(&connection.session).is_ok();
-        let has_calls =
-            |lot: &u32| self.runs_scripts(&connection.session, request) && engine.shared.monitors.want(*lot);
+        let has_calls = |lot: &u32| self.runs_scripts(session, request) && engine.shared.monitors.want(*lot);
         let script = lot.filter(has_calls).and_then(NonZeroU32::new);
         (engine.publishing.monitored.lot, engine.publishing.monitored.holds_calls) = (script, true);
-        let result = match connection.session.tracking() {
-            None => self.run_checked(engine, replication, connection, output, request),
-            Some(_) => self.run_tracked(engine, replication, connection, output, request),
-        };
-        let (session, mut calls) =
-            (&mut connection.session, std::mem::take(&mut engine.publishing.monitored).held);
+        BeforeMonitored { stage: session.stage(), lot, may_run: obstacle(session).is_ok() }
+    }
+
+    /// Shows a request that was `admitted` and `has_begun`, and the calls of its scripts.
+    #[cold]
+    pub(crate) fn end_monitored(
+        &self,
+        engine: &mut Engine,
+        session: &mut Session,
+        admitted: Option<&Request>,
+        BeforeMonitored { stage: before, lot, may_run }: BeforeMonitored,
+        has_begun: bool,
+    ) {
+        let mut calls = std::mem::take(&mut engine.publishing.monitored).held;
         // EXEC runs again until its reply is complete.
         let ends = before != Stage::None && session.stage() == Stage::None;
-        let has_run = ends || result.is_ok() && (before == Stage::None || session.stage() == Stage::Queuing);
-        match (request.kind, lot) {
-            _ if !is_admitted || !has_run => {}
-            (Kind::Command(id), Some(lot)) => {
+        let has_run = ends || has_begun && (before == Stage::None || session.stage() == Stage::Queuing);
+        match (admitted.filter(|_| has_run), lot) {
+            (Some(request @ &Request { kind: Kind::Command(id), .. }), Some(lot)) => {
                 let arguments = self.arguments(request);
                 let is_exec = matches!(behind_level(id, &arguments), Ok((EXEC, ..)));
                 if ends && is_exec && (may_run || before != Stage::Queuing) {
@@ -75,7 +81,7 @@ impl Ran<'_> {
                 }
                 show_command(engine, session, lot, id, &arguments);
             }
-            (Kind::Frame, _) => self.show_frame(engine, request),
+            (Some(request @ Request { kind: Kind::Frame, .. }), _) => self.show_frame(engine, request),
             // Without a lot, the transaction began before anyone monitored.
             _ => {}
         }
@@ -83,7 +89,6 @@ impl Ran<'_> {
             session.monitoring.transaction = None;
         }
         show_calls(engine, calls.as_deref(), None);
-        result
     }
 
     /// Whether a request runs a script now, by itself or in its transaction.

@@ -20,17 +20,6 @@ pub(crate) enum Binding {
     Draining,
 }
 
-/// What becomes of a request at the gate.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
-    /// It goes on to the usual checks.
-    Runs,
-    /// It stays in the input, and the worker's role decides.
-    Stops,
-    /// It was refused.
-    Refused,
-}
-
 impl Session {
     pub(crate) const fn binding(&self) -> Binding {
         self.binding

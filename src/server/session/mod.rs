@@ -115,9 +115,7 @@ pub(crate) struct Session {
     refuses_transaction: bool,
     /// Whether the node has a CLIENT PAUSE.
     is_under_pause: bool,
-    /// Whether it has that or a monitor, so that other requests test only one field.
-    is_intercepted: bool,
-    /// Whether requests run without further checks: computed from the fields above.
+    /// Computed from the fields above.
     plain: bool,
     /// The connection is closed after earlier requests are answered.
     pub(crate) closing: bool,
@@ -152,7 +150,6 @@ impl Session {
             stage: Stage::None,
             refuses_transaction: false,
             is_under_pause: false,
-            is_intercepted: false,
             plain: trusted && !replicated,
             closing: false,
             readiness: Readiness::Ready,
@@ -161,7 +158,7 @@ impl Session {
         }
     }
 
-    /// Whether requests run without further checks.
+    /// Whether only the rules of its user decide about its requests, and nothing observes them or their replies.
     #[inline]
     pub(crate) const fn is_plain(&self) -> bool {
         self.plain
@@ -204,7 +201,6 @@ impl Session {
 
     pub(crate) fn select(&mut self, database: Space) {
         self.database = database;
-        self.update_plain();
     }
 
     /// What happens to replies.
@@ -293,18 +289,12 @@ impl Session {
         self.update_plain();
     }
 
-    /// Whether its requests may be held back by a pause, or are shown to monitors.
-    #[inline]
-    pub(crate) const fn is_intercepted(&self) -> bool {
-        self.is_intercepted
-    }
-
     pub(crate) fn update_plain(&mut self) {
-        self.is_intercepted = self.is_under_pause || self.is_monitored();
-        let unguarded = self.replies == Replies::All && !self.refuses_transaction && self.tracking.is_none();
-        let unguarded = unguarded && self.database == Space::DEFAULT && !self.is_subscriber();
-        let unguarded = unguarded && !self.is_intercepted && self.stage == Stage::None && !self.is_gated();
-        self.plain = self.is_authenticated() && !self.replicated && !self.login.restricted && unguarded;
+        let is_observed = self.tracking.is_some() || self.is_monitored();
+        let may_wait = self.is_under_pause || self.is_gated() || self.replicated;
+        let is_in_transaction = self.stage != Stage::None || self.refuses_transaction;
+        let has_mode = is_in_transaction || self.replies != Replies::All || self.is_subscriber();
+        self.plain = self.is_authenticated() && !is_observed && !may_wait && !has_mode;
     }
 
     /// Resets the session to its initial state, except for the id.

@@ -6,15 +6,16 @@
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::net::output::Output;
-use crate::replication::{Finished, KeptReply, Replication};
+use crate::replication::{Finished, KeptReply};
 use crate::session::ConnectionId;
 use crate::session::Session;
 use crate::session::transaction::Stage;
 use crate::tracking::session::{Exception, Mode};
+use crate::worker::admission::Later;
 use crate::worker::batch::{Kind, Request};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
-use crate::worker::execute::{Later, Ran};
+use crate::worker::execute::Ran;
 use crate::worker::transactions::behind_level;
 use annulus_command::spec::{CommandId, Flags, ProgramCommand, SET, Spec, Subject, entry, find, named};
 use annulus_core::config::tracking::COMMAND_KEYS_MAX;
@@ -29,31 +30,45 @@ const EXEC: CommandId = named("exec");
 const MULTI: CommandId = named("multi");
 
 impl Ran<'_> {
-    /// Runs a request of a client that tracks.
+    /// Prepares a request of a client that tracks. Returns its stage, and the sequence number that it would get.
     #[inline(never)]
-    pub(crate) fn run_tracked(
+    pub(crate) fn begin_tracked(
         &self,
         engine: &mut Engine,
-        replication: Option<&mut Replication>,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
-    ) -> Result<Option<Box<Pause>>, Later> {
-        let command = match request.kind {
-            Kind::Command(id) => behind_level(id, &self.arguments(request)).ok(),
-            _ => None,
-        };
-        let command = command.map(|(id, arguments, _)| (id, arguments));
+    ) -> (Stage, u64) {
         let (stage, sequence) = (connection.session.stage(), next_sequence(connection));
         self.catch_up(engine, connection, output);
         // A cluster takes the commands of a transaction when it begins.
-        if stage == Stage::Queuing && command.is_some_and(|(id, _)| id == EXEC) {
+        if stage == Stage::Queuing && self.command(request).is_some_and(|(id, _)| id == EXEC) {
             note_transaction(engine, self.slot, &connection.session);
         }
         Store::set_author(engine.standalone.then_some(connection.session.id));
-        let query = self.run_checked(engine, replication, connection, output, request);
+        (stage, sequence)
+    }
+
+    /// The command of a request, after AT if that stands before it.
+    fn command(&self, request: &Request) -> Option<(CommandId, Arguments<'_>)> {
+        let Kind::Command(id) = request.kind else { return None };
+        behind_level(id, &self.arguments(request)).ok().map(|(id, arguments, _)| (id, arguments))
+    }
+
+    /// Records the keys of a request that was `admitted`. A client must not learn when a forbidden key changes.
+    #[inline(never)]
+    pub(crate) fn end_tracked(
+        &self,
+        engine: &mut Engine,
+        connection: &mut Connection,
+        output: &mut Output,
+        admitted: Option<&Request>,
+        (stage, sequence): (Stage, u64),
+        result: &Result<Option<Box<Pause>>, Later>,
+    ) {
         Store::set_author(None);
-        let query = query?;
+        let Ok(query) = result else { return };
+        let command = admitted.and_then(|request| self.command(request));
         if connection.session.tracking().is_none() {
             engine.tracker.remove(self.slot);
         } else if stage == Stage::None {
@@ -64,7 +79,6 @@ impl Ran<'_> {
             self.catch_up(engine, connection, output);
         }
         engine.count_tracked();
-        Ok(query)
     }
 
     /// Writes the invalidations that are due, if the output ends with a complete reply.

@@ -17,7 +17,7 @@ use annulus_command::spec::{Spec, Subject, entry, find};
 use annulus_command::string;
 use annulus_command::subcommand::{ANY, Subcommands};
 use annulus_command::users::actions::Action;
-use annulus_command::users::categories::{Categories, has_subcommands};
+use annulus_command::users::categories::Categories;
 use annulus_command::users::error::{Forbidden, RuleError, UserError};
 use annulus_command::users::selector::Selector;
 use annulus_command::users::{DEFAULT_USER, User, is_about_passwords};
@@ -236,8 +236,7 @@ fn dry_run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
     if !spec.fits(command.len()) {
         return Err(arity(spec));
     }
-    if has_subcommands(spec.name) && command.get(1).is_some_and(|name| Action::subcommand(id, name).is_none())
-    {
+    if spec.has_subcommands && command.get(1).is_some_and(|name| Action::subcommand(id, name).is_none()) {
         return Err(unknown(&command[0]));
     }
     let out = context.out.bytes();

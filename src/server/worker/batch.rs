@@ -4,6 +4,7 @@
 //! later. All buffers are reused.
 
 use crate::session::{Protocol, Session};
+use annulus_command::parse::database;
 use annulus_command::spec::{self, CommandId, GET, SET, Subject};
 use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -13,7 +14,10 @@ use annulus_core::protocol::frame::{Split, split_frame};
 use annulus_core::protocol::preamble::PREAMBLE_BYTES;
 use annulus_core::protocol::resp::request::{self, Argument, ParseProgress, Parsed, RequestError, Short};
 use annulus_core::protocol::{FrameLimits, ProtocolError};
+use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
+
+const SELECT: CommandId = spec::named("select");
 
 /// The location of a span's bytes.
 #[derive(Clone, Copy)]
@@ -85,7 +89,11 @@ pub(crate) struct Request {
     /// Index of its first argument in the list of arguments.
     pub(crate) first_argument: usize,
     pub(crate) end_argument: usize,
-    /// The hash of its first key, if there is one.
+    /// The database in which it runs if each SELECT before it succeeds.
+    pub(crate) space: Space,
+    /// Outside database 0, the offset of its first stored key in [`Batch::keys`].
+    pub(crate) key_at: usize,
+    /// The hash of its first stored key, if there is one.
     pub(crate) hash: Option<KeyHash>,
     /// Whether it is a GET or SET without options.
     pub(crate) is_short: bool,
@@ -100,6 +108,9 @@ pub(crate) struct Batch {
     pub(crate) requests: Vec<Request>,
     pub(crate) arguments: Vec<Argument>,
     pub(crate) scratch: Vec<u8>,
+    pub(crate) keys: Vec<u8>,
+    /// The database of the request that is parsed next.
+    space: Space,
     pub(crate) frame_limits: FrameLimits,
 }
 
@@ -139,9 +150,11 @@ impl Batch {
         self.requests.clear();
         self.arguments.clear();
         self.scratch.clear();
+        self.keys.clear();
         // Requests with a million arguments are rare, so the memory for their lists is not kept.
         self.arguments.shrink_to(KEPT_ARGUMENTS_MAX);
         self.scratch.shrink_to(KEPT_ARGUMENTS_MAX);
+        self.keys.shrink_to(turn::INPUT_BYTES);
     }
 
     /// Parses the requests at the beginning of `input`, and adds them as the span of `connection`. `progress` says how
@@ -155,6 +168,7 @@ impl Batch {
         seed: u64,
     ) -> &mut Span {
         let first = self.requests.len();
+        self.space = session.database();
         let bytes_max = if session.is_authenticated() {
             self.frame_limits.frame_bytes_max as usize
         } else {
@@ -219,7 +233,7 @@ impl Batch {
                 return Err(Behind::Incomplete { needed: PREAMBLE_BYTES, progress });
             }
             *protocol = Protocol::Native;
-            self.push(Kind::Preamble, 0, None);
+            self.requests.push(self.request(Kind::Preamble, 0, None));
             return Ok(PREAMBLE_BYTES);
         }
         if progress.is_begun() || input.first() != Some(&b'*') {
@@ -238,17 +252,10 @@ impl Batch {
         let first_argument = self.arguments.len();
         let short = request::parse_short(input, bytes_max, &mut self.arguments);
         if let Some(Short { key, consumed, sets }) = short {
-            let end_argument = self.arguments.len();
-            let (kind, hash) = (Kind::Command(if sets { SET } else { GET }), Some(KeyHash::of(key, seed)));
-            self.requests.push(Request {
-                kind,
-                start: at,
-                first_argument,
-                end_argument,
-                hash,
-                is_short: true,
-                is_followed: false,
-            });
+            let (id, key_at) = (if sets { SET } else { GET }, self.keys.len());
+            let hash = Some(hash_in(self.space, key, &mut self.keys, seed));
+            let request = self.request(Kind::Command(id), at, hash);
+            self.requests.push(Request { first_argument, key_at, is_short: true, ..request });
             return Ok(consumed);
         }
         let parsed = request::parse(input, bytes_max, &mut self.arguments, &mut self.scratch);
@@ -258,27 +265,23 @@ impl Batch {
         };
         let arguments = request::Arguments::new(input, &self.scratch, &self.arguments[first_argument..]);
         let Some(name) = arguments.get(0) else { return Ok(consumed) };
-        let (kind, hash) = match spec::find(name) {
-            None => (Kind::UnknownCommand, None),
-            Some(id) => {
-                let key = spec::entry(id).keys.first.and_then(|first| arguments.get(first.get()));
-                let hash = key.map(|key| KeyHash::of(key, seed));
-                if let Subject::Collection(_) = spec::entry(id).subject {
+        let mut request = Request { first_argument, ..self.request(Kind::UnknownCommand, at, None) };
+        if let Some(id) = spec::find(name) {
+            let spec = spec::entry(id);
+            request.kind = Kind::Command(id);
+            if let Some(key) = spec.first_key(&arguments) {
+                request.hash = Some(hash_in(self.space, key, &mut self.keys, seed));
+            }
+            match (id, arguments.len()) {
+                _ if matches!(spec.subject, Subject::Collection(_)) => {
                     self.requests.last_mut().into_iter().for_each(|last| last.is_followed = true);
                 }
-                (Kind::Command(id), hash)
+                (GET, 2) | (SET, 3) => request.is_short = true,
+                (SELECT, 2) => self.space = database(&arguments[1]).unwrap_or(self.space),
+                _ => {}
             }
-        };
-        let end_argument = self.arguments.len();
-        self.requests.push(Request {
-            kind,
-            start: at,
-            first_argument,
-            end_argument,
-            hash,
-            is_short: false,
-            is_followed: false,
-        });
+        }
+        self.requests.push(request);
         Ok(consumed)
     }
 
@@ -292,24 +295,34 @@ impl Batch {
             }
             Split::Frame(frame) => {
                 // A malformed request is answered when its turn comes.
-                self.push(Kind::Frame, at, key_of(frame).map(|key| KeyHash::of(key, seed)));
+                self.requests.push(self.request(
+                    Kind::Frame,
+                    at,
+                    key_of(frame).map(|key| KeyHash::of(key, seed)),
+                ));
                 Ok(frame.bytes_total())
             }
         }
     }
 
-    #[inline]
-    fn push(&mut self, kind: Kind, start: usize, hash: Option<KeyHash>) {
-        self.requests.push(Request {
-            kind,
-            start,
-            first_argument: 0,
-            end_argument: 0,
-            hash,
-            is_short: false,
-            is_followed: false,
-        });
+    /// A request without arguments.
+    #[inline(always)]
+    fn request(&self, kind: Kind, start: usize, hash: Option<KeyHash>) -> Request {
+        let (end_argument, space, key_at) = (self.arguments.len(), self.space, self.keys.len());
+        let (first_argument, is_short, is_followed) = (end_argument, false, false);
+        Request { kind, start, first_argument, end_argument, space, key_at, hash, is_short, is_followed }
     }
+}
+
+/// The hash of the stored key of a name. Outside database 0, that key is appended to `keys`.
+#[inline(always)]
+fn hash_in(space: Space, name: &[u8], keys: &mut Vec<u8>, seed: u64) -> KeyHash {
+    let (start, mut key) = (keys.len(), name);
+    if space != Space::DEFAULT {
+        space.put_key(name, keys);
+        key = &keys[start..];
+    }
+    KeyHash::of(key, seed)
 }
 
 /// The name of an unsupported protocol, if the connection begins with one.

@@ -33,9 +33,9 @@ use annulus_program::script::{Script, Sha};
 use annulus_program::scripts::key_of;
 
 impl Ran<'_> {
-    /// Whether a request must wait for the end of the pause. One that is refused anyway does not.
+    /// Whether a request must wait for the end of the pause.
     #[cold]
-    pub(super) fn is_held_back(&self, engine: &mut Engine, session: &Session, request: &Request) -> bool {
+    pub(super) fn is_held_back(&self, engine: &Engine, session: &Session, request: &Request) -> bool {
         let Some((paused, _)) = engine.shared.clients.pause.at(engine.now) else { return false };
         let is_served_here = match session.binding() {
             Binding::Needless | Binding::Relayed | Binding::Bound => true,
@@ -49,7 +49,6 @@ impl Ran<'_> {
             && session.is_authenticated()
             && matches!(session.stage(), Stage::None | Stage::Queuing)
             && self.weakest_pause(&engine.shared, session, request).is_some_and(|weakest| weakest <= paused)
-            && self.is_admitted(engine, session, request)
     }
 
     /// The weakest pause that holds a request back, if any does.

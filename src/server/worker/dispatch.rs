@@ -21,10 +21,10 @@ use crate::worker::transactions::refusal;
 use annulus_command::blocking::Shape;
 use annulus_command::counted::{operation_name, tells_secrets};
 use annulus_command::level::Leveled;
-use annulus_command::parse::parse;
-use annulus_command::spec::{CommandId, GET, ProgramCommand, SET, Subject, entry, named};
-use annulus_command::words::Words;
+use annulus_command::parse::{Parser, parse};
+use annulus_command::spec::{CommandId, GET, ProgramCommand, SET, Spec, Subject, entry, named};
 use annulus_command::{Command, CommandError, Dialect};
+use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
 use annulus_core::message::control::SlowEntry;
 use annulus_core::protocol::FrameLimits;
 use annulus_core::protocol::resp::request::Arguments;
@@ -44,17 +44,6 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
         Err(CommandError::Arity)
     } else if context.engine.times_all || spec.may_take_long() {
         run_timed(context, arguments)
-    } else if id != GET && id != SET
-        || context.session.database() != Space::DEFAULT
-        || context.engine.shared.may_hinder()
-    {
-        run(context, arguments)
-    } else if id == GET {
-        let Context { engine, session, out, hash, .. } = context;
-        reads::get(engine, *hash, &arguments[1], session.resp, out)
-    } else if arguments.len() == 3 && context.engine.long_input.is_none() {
-        let Context { engine, out, hash, .. } = context;
-        updates::set(engine, *hash, &arguments[1], &arguments[2], out)
     } else {
         run(context, arguments)
     };
@@ -67,20 +56,21 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
     }
 }
 
-/// Runs a GET or SET without options, whose arguments are short.
+/// Runs a GET of a stored key, or with a `value` a SET without options.
 #[inline(always)]
 pub(super) fn execute_short(
     engine: &mut Engine,
     session: &Session,
     out: &mut Output,
-    (id, hash): (CommandId, KeyHash),
-    arguments: &Arguments<'_>,
+    hash: KeyHash,
+    (space, key): (Space, &[u8]),
+    value: Option<&[u8]>,
 ) {
+    let id = if value.is_some() { SET } else { GET };
     engine.recorder.count(id.0);
-    let key = &arguments[1];
-    let result = match arguments.get(2) {
-        None => reads::get(engine, hash, key, session.resp, out),
-        Some(value) => updates::set(engine, hash, key, value, out),
+    let result = match value {
+        None => reads::get(engine, hash, (space, key), session.resp, out),
+        Some(value) => updates::set(engine, hash, (space, key), value, out),
     };
     if let Err(error) = result {
         fail(engine, out, Dialect::Resp(session.resp), id.0, &error);
@@ -101,25 +91,40 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
         Subject::Keys(parser) => {
             let (space, mut stored) = (context.session.database(), arguments);
             let (mut words, prefixed);
-            if space != Space::DEFAULT {
-                words = Words::default();
+            words =
+                (space != Space::DEFAULT).then(|| context.engine.workbench.words.take().unwrap_or_default());
+            if let Some(words) = &mut words {
                 prefixed = words.in_space(space, spec, arguments);
                 stored = &prefixed;
-                context.hash = context.engine.first_hash(spec, stored);
             }
-            let (command, shared) =
-                (parse(parser, stored, &context.engine.bounds(space))?, &context.engine.shared);
-            let is_hindered = shared.may_hinder() && shared.hinders(spec, stored, &command);
-            if is_hindered || matches!(command, Command::MultiKey { .. }) {
-                return programs::run_alone(context, arguments);
+            let result = run_on_keys(context, (spec, parser), arguments, stored);
+            if let Some(words) = words.filter(|words| words.bytes() <= KEPT_ARGUMENTS_MAX) {
+                context.engine.workbench.words = Some(words);
             }
-            let Command::Update { key, update } = command else { return context.standalone().run(command) };
-            let parsed_at = Some(context.engine.clock.wall());
-            match updates::run(&mut context.standalone(), key, &update, parsed_at)? {
-                Change::Made => Ok(()),
-                Change::Outdated => run(context, arguments),
-            }
+            result
         }
+    }
+}
+
+/// Runs a command about strings or keys. `stored` has stored keys where the `arguments` have their names.
+#[inline(always)]
+fn run_on_keys(
+    context: &mut Context<'_>,
+    (spec, parser): (&Spec, Parser),
+    arguments: &Arguments<'_>,
+    stored: &Arguments<'_>,
+) -> Result<(), CommandError> {
+    let command = parse(parser, stored, &context.engine.bounds(context.session.database()))?;
+    let shared = &context.engine.shared;
+    let is_hindered = shared.may_hinder() && shared.hinders(spec, stored, &command);
+    if is_hindered || matches!(command, Command::MultiKey { .. }) {
+        return programs::run_alone(context, arguments);
+    }
+    let Command::Update { key, update } = command else { return context.standalone().run(command) };
+    let parsed_at = Some(context.engine.clock.wall());
+    match updates::run(&mut context.standalone(), key, &update, parsed_at)? {
+        Change::Made => Ok(()),
+        Change::Outdated => run(context, arguments),
     }
 }
 
@@ -137,7 +142,7 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
         context.engine.check_durable()?;
         context.session.awaits_sync = true;
     }
-    context.hash = context.engine.first_hash(spec, arguments);
+    context.hash = context.engine.first_hash(context.session.database(), spec, arguments);
     if level == Level::Linearizable && spec.is_atomic_if_linearizable(arguments) {
         return programs::run_alone(context, arguments);
     }

@@ -13,33 +13,26 @@ use crate::execute::native;
 use crate::execute::pause::Pause;
 use crate::net::output::{Mark, Output};
 use crate::replication::{Client, Dispatch, Replication, begin_native};
-use crate::session::binding::Verdict;
-use crate::session::readiness::{Readiness, Until};
+use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::session::{Replies, Session};
-use crate::users::shared::refused;
+use crate::worker::admission::{Admission, Later};
 use crate::worker::batch::{Batch, Failure, Kind, Request};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
 use crate::worker::outlook::outlook;
 use crate::worker::{dispatch, transactions};
-use annulus_command::channels::{ChannelError, refusal_of_subscriber};
-use annulus_command::monitor::is_refused_of_monitor;
-use annulus_command::spec::CommandId;
-use annulus_command::users::error::{Forbidden, UserError};
-use annulus_command::users::{forbidden_of_command, forbidden_of_frame};
-use annulus_command::{CommandError, Dialect, refuse, spec};
+use annulus_command::spec;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::program::HELD_REPLIES_MAX;
 use annulus_core::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
-use annulus_core::config::work::{CHARGED_AT_ONCE, STEPS_OF_PERMISSION};
 use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::{PREFIX_BYTES, Space};
 use annulus_core::types::{KeyHash, Level};
 use annulus_store::{LiveCell, is_long};
-use annulus_value::budget::Budget;
 
 /// Whether the client's reads are answered from the local store at once.
 #[inline]
@@ -55,7 +48,7 @@ pub(super) fn prefetch_slot(engine: &Engine, request: &Request, here: bool) {
     }
 }
 
-/// The same for the cell.
+/// Prefetches the cell of a request's key if the local store is used.
 #[inline]
 pub(super) fn prefetch_cell(engine: &Engine, request: &Request, here: bool) {
     if let Some(hash) = request.hash.filter(|_| here) {
@@ -63,14 +56,10 @@ pub(super) fn prefetch_cell(engine: &Engine, request: &Request, here: bool) {
     }
 }
 
-/// Why a request cannot run yet.
-pub(crate) enum Later {
-    /// It must wait for earlier ones.
-    Replies(Until),
-    /// It has stopped at the gate of a mirror.
-    Gate,
-    /// CLIENT PAUSE holds it back.
-    ClientPause,
+/// Whether a GET or SET without options needs nothing but the store.
+#[inline(always)]
+fn allows_short(engine: &Engine) -> bool {
+    !engine.times_all && engine.long_input.is_none() && !engine.shared.may_hinder()
 }
 
 /// The requests of one span while they run.
@@ -105,7 +94,7 @@ impl Ran<'_> {
         let Some(hash) = request.hash else { return false };
         let key = match request.kind {
             Kind::Command(id) => {
-                spec::entry(id).keys.first.and_then(|first| self.arguments(request).get(first.get()))
+                spec::entry(id).first_key(&self.arguments(request)).map(|name| self.stored_key(request, name))
             }
             _ => native::key(&self.input[request.start..], &self.batch.frame_limits),
         };
@@ -151,7 +140,7 @@ impl Ran<'_> {
         }
     }
 
-    /// The same from the index `first` on, up to the first pause.
+    /// Runs the requests from the index `first` on, up to the first pause.
     #[inline(always)]
     fn run_from(
         &self,
@@ -164,13 +153,15 @@ impl Ran<'_> {
     ) -> (Option<usize>, Option<Box<Pause>>) {
         let requests = &self.batch.requests;
         let here = looks_here(engine, &connection.session);
-        // A short request changes neither, and what another worker does after the requests have arrived is concurrent.
-        let allows_short = |engine: &Engine| !engine.times_all && !engine.shared.may_hinder();
+        // No short request changes this, and what another worker does after the requests have arrived is concurrent.
         let mut runs_short = allows_short(engine);
         let mut indexes = first..self.requests.end;
         while let Some(index) = indexes.next() {
             let request = &requests[index];
-            if connection.session.closing || output.waiting_bytes() >= output_bytes_high {
+            // A key that was hashed for another database is parsed again. A transaction uses no such hash.
+            let is_stale =
+                request.space != connection.session.database() && connection.session.stage() == Stage::None;
+            if is_stale || connection.session.closing || output.waiting_bytes() >= output_bytes_high {
                 return (Some(request.start), None);
             }
             if let Some(ahead) = requests.get(index + SLOTS_AHEAD) {
@@ -179,42 +170,38 @@ impl Ran<'_> {
             if let Some(ahead) = requests.get(index + CELLS_AHEAD) {
                 prefetch_cell(engine, ahead, here);
             }
-            let is_plain = connection.session.is_plain();
-            let pause = if request.is_short
-                && is_plain
-                && runs_short
-                && let (Kind::Command(id), Some(hash)) = (request.kind, request.hash)
-            {
-                let list = &self.batch.arguments[request.first_argument..request.end_argument];
-                // All arguments are in the input.
-                let arguments = Arguments::new(&self.input[request.start..], &[], list);
-                dispatch::execute_short(engine, &connection.session, output, (id, hash), &arguments);
-                None
-            } else if request.is_followed
-                && is_plain
-                && let Some((count, pause)) = self.run_series(engine, &connection.session, output, index)
-            {
-                (indexes.start, runs_short) = (index + count, allows_short(engine));
-                pause
-            } else if is_plain {
-                let pause = self.run_one(engine, connection, output, request);
-                if !matches!(request.kind, Kind::Frame) {
-                    runs_short = allows_short(engine);
-                }
-                pause
-            } else {
-                runs_short = false;
-                match self.run_guarded(engine, replication.as_deref_mut(), connection, output, request) {
-                    Ok(pause) => pause,
-                    Err(later) => {
-                        engine.ends_turn = false;
-                        connection.session.readiness.wait(match later {
-                            Later::Replies(until) => Readiness::BehindReplies(until),
-                            Later::Gate => Readiness::AtGate,
-                            Later::ClientPause => Readiness::HeldBack,
-                        });
-                        return (Some(request.start), None);
+            let pause = match self.admit(engine, replication.as_deref(), &mut connection.session, request) {
+                Admission::Run if connection.session.is_plain() => {
+                    if request.is_short && runs_short {
+                        self.run_short(engine, &connection.session, output, request);
+                        None
+                    } else if request.is_followed
+                        && let Some((count, pause)) =
+                            self.run_series(engine, &connection.session, output, index)
+                    {
+                        (indexes.start, runs_short) = (index + count, allows_short(engine));
+                        pause
+                    } else {
+                        let pause = self.run_one(engine, connection, output, request);
+                        runs_short = !matches!(request.kind, Kind::Frame) && allows_short(engine);
+                        pause
                     }
+                }
+                admission => {
+                    let served = self.serve(
+                        engine,
+                        replication.as_deref_mut(),
+                        connection,
+                        output,
+                        request,
+                        admission,
+                    );
+                    let Ok(pause) = served.map_err(|later| later.begin(engine, &mut connection.session))
+                    else {
+                        return (Some(request.start), None);
+                    };
+                    runs_short = allows_short(engine);
+                    pause
                 }
             };
             if pause.is_some() || mem::take(&mut engine.ends_turn) {
@@ -227,97 +214,63 @@ impl Ran<'_> {
         (None, None)
     }
 
-    /// Runs a request that needs further checks: the client is not authenticated or does not want every reply, or the
-    /// node belongs to a cluster.
+    /// Does what the admission of a request says, and tells monitors and client-side caching of it.
     #[inline(never)]
-    fn run_guarded(
+    fn serve(
         &self,
         engine: &mut Engine,
         replication: Option<&mut Replication>,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
+        admission: Admission,
     ) -> Result<Option<Box<Pause>>, Later> {
-        match connection.session.tracking() {
-            _ if connection.session.is_intercepted() => {
-                self.run_intercepted(engine, replication, connection, output, request)
-            }
-            None => self.run_checked(engine, replication, connection, output, request),
-            Some(_) => self.run_tracked(engine, replication, connection, output, request),
+        if let Admission::Wait(later) = admission {
+            return Err(later);
         }
+        let (session, is_refused) = (&connection.session, matches!(admission, Admission::Refuse(_)));
+        let monitored = session.is_monitored().then(|| self.begin_monitored(engine, session, request));
+        let tracked =
+            session.tracking().is_some().then(|| self.begin_tracked(engine, connection, output, request));
+        let result = self.answer(engine, replication, connection, output, request, admission);
+        let admitted = Some(request).filter(|_| !is_refused);
+        if let Some(before) = tracked {
+            self.end_tracked(engine, connection, output, admitted, before, &result);
+        }
+        if let Some(before) = monitored {
+            self.end_monitored(engine, &mut connection.session, admitted, before, result.is_ok());
+        }
+        result
     }
 
-    /// The same while the node has a pause or a monitor.
-    #[cold]
-    fn run_intercepted(
+    /// Runs, queues or refuses a request. In a ring it may have to wait for the replies to earlier ones.
+    #[inline(always)]
+    fn answer(
         &self,
         engine: &mut Engine,
         replication: Option<&mut Replication>,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
-    ) -> Result<Option<Box<Pause>>, Later> {
-        if connection.session.is_under_pause() && self.is_held_back(engine, &connection.session, request) {
-            return Err(Later::ClientPause);
-        }
-        match connection.session.tracking() {
-            _ if connection.session.is_monitored() => {
-                self.run_monitored(engine, replication, connection, output, request)
-            }
-            None => self.run_checked(engine, replication, connection, output, request),
-            Some(_) => self.run_tracked(engine, replication, connection, output, request),
-        }
-    }
-
-    /// Does what [`Self::run_guarded`] says, without regard to client-side caching.
-    #[inline(never)]
-    pub(crate) fn run_checked(
-        &self,
-        engine: &mut Engine,
-        replication: Option<&mut Replication>,
-        connection: &mut Connection,
-        output: &mut Output,
-        request: &Request,
+        admission: Admission,
     ) -> Result<Option<Box<Pause>>, Later> {
         if connection.session.stage() == Stage::Replying {
             return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
         }
-        if connection.session.is_gated() {
-            match self.pass_gate(engine, &mut connection.session, output, request) {
-                Verdict::Runs => {}
-                Verdict::Stops => return Err(Later::Gate),
-                Verdict::Refused => return Ok(None),
+        let under_way = connection.pending_replies.as_ref().map_or(0, |it| it.len());
+        let begun = match (&admission, replication) {
+            // Held messages would never be sent to a client that always has a request under way.
+            _ if under_way > 0 && connection.session.channels.holds_messages => Dispatch::AFTER_ALL,
+            (Admission::Refuse(_), _) if under_way > 0 => Dispatch::AFTER_ALL,
+            (Admission::Queue(_), _) if under_way > HELD_REPLIES_MAX => Dispatch::AFTER_ALL,
+            (Admission::Run, Some(replication)) if connection.session.is_authenticated() => {
+                let silent = connection.session.replies() != Replies::All;
+                let begun = self.replicate(engine, replication, connection, output, request, silent);
+                // Work on a long value may have been done at once.
+                engine.ends_turn |= replication.charge(&mut engine.budget);
+                begun
             }
-        }
-        replication
-            .iter()
-            .for_each(|replication| connection.session.follow_default(replication.default_level));
-        // As in Redis, commands about the connection itself still run.
-        let in_transaction =
-            connection.session.refuses_transaction() && !self.is_allowed_unauthenticated(request);
-        let forbidden = self.forbidden(engine, &connection.session, request);
-        if let (Some(_), Kind::Command(id)) = (connection.session.restricted_user(), request.kind) {
-            // ACL LOG names the command that is running.
-            connection.session.details.command = Some(id);
-        }
-        let barred = self.barred(&connection.session, request);
-        let refused = in_transaction || forbidden.is_some() || barred.is_some();
-        let queued = if refused { None } else { self.to_queue(&connection.session, request) };
-        // Held messages would never be sent to a client that always has a request under way.
-        let has_many = || connection.pending_replies.as_ref().is_some_and(|it| it.len() > HELD_REPLIES_MAX);
-        let waits = refused || connection.session.channels.holds_messages || queued.is_some() && has_many();
-        let begun = if waits && self.is_under_way(connection) {
-            Dispatch::AFTER_ALL
-        } else if refused || queued.is_some() {
-            Dispatch::Local
-        } else if let Some(replication) = replication.filter(|_| connection.session.is_authenticated()) {
-            let silent = connection.session.replies() != Replies::All;
-            let begun = self.replicate(engine, replication, connection, output, request, silent);
-            // Work on a long value may have been done at once.
-            engine.ends_turn |= replication.charge(&mut engine.budget);
-            begun
-        } else {
-            Dispatch::Local
+            _ => Dispatch::Local,
         };
         if let Dispatch::Deferred(until) = begun {
             return Err(Later::Replies(until));
@@ -327,38 +280,22 @@ impl Ran<'_> {
             connection.session.end_command();
             return Ok(None);
         }
-        let mark = output.mark();
-        let pause = if in_transaction && connection.session.is_authenticated() {
-            let arguments = self.arguments(request);
-            unknown::refuse_in_transaction(engine, &mut connection.session, output, &arguments);
-            None
-        } else if let Some(forbidden) = forbidden {
-            self.refuse_forbidden(engine, connection, output, request, forbidden);
-            None
-        } else if let Some(id) = queued {
-            transactions::queue(engine, &mut connection.session, output, id, &self.arguments(request));
-            None
-        } else if let Some(error) = barred {
-            refuse_barred(engine, &mut connection.session, output, &error);
-            None
-        } else if connection.session.is_authenticated() || self.is_allowed_unauthenticated(request) {
-            self.run_one(engine, connection, output, request)
-        } else {
-            unknown::note_transaction(&mut connection.session, &self.arguments(request));
-            self.refuse_unauthenticated(engine, connection, output, request);
-            None
-        };
+        let (mark, mut pause) = (output.mark(), None);
+        match admission {
+            Admission::Run if request.is_short && allows_short(engine) => {
+                self.run_short(engine, &connection.session, output, request);
+            }
+            Admission::Run => pause = self.run_one(engine, connection, output, request),
+            Admission::Queue(id) => {
+                transactions::queue(engine, &mut connection.session, output, id, &self.arguments(request));
+            }
+            Admission::Refuse(reason) => self.refuse(engine, connection, output, request, *reason),
+            Admission::Wait(_) => unreachable!("a request that waits is not answered"),
+        }
         if connection.session.stage() == Stage::Replying {
             return Ok(pause.or_else(|| transactions::reply_to_exec(engine, &mut connection.session, output)));
         }
         Ok(end_command(connection, output, mark, pause))
-    }
-
-    /// The command of a request, if it becomes a part of a transaction.
-    #[inline]
-    fn to_queue(&self, session: &Session, request: &Request) -> Option<CommandId> {
-        let (Stage::Queuing, Kind::Command(id)) = (session.stage(), request.kind) else { return None };
-        Some(id).filter(|id| !transactions::runs_at_once(*id, &self.arguments(request)))
     }
 
     /// Starts a request at the replicas of its keys, if it concerns keys.
@@ -396,109 +333,21 @@ impl Ran<'_> {
         Arguments::new(&self.input[request.start..], &self.batch.scratch, list)
     }
 
-    /// The error for a request that the mode of its session rules out: it only listens, or it monitors.
-    #[inline]
-    fn barred(&self, session: &Session, request: &Request) -> Option<CommandError> {
-        match request.kind {
-            Kind::Command(id) if session.only_listens() => {
-                refusal_of_subscriber(id, &self.arguments(request)).map(CommandError::from)
-            }
-            Kind::Command(id) if session.monitoring.is_monitor => {
-                let (id, arguments, _) = transactions::behind_level(id, &self.arguments(request)).ok()?;
-                is_refused_of_monitor(id, &arguments).then(|| ChannelError::Monitoring.into())
-            }
-            _ => None,
+    /// The first stored key of a command that has one. `name` is that key among its arguments.
+    #[inline(always)]
+    fn stored_key<'k>(&'k self, request: &Request, name: &'k [u8]) -> &'k [u8] {
+        match request.space {
+            Space::DEFAULT => name,
+            _ => &self.batch.keys[request.key_at..][..PREFIX_BYTES + name.len()],
         }
     }
 
-    /// Whether [`Self::run_checked`] will run or queue a request, and not refuse it.
-    pub(crate) fn is_admitted(&self, engine: &mut Engine, session: &Session, request: &Request) -> bool {
-        (session.is_authenticated() && !session.refuses_transaction()
-            || self.is_allowed_unauthenticated(request))
-            && self.forbidden(engine, session, request).is_none()
-            && self.barred(session, request).is_none()
-    }
-
-    /// What the client's user may not do, if the request needs it. A request that fails anyway is not refused here.
-    #[inline]
-    fn forbidden(&self, engine: &mut Engine, session: &Session, request: &Request) -> Option<Forbidden> {
-        let user = session.restricted_user().filter(|_| session.is_authenticated())?;
-        let mut budget = Budget::new(STEPS_OF_PERMISSION);
-        let forbidden = match request.kind {
-            Kind::Command(id) => {
-                let (space, level) = (session.next_database(), session.context.level);
-                forbidden_of_command(user, id, &self.arguments(request), space, level, &mut budget)
-            }
-            Kind::Frame => {
-                let input = &self.input[request.start..];
-                forbidden_of_frame(user, input, &self.batch.frame_limits, session.context.level, &mut budget)
-            }
-            Kind::UnknownCommand | Kind::Preamble => None,
-        };
-        let steps = (STEPS_OF_PERMISSION - budget.steps_left()) as usize;
-        engine.budget.charge(steps);
-        engine.ends_turn |= steps > CHARGED_AT_ONCE && engine.budget.is_spent();
-        forbidden
-    }
-
-    #[cold]
-    fn refuse_forbidden(
-        &self,
-        engine: &mut Engine,
-        connection: &mut Connection,
-        output: &mut Output,
-        request: &Request,
-        forbidden: Forbidden,
-    ) {
-        let unknown = match request.kind {
-            Kind::Command(id) => unknown::subcommand(id, &self.arguments(request)),
-            _ => None,
-        };
-        let mut error = unknown.unwrap_or_else(|| {
-            connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
-            connection.session.refusal(CommandError::User(UserError::Forbidden(forbidden)))
-        });
-        engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
-        if let Kind::Command(id) = request.kind {
-            unknown::note_transaction(&mut connection.session, &self.arguments(request));
-            error = transactions::refusal(&mut connection.session, id, error);
-        }
-        refuse(self.dialect(request, connection.session.resp), "", &error, output.bytes());
-    }
-
-    pub(super) fn dialect(&self, request: &Request, resp: RespVersion) -> Dialect {
-        match request.kind {
-            Kind::Frame => native::dialect(&self.input[request.start..], &self.batch.frame_limits),
-            _ => Dialect::Resp(resp),
-        }
-    }
-
-    fn is_under_way(&self, connection: &Connection) -> bool {
-        connection.pending_replies.as_ref().is_some_and(|pending_replies| !pending_replies.is_empty())
-    }
-
-    fn refuse_unauthenticated(
-        &self,
-        engine: &mut Engine,
-        connection: &Connection,
-        output: &mut Output,
-        request: &Request,
-    ) {
-        let error = connection.session.demand_for_login(CommandError::NotAuthenticated);
-        engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
-        refuse(self.dialect(request, RespVersion::Two), "", &error, output.bytes());
-    }
-
-    /// Whether an unauthenticated client may send it.
-    fn is_allowed_unauthenticated(&self, request: &Request) -> bool {
-        match request.kind {
-            Kind::Command(id) => spec::entry(id).is_allowed_unauthenticated(),
-            Kind::Preamble => true,
-            Kind::UnknownCommand => false,
-            Kind::Frame => {
-                native::is_allowed_unauthenticated(&self.input[request.start..], &self.batch.frame_limits)
-            }
-        }
+    /// Runs a GET or SET without options.
+    #[inline(always)]
+    fn run_short(&self, engine: &mut Engine, session: &Session, out: &mut Output, request: &Request) {
+        let (arguments, hash) = (self.arguments(request), request.hash.expect("it has a key"));
+        let key = (request.space, self.stored_key(request, &arguments[1]));
+        dispatch::execute_short(engine, session, out, hash, key, arguments.get(2));
     }
 
     // Without this attribute the compiler does not inline the function into the loop.
@@ -560,13 +409,6 @@ fn end_command(
         pending_replies.add_reply(output.split_off(mark).into_bytes());
     }
     pause
-}
-
-/// Refuses a request that the mode of its session rules out.
-fn refuse_barred(engine: &mut Engine, session: &mut Session, output: &mut Output, error: &CommandError) {
-    session.doom_transaction();
-    engine.recorder.error(ErrorKind::Command, None);
-    refuse(Dialect::Resp(session.resp), "", error, output.bytes());
 }
 
 /// Sends the reason, and closes the connection.

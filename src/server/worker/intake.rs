@@ -155,9 +155,8 @@ impl Intake {
             prefetch_cell(engine, request, here);
         }
         let Shared { store, mailboxes, .. } = &*engine.shared;
-        let hash_of = |index| {
-            let hash =
-                super::sampling::stored_hash(&self.batch, index, &self.input, connections, store.seed())?;
+        let hash_of = |index: usize| {
+            let hash = self.batch.requests[index].hash?;
             if mailboxes.len() > 1 {
                 store.note_sample(hash, &mut self.recent_shards);
             }

@@ -10,6 +10,7 @@
 //! ```
 
 mod accept;
+pub(crate) mod admission;
 pub(crate) mod batch;
 mod changes;
 mod client_pause;
@@ -30,7 +31,6 @@ mod passage;
 mod peers;
 mod primary;
 mod queries;
-mod sampling;
 mod saving;
 mod series;
 mod snapshot_waits;

@@ -32,8 +32,9 @@ fn may_lock(shared: &Shared, keys: usize) -> bool {
 }
 
 impl Ran<'_> {
-    /// The series that begins at this index, if there is one.
-    fn series_at(&self, engine: &Engine, index: usize) -> Option<&[Request]> {
+    /// The series that begins with the admitted request at this index, if there is one. None of its commands changes
+    /// the session, so all can be admitted before the first one runs.
+    fn series_at(&self, engine: &Engine, session: &Session, index: usize) -> Option<&[Request]> {
         if index < self.alone_until.get() || engine.times_all {
             return None;
         }
@@ -47,7 +48,9 @@ impl Ran<'_> {
             let is_awaited = shared.waiters.may_wait_for(hash);
             seeded_bug!(SeriesPassesBlockedClients => let is_awaited = false);
             seeded_bug!(SeriesLooksAtOneKey => let is_awaited = is_awaited && keys == 1);
-            bytes <= SERIES_BYTES_MAX && !is_awaited && may_lock(shared, keys)
+            let is_admitted =
+                || request.start == requests[0].start || self.is_admitted_at_once(session, request);
+            bytes <= SERIES_BYTES_MAX && !is_awaited && may_lock(shared, keys) && is_admitted()
         };
         let count = requests.iter().take(SERIES_COMMANDS_MAX).take_while(is_part).count();
         (count > 1).then(|| &requests[..count])
@@ -63,7 +66,7 @@ impl Ran<'_> {
         output: &mut Output,
         index: usize,
     ) -> Option<(usize, Option<Box<Pause>>)> {
-        let series = self.series_at(engine, index)?;
+        let series = self.series_at(engine, session, index)?;
         self.alone_until.set(index + series.len());
         let (started, first) = (engine.time.now(), &series[0]);
         let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;

@@ -23,7 +23,6 @@ use annulus_command::program_error::ProgramError;
 use annulus_command::role::Role;
 use annulus_command::spec::{CommandId, NodeCommand, ProgramCommand, Subject, entry, find};
 use annulus_command::users::actions::Action;
-use annulus_command::users::categories::has_subcommands;
 use annulus_command::users::error::UserError;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::protocol::resp::reply;
@@ -116,10 +115,8 @@ fn check(id: CommandId, arguments: &Arguments<'_>) -> Result<(), CommandError> {
         | Subject::Node(NodeCommand::Save | NodeCommand::Shutdown) => {
             Err(ProgramError::InTransaction(spec.name).into())
         }
-        // A command about one key has no subcommands, which is quicker to see.
-        _ if spec.keys.first.is_some_and(|first| first.get() == 1) => Ok(()),
         _ if let Role::KeyedSubcommands { check, .. } = spec.role => check(arguments),
-        _ => match arguments.get(1).filter(|_| has_subcommands(spec.name)) {
+        _ => match arguments.get(1).filter(|_| spec.has_subcommands) {
             Some(name) if Action::subcommand(id, name).is_none() => {
                 Err(CommandError::name(WrongWord::Subcommand(spec.name), name))
             }
@@ -198,7 +195,7 @@ fn run_effects(
             fail(engine, out, Dialect::Resp(session.resp), id.0, &error.into());
             continue;
         }
-        let hash = engine.first_hash(entry(id), &arguments);
+        let hash = engine.first_hash(session.database(), entry(id), &arguments);
         let mut context = Context { engine, session, out, id, hash, pause: None };
         dispatch::execute(&mut context, &arguments);
         let pause = if is_sent { context.pause } else { context.pause.and_then(Pause::silenced) };

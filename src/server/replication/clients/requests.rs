@@ -30,7 +30,6 @@ use annulus_command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEn
 use annulus_core::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, RequestContext, Timestamp};
 
 /// The state of a request.
@@ -88,7 +87,7 @@ impl Dispatcher<'_, '_> {
         }
         let Ok(leveled) = Leveled::of(arguments) else { return self.begin_other() };
         let Leveled { level, durable, id, spec, ref arguments } = leveled;
-        let hash = self.engine.first_hash(spec, arguments);
+        let hash = self.engine.first_hash(self.client.session.database(), spec, arguments);
         let (operation, context) = (id.0, context.with(Some(level), durable));
         let given = Given { operation, dialect, hash, context, explicit: true };
         match self.check(context) {
@@ -106,7 +105,7 @@ impl Dispatcher<'_, '_> {
         self.engine.check_durable()
     }
 
-    fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, mut given: Given) -> Dispatch {
+    fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, given: Given) -> Dispatch {
         let (space, mut words) = (self.client.session.database(), Words::default());
         let parsed = match spec.subject {
             Subject::Program(_)
@@ -126,13 +125,8 @@ impl Dispatcher<'_, '_> {
                 Err(error.into())
             }
             Subject::Collection(_) => return self.begin_in_series(arguments, given),
-            Subject::Keys(parser) if space == Space::DEFAULT => {
-                parse(parser, arguments, &self.engine.bounds(space))
-            }
             Subject::Keys(parser) => {
-                let arguments = words.in_space(space, spec, arguments);
-                given.hash = self.engine.first_hash(spec, &arguments);
-                parse(parser, &arguments, &self.engine.bounds(space))
+                parse(parser, &words.in_space(space, spec, arguments), &self.engine.bounds(space))
             }
             Subject::Node(_) if spec.publishes() => return self.begin_publish(spec, arguments, given),
             Subject::Node(_) | Subject::AtLevel => return self.begin_other(),

@@ -5,20 +5,19 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::admin::{self, unknown};
+use crate::admin;
 use crate::capture::commands::capture_needs_primary;
 use crate::execute::engine::Engine;
-use crate::net::output::Output;
 use crate::session::Session;
-use crate::session::binding::{Binding, Verdict};
+use crate::session::binding::Binding;
+use crate::worker::admission::{Admission, Later, Reason};
 use crate::worker::batch::{Kind, Request};
 use crate::worker::execute::Ran;
-use crate::worker::transactions;
+use annulus_command::CommandError;
 use annulus_command::blocking::Shape;
 use annulus_command::level::Leveled;
 use annulus_command::saving_error::SavingError;
 use annulus_command::spec::{CommandId, Flags, NodeCommand, Subject, entry};
-use annulus_command::{CommandError, refuse};
 use annulus_core::message::{Envelope, Request as NativeRequest};
 use annulus_core::protocol::FrameLimits;
 use annulus_core::protocol::client::decode_request;
@@ -36,17 +35,16 @@ enum Need {
 }
 
 impl Ran<'_> {
-    /// Judges a request of a session that [is gated](Session::is_gated).
+    /// Judges a request of a session that [is gated](Session::is_gated); `None` if it passes.
     #[inline(never)]
-    pub(in crate::worker) fn pass_gate(
+    pub(in crate::worker) fn stop_at_gate(
         &self,
         engine: &mut Engine,
-        session: &mut Session,
-        output: &mut Output,
+        session: &Session,
         request: &Request,
-    ) -> Verdict {
+    ) -> Option<Admission> {
         if session.binding() == Binding::Draining {
-            return Verdict::Stops;
+            return Some(Admission::Wait(Later::Gate));
         }
         if session.binding() == Binding::Relayed {
             return match request.kind {
@@ -56,14 +54,14 @@ impl Ran<'_> {
                         Subject::Node(NodeCommand::Capture | NodeCommand::Info)
                     ) =>
                 {
-                    Verdict::Runs
+                    None
                 }
-                _ => self.refuse_at_gate(engine, session, output, request, SavingError::Relayed.into()),
+                _ => Some(Reason::Gate(SavingError::Relayed.into()).into()),
             };
         }
         // Such a session runs only commands about itself. So the rest of a refused transaction never leaves this node.
         if !session.is_authenticated() || session.refuses_transaction() {
-            return Verdict::Runs;
+            return None;
         }
         let level = session.context.level;
         let need = match request.kind {
@@ -74,40 +72,14 @@ impl Ran<'_> {
         let is_readable =
             engine.shared.mirror.as_ref().is_some_and(|it| it.is_readable.load(Ordering::Acquire));
         match (need, session.binding()) {
-            (Need::Nothing, _) => Verdict::Runs,
-            (Need::AnyStore, _) if is_readable => Verdict::Runs,
-            (_, Binding::Bound) => match engine.require_level(level) {
-                Ok(()) => Verdict::Runs,
-                Err(error) => self.refuse_at_gate(engine, session, output, request, error),
-            },
+            (Need::Nothing, _) => None,
+            (Need::AnyStore, _) if is_readable => None,
+            (_, Binding::Bound) => engine.require_level(level).err().map(|error| Reason::Gate(error).into()),
             (_, Binding::Refused(until)) if engine.now < until => {
-                self.refuse_at_gate(engine, session, output, request, CommandError::NoPrimary)
+                Some(Reason::Gate(CommandError::NoPrimary).into())
             }
-            _ => Verdict::Stops,
+            _ => Some(Admission::Wait(Later::Gate)),
         }
-    }
-
-    #[cold]
-    fn refuse_at_gate(
-        &self,
-        engine: &mut Engine,
-        session: &mut Session,
-        output: &mut Output,
-        request: &Request,
-        mut error: CommandError,
-    ) -> Verdict {
-        engine.recorder.error(error.kind(), None);
-        if let Kind::Command(id) = request.kind {
-            let arguments = self.arguments(request);
-            unknown::note_transaction(session, &arguments);
-            let id = transactions::behind_level(id, &arguments).map_or(id, |(inner, ..)| inner);
-            error = transactions::refusal(session, id, error);
-        }
-        session.begin_command();
-        if session.end_command() {
-            refuse(self.dialect(request, session.resp), "", &error, output.bytes());
-        }
-        Verdict::Refused
     }
 }
 
