@@ -1,5 +1,6 @@
 //! Many requests at once, and requests in pieces: answered in order, each once, whatever the boundaries.
 
+mod admission;
 mod collections;
 mod one_order;
 

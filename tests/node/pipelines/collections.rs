@@ -5,7 +5,7 @@ use support::harness::{Client, Reply, node, request};
 use crate::node::messages::says;
 
 /// The replies to these commands, which are sent at once, or each after the reply to the one before.
-fn replies(client: &mut Client, commands: &[Vec<String>], at_once: bool) -> Vec<Reply> {
+pub(super) fn replies(client: &mut Client, commands: &[Vec<String>], at_once: bool) -> Vec<Reply> {
     let encoded = |words: &Vec<String>| request(&words.iter().map(String::as_str).collect::<Vec<_>>());
     let mut replies = Vec::new();
     for sent in commands.chunks(if at_once { commands.len() } else { 1 }) {
@@ -16,13 +16,15 @@ fn replies(client: &mut Client, commands: &[Vec<String>], at_once: bool) -> Vec<
 }
 
 /// The numbers of calls, failures, hits and misses in INFO.
-fn counts(client: &mut Client) -> Vec<String> {
+pub(super) fn counts(client: &mut Client) -> Vec<String> {
     let Reply::Bulk(text) = client.call(&["INFO", "commandstats", "errorstats", "stats"]) else {
         panic!("no INFO")
     };
     let text = String::from_utf8(text).unwrap();
     let is_count = |field: &&str| {
-        ["cmdstat_", "errorstat_", "keyspace_", "failed_", "rejected_"].iter().any(|it| field.starts_with(it))
+        ["cmdstat_", "errorstat_", "keyspace_", "failed_", "rejected_", "acl_"]
+            .iter()
+            .any(|it| field.starts_with(it))
     };
     text.split([',', '\n']).filter(is_count).map(String::from).collect()
 }
