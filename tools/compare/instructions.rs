@@ -51,6 +51,17 @@ const REQUESTS: [(&str, &str, &[usize]); 7] = [
     ("resp", "HGET hash:KEY field", &[64]),
 ];
 
+const USER: &str = "ACL SETUSER app on nopass ~hash:* ~counter:* ~key:* &* +@all -@dangerous";
+
+/// The ending of a row's name, its user, and its database. Only the first session sends all pipelines, and only
+/// RESP selects a database.
+const SESSIONS: [(&str, &str, &str); 4] = [
+    ("", "default", "0"),
+    (", user", "app", "0"),
+    (", database 1", "default", "1"),
+    (", user, database 1", "app", "1"),
+];
+
 #[derive(Args, Debug)]
 pub(crate) struct GuardOptions {
     /// The file with the recorded counts.
@@ -142,12 +153,26 @@ fn count(program: &Path) -> Fallible<BTreeMap<String, f64>> {
         Setup { under: under.split(' ').map(str::to_owned).collect(), ..Setup::annulus(program, 1) }
             .start()?;
     let patience = Duration::from_secs(60);
-    let options =
-        ClientOptions { connect_timeout: patience, read_timeout: Some(patience), ..ClientOptions::default() };
-    let (mut native, mut resp) = (Client::connect_with(servers.address(0), options)?, servers.connect(0)?);
+    servers.connect(0)?.call(&[USER.split(' ').collect::<Vec<_>>()])?;
     let (mut counts, mut next_dump) = (BTreeMap::new(), 1);
-    for (protocol, request, pipelines) in REQUESTS {
-        for &pipeline in pipelines {
+    for (ending, user, database) in SESSIONS {
+        let mut options = ClientOptions {
+            connect_timeout: patience,
+            read_timeout: Some(patience),
+            ..ClientOptions::default()
+        };
+        (options.user, options.password) = (user.into(), (user != "default").then(|| b"any".into()));
+        let (mut native, mut resp) =
+            (Client::connect_with(servers.address(0), options)?, servers.connect(0)?);
+        let replies = resp.call(&[vec!["AUTH", user, "any"], vec!["SELECT", database]])?;
+        if !replies.iter().all(|reply| matches!(reply, Reply::Text(_))) {
+            return Err(format!("cannot use database {database} as the user {user}").into());
+        }
+        let rows = REQUESTS.into_iter().flat_map(|(protocol, request, pipelines)| {
+            let taken = if ending.is_empty() { pipelines } else { &pipelines[..1] };
+            taken.iter().map(move |&pipeline| (protocol, request, pipeline))
+        });
+        for (protocol, request, pipeline) in rows.filter(|row| row.0 == "resp" || database == "0") {
             // The dump of the last batch may not be written yet when its reply has come.
             for batch in 0..=WARM_UP + BATCHES {
                 interrupt::check()?;
@@ -170,7 +195,7 @@ fn count(program: &Path) -> Fallible<BTreeMap<String, f64>> {
             })?;
             let each = median(last.iter().map(|&count| count as f64)).unwrap_or_default() / pipeline as f64;
             let name = request.split(' ').next().unwrap_or_default();
-            counts.insert(format!("{protocol} {name}, pipeline {pipeline}"), each.round());
+            counts.insert(format!("{protocol} {name}, pipeline {pipeline}{ending}"), each.round());
         }
     }
     Ok(counts)
