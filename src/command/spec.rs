@@ -444,6 +444,7 @@ impl Spec {
             && !matches!(self.role, Role::Blocks(_))
     }
 
+    #[inline]
     const fn runs_program(&self) -> bool {
         matches!(
             self.subject,
@@ -457,6 +458,7 @@ impl Spec {
     }
 
     /// Whether it may change keys.
+    #[inline]
     pub const fn writes(&self) -> bool {
         self.flags.has(Flags::WRITE)
     }
@@ -498,6 +500,7 @@ impl Spec {
     }
 
     /// Whether it concerns keys.
+    #[inline]
     pub const fn is_about_keys(&self) -> bool {
         matches!(self.subject, Subject::Keys(_) | Subject::Collection(_))
     }

@@ -280,6 +280,7 @@ impl<'a> Update<'a> {
     }
 
     /// Whether it may read every byte of the present value, however short the command is.
+    #[inline]
     pub const fn looks_at_all(&self) -> bool {
         matches!(self, Self::SetIf { .. } | Self::RemoveIf { .. })
     }
@@ -296,6 +297,7 @@ impl<'a> Update<'a> {
     }
 
     /// Whether its reply in RESP is the new version.
+    #[inline]
     pub const fn tells_version(&self) -> bool {
         matches!(self, Self::Set { reply: SetReply::Version, .. })
     }

@@ -15,6 +15,7 @@ pub struct Words {
 }
 
 impl Words {
+    #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.list.clear();
@@ -93,6 +94,7 @@ impl Commands {
         commands
     }
 
+    #[inline]
     pub const fn len(&self) -> usize {
         self.ends.len()
     }
@@ -102,6 +104,7 @@ impl Commands {
     }
 
     /// Bytes of memory that the commands take.
+    #[inline]
     pub const fn bytes(&self) -> usize {
         self.words.bytes()
     }
@@ -131,16 +134,19 @@ impl Commands {
         self.ends.push(self.words.list.len());
     }
 
+    #[inline]
     pub fn get(&self, index: usize) -> Option<Arguments<'_>> {
         let start = index.checked_sub(1).map_or(Some(&0), |before| self.ends.get(before))?;
         Some(Arguments::new(&self.words.bytes, &[], &self.words.list[*start..*self.ends.get(index)?]))
     }
 
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Arguments<'_>> {
         (0..self.len()).filter_map(|index| self.get(index))
     }
 
     /// Removes all commands, and frees large buffers.
+    #[inline]
     pub fn clear(&mut self) {
         if self.bytes() + self.len() > KEPT_BYTES_MAX {
             *self = Self::default();

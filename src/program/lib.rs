@@ -118,6 +118,7 @@ impl Program {
     }
 
     /// Makes it empty. Small buffers are kept.
+    #[inline]
     pub fn clear(&mut self) {
         self.commands.clear();
         (self.setting, self.user, self.blocking) = Default::default();
@@ -209,6 +210,7 @@ pub struct Outcome {
 impl Outcome {
     /// Whether it has parts that do not travel between nodes. They are rare, so the node of the client evaluates such a
     /// program again.
+    #[inline]
     pub const fn is_local(&self) -> bool {
         !self.refusals.is_empty() || !self.databases.is_empty()
     }

@@ -31,6 +31,7 @@ impl Listings {
         self.0.push((name, reply));
     }
 
+    #[inline]
     pub const fn len(&self) -> usize {
         self.0.len()
     }

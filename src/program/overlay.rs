@@ -43,11 +43,13 @@ pub struct Written {
 }
 
 impl Written {
+    #[inline]
     pub const fn hash(&self) -> KeyHash {
         KeyHash(self.hash)
     }
 
     /// The new value; `None` if the key is removed.
+    #[inline]
     pub fn new_value(&self) -> Option<&Edited> {
         self.exists.then_some(&self.new)
     }
@@ -73,6 +75,7 @@ pub struct Writes {
 
 impl Writes {
     /// Their share of the reserve of a full node.
+    #[inline]
     pub const fn share(&self) -> Portion {
         self.demand.share()
     }
@@ -82,6 +85,7 @@ impl Writes {
         self.demand.end_request();
     }
 
+    #[inline]
     pub fn as_slice(&self) -> &[Written] {
         &self.entries[..self.count]
     }

@@ -30,6 +30,7 @@ impl<'a> Found<'a> {
 }
 
 impl<'a> From<Current<'a>> for Found<'a> {
+    #[inline]
     fn from(cell: Current<'a>) -> Self {
         Self { cell, edits: None }
     }

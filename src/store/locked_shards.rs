@@ -40,6 +40,7 @@ impl Store {
         LockedShards { store: self, locked }
     }
 
+    #[inline]
     pub fn shard_count(&self) -> usize {
         self.table.shards()
     }
@@ -60,6 +61,7 @@ impl Drop for LockedShards<'_> {
 impl LockedShards<'_> {
     /// Whether the shard of this hash is locked.
     #[must_use]
+    #[inline]
     pub fn covers(&self, hash: KeyHash) -> bool {
         self.locked.covers(hash)
     }
@@ -75,6 +77,7 @@ impl LockedShards<'_> {
     /// # Panics
     /// If the shard of the key's hash is not locked, here and below.
     #[must_use]
+    #[inline]
     pub fn cell(&self, hash: KeyHash, key: &[u8], now: WallTime) -> Option<LiveCell<'_>> {
         live(self.locked.cell(hash, key), now)
     }

@@ -107,6 +107,7 @@ impl Table {
         }
     }
 
+    #[inline]
     pub fn shards(&self) -> usize {
         self.notes.hints.len()
     }
@@ -580,6 +581,7 @@ impl<G: Deref<Target = Shard>> Locked<'_, G> {
     }
 
     /// Whether the shard of this hash is locked.
+    #[inline]
     pub(crate) fn covers(&self, hash: KeyHash) -> bool {
         self.place(hash).is_some()
     }

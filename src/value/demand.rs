@@ -57,11 +57,13 @@ impl Demand {
     }
 
     /// Ends a request of a series. What it has consumed entitles no other request to the reserve.
+    #[inline]
     pub fn end_request(&mut self) {
         let (has_only_added, has_added) = (self.share() == Portion::Nothing, self.share() != Portion::Whole);
         *self = Self { has_only_added, has_added, ..Self::default() };
     }
 
+    #[inline]
     pub const fn share(self) -> Portion {
         match (self.adds, self.consumes) {
             _ if self.has_only_added => Portion::Nothing,

@@ -288,6 +288,7 @@ impl NodeSettings {
     }
 
     /// Maximum number of unsent bytes for a reply with many values.
+    #[inline]
     pub fn output_bytes_max(&self) -> usize {
         self.output_bytes_max.load(Ordering::Relaxed)
     }

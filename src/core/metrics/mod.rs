@@ -137,6 +137,7 @@ impl Operation {
         })
     }
 
+    #[inline]
     fn record_many(&mut self, level: Option<Level>, elapsed_ns: u64, count: u64) {
         let place = level.map_or(Level::ALL.len(), |level| level as usize);
         self.latencies[place].record_many(elapsed_ns, count);

@@ -50,23 +50,27 @@ impl Edits {
 
     /// The length of the value.
     #[must_use]
+    #[inline]
     pub const fn value_bytes(&self) -> usize {
         self.kept_bytes + self.tail.len()
     }
 
     /// The value, if it has nothing of the base.
     #[must_use]
+    #[inline]
     pub fn whole(&self) -> Option<&[u8]> {
         (self.kept_bytes == 0).then_some(&self.tail)
     }
 
     /// Bytes that they hold.
     #[must_use]
+    #[inline]
     pub const fn held_bytes(&self) -> usize {
         self.buffer.len() + self.tail.len()
     }
 
     /// Frees the memory that is unused, beyond `bytes_max` bytes.
+    #[inline]
     pub fn shrink_to(&mut self, bytes_max: usize) {
         self.buffer.shrink_to(bytes_max.max(2 * self.buffer.len()));
         self.tail.shrink_to(bytes_max.max(2 * self.tail.len()));
@@ -132,6 +136,7 @@ impl<'a> View<'a> {
 
     /// The length of the value.
     #[must_use]
+    #[inline]
     pub fn len(self) -> usize {
         self.edits.map_or(self.base.len(), Edits::value_bytes)
     }
@@ -192,6 +197,7 @@ impl<'a> View<'a> {
 
     /// The whole value, which is copied if it has both edits and bytes of its base.
     #[must_use]
+    #[inline]
     pub fn whole(self) -> Cow<'a, [u8]> {
         self.get(0..self.len()).expect("edits are read with their own base")
     }
@@ -206,6 +212,7 @@ pub struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     /// Goes on with `edits` that were made on `base`, or [reset](Edits::reset) for it.
+    #[inline]
     pub fn new(base: &'a [u8], edits: &'a mut Edits) -> Self {
         assert!(edits.kept_bytes <= base.len(), "edits are used with their own base");
         Self { base, edits, is_touched: false }
@@ -213,6 +220,7 @@ impl<'a> Draft<'a> {
 
     /// The value as it is now.
     #[must_use]
+    #[inline]
     pub const fn view(&self) -> View<'_> {
         View { base: self.base, edits: Some(self.edits) }
     }
@@ -300,6 +308,7 @@ impl<'a> Draft<'a> {
     }
 
     /// The whole value for changing. This copies what it still has of its base.
+    #[inline]
     pub fn whole_mut(&mut self) -> &mut Vec<u8> {
         self.is_touched = true;
         self.keep_at_most(0);

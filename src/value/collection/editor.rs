@@ -32,6 +32,7 @@ impl Compaction {
 
     /// The rule of a node that has so many eighths of its memory in use. The fuller it is, the more it copies.
     #[must_use]
+    #[inline]
     pub const fn at_fullness(eighths: u8) -> Self {
         match eighths {
             ..4 => Self::USUAL,
@@ -42,6 +43,7 @@ impl Compaction {
 
     /// The same for collections that use at most so many bytes.
     #[must_use]
+    #[inline]
     pub fn up_to(self, used_bytes_max: usize) -> Self {
         Self { used_bytes_max: used_bytes_max.min(self.used_bytes_max), ..self }
     }
@@ -71,6 +73,7 @@ impl<'a> Editor<'a> {
 
     /// The collection as it is now.
     #[must_use]
+    #[inline]
     pub const fn read(&self) -> Collection<'_> {
         Collection { view: self.draft.view(), head: self.head, meter: self.meter }
     }

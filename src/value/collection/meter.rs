@@ -30,6 +30,7 @@ pub struct Meter(Cell<i64>);
 impl Meter {
     /// A meter that allows so many steps, or any number of them.
     #[must_use]
+    #[inline]
     pub const fn new(steps_max: Option<u32>) -> Self {
         Self(Cell::new(if let Some(steps) = steps_max { steps as i64 } else { i64::MAX }))
     }

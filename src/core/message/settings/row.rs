@@ -74,6 +74,7 @@ pub(crate) trait Number {
 macro_rules! whole_numbers {
     ($($type:ty),+) => {$(
         impl Number for $type {
+            #[inline]
             fn of(number: i64, _: Unit) -> Self {
                 number as Self
             }
@@ -87,6 +88,7 @@ whole_numbers!(u8, u32, usize, i64);
 
 /// 0 stands for never.
 impl Number for Option<Duration> {
+    #[inline]
     fn of(number: i64, unit: Unit) -> Self {
         (number > 0).then(|| Duration::from_micros(number.saturating_mul(unit.microseconds()) as u64))
     }
@@ -97,6 +99,7 @@ impl Number for Option<Duration> {
 
 /// 0 stands for [`Duration::MAX`], which is no limit.
 impl Number for Duration {
+    #[inline]
     fn of(number: i64, unit: Unit) -> Self {
         Option::of(number, unit).unwrap_or(Self::MAX)
     }

@@ -82,12 +82,14 @@ pub struct Argument {
 impl Argument {
     /// About the memory that a copy of it takes, with what stands before it in a request.
     #[cfg(feature = "node")]
+    #[inline]
     pub const fn copied_bytes(self) -> usize {
         self.length as usize + 2 * size_of::<Self>()
     }
 
     /// The same argument of the input, if so many bytes stand before that.
     #[cfg(feature = "node")]
+    #[inline]
     pub const fn moved_by(self, bytes: usize) -> Self {
         Self { start: self.start + bytes as u32, ..self }
     }
@@ -176,6 +178,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// Every `step`th argument from `first`.
+    #[inline]
     pub fn iter_from(&self, first: usize, step: usize) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
         // `step_by` would divide.
         let (whole, mut next) = (*self, first);
@@ -248,16 +251,9 @@ pub fn parse_short<'a>(
         b"*3\r\n$3\r\n" if name == u64::from_le_bytes(*b"\r\nset\r\n$") => true,
         _ => return None,
     };
-    let argument = |line: usize| {
-        let (length, bytes) = short_line(input.get(line..)?, b'$')?;
-        let (start, end) = (line + bytes, line + bytes + length + 2);
-        let (text, break_) = input.get(start..end)?.split_at(length);
-        let found = Argument { start: start as u32, length: length as u32 };
-        (break_ == b"\r\n").then_some((found, text, end))
-    };
-    let (place, key, end) = argument(KEY_LINE)?;
+    let (place, key, end) = short_argument(input, KEY_LINE)?;
     let (value, consumed) = if sets {
-        let (value, _, end) = argument(end)?;
+        let (value, _, end) = short_argument(input, end)?;
         (Some(value), end)
     } else {
         (None, end)
@@ -272,6 +268,16 @@ pub fn parse_short<'a>(
         list.push(value);
     }
     Some(Short { key, consumed, sets })
+}
+
+/// The place, the bytes and the end of the argument whose short length is at `line`.
+#[inline(always)]
+fn short_argument(input: &[u8], line: usize) -> Option<(Argument, &[u8], usize)> {
+    let (length, bytes) = short_line(input.get(line..)?, b'$')?;
+    let (start, end) = (line + bytes, line + bytes + length + 2);
+    let (text, break_) = input.get(start..end)?.split_at(length);
+    let found = Argument { start: start as u32, length: length as u32 };
+    (break_ == b"\r\n").then_some((found, text, end))
 }
 
 /// Continues parsing an incomplete request. When it is complete, [`parse`] returns its arguments.
