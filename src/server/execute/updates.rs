@@ -59,7 +59,7 @@ pub(crate) fn run(
     }
 }
 
-/// Runs such a command while keyspace notifications are on. A client of RESP then waits while their subscribers are behind.
+/// Changes a key with keyspace notifications. A client of RESP then waits while their subscribers are behind.
 #[inline(never)]
 fn run_with_events(
     local: &mut Standalone<'_>,

@@ -3,6 +3,9 @@
 //! Invariant: a request is only a range of its connection's input, so one that is not executed can be parsed again
 //! later. All buffers are reused.
 
+use std::cell::Cell;
+use std::ops::Range;
+
 use crate::session::{Protocol, Session};
 use annulus_command::parse::database;
 use annulus_command::spec::{self, CommandId, GET, SET, Subject};
@@ -112,6 +115,17 @@ pub(crate) struct Batch {
     /// The database of the request that is parsed next.
     space: Space,
     pub(crate) frame_limits: FrameLimits,
+}
+
+/// The requests of one span while they run.
+pub(crate) struct Ran<'b> {
+    pub(crate) batch: &'b Batch,
+    pub(crate) input: &'b [u8],
+    pub(super) requests: Range<usize>,
+    /// Slot of the connection.
+    pub(crate) slot: usize,
+    /// The requests before this index run one by one, because their series has failed.
+    pub(super) alone_until: Cell<usize>,
 }
 
 impl From<Failure> for Behind {

@@ -2,9 +2,7 @@
 //!
 //! Invariant: requests run in order. While one runs, the cells of the following ones are being prefetched.
 
-use std::cell::Cell;
 use std::mem;
-use std::ops::Range;
 
 use crate::admin::unknown;
 use crate::execute::context::Context;
@@ -17,7 +15,7 @@ use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::session::{Replies, Session};
 use crate::worker::admission::{Admission, Later};
-use crate::worker::batch::{Batch, Failure, Kind, Request};
+use crate::worker::batch::{Failure, Kind, Ran, Request};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
 use crate::worker::outlook::outlook;
@@ -62,15 +60,11 @@ fn allows_short(engine: &Engine) -> bool {
     !engine.times_all && engine.long_input.is_none() && !engine.shared.may_hinder()
 }
 
-/// The requests of one span while they run.
-pub(crate) struct Ran<'b> {
-    pub(crate) batch: &'b Batch,
-    pub(crate) input: &'b [u8],
-    pub(super) requests: Range<usize>,
-    /// Slot of the connection.
-    pub(crate) slot: usize,
-    /// The requests before this index run one by one, because their series has failed.
-    pub(super) alone_until: Cell<usize>,
+/// Whether the session goes on with a request as it was parsed. One whose key was hashed for another database must be
+/// parsed again, unless it belongs to a transaction, which hashes its keys itself.
+#[inline(always)]
+fn is_runnable(session: &Session, request: &Request) -> bool {
+    !session.closing && (request.space == session.database() || session.stage() != Stage::None)
 }
 
 impl Ran<'_> {
@@ -158,10 +152,7 @@ impl Ran<'_> {
         let mut indexes = first..self.requests.end;
         while let Some(index) = indexes.next() {
             let request = &requests[index];
-            // A key that was hashed for another database is parsed again. A transaction uses no such hash.
-            let is_stale =
-                request.space != connection.session.database() && connection.session.stage() == Stage::None;
-            if is_stale || connection.session.closing || output.waiting_bytes() >= output_bytes_high {
+            if !is_runnable(&connection.session, request) || output.waiting_bytes() >= output_bytes_high {
                 return (Some(request.start), None);
             }
             if let Some(ahead) = requests.get(index + SLOTS_AHEAD) {
