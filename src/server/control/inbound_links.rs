@@ -19,7 +19,7 @@ use annulus_core::message::control::ControlMessage;
 use annulus_core::protocol::FrameLimits;
 use annulus_core::protocol::addresses::encode_layout;
 use annulus_core::protocol::control::decode_control;
-use annulus_core::protocol::handshake::{Handshake, Purpose, encode_extended};
+use annulus_core::protocol::handshake::{Handshake, Purpose};
 use annulus_core::types::{NodeNumber, Timestamp};
 
 /// The token of the inbound link in slot 0.
@@ -61,7 +61,6 @@ impl InboundLinks {
         addresses: &[u8],
     ) -> bool {
         let judged = cluster.accept_control(theirs, &stream.principal());
-        let purpose = judged.map_or_else(Purpose::Refused, |()| Purpose::Welcome);
         let node = (theirs.purpose == Purpose::Control).then_some(theirs.node);
         let joiners =
             || self.inbound_links.iter().filter(|(_, inbound_link)| inbound_link.node.is_none()).count();
@@ -86,8 +85,6 @@ impl InboundLinks {
             self.limited_log.log(now, &peer_label(None), stream.socket().peer_addr().ok(), &error);
             return false;
         }
-        // Without this, each answer would wait for the acknowledgement of the previous one.
-        let _ = stream.socket().set_nodelay(true);
         let mut wire = Wire::new(stream);
         // Only nodes get the addresses of the others.
         let extension = match judged {
@@ -95,8 +92,7 @@ impl InboundLinks {
             Ok(()) => encode_layout(cluster.snapshot().topology.layout()),
             Err(_) => &[],
         };
-        wire.output().extend(encode_extended(&Handshake { purpose, ..cluster.own }, extension));
-        let sent = wire.flush();
+        let sent = cluster.answer_caller(&mut wire, judged.err(), extension);
         if let Err(refusal) = judged {
             self.limited_log.log(now, &peer_label(Some(theirs.node)), wire.peer(), &refusal);
             return false;
@@ -114,13 +110,8 @@ impl InboundLinks {
         let links =
             self.inbound_links.iter().filter(|(_, inbound_link)| !joins || inbound_link.node.is_none());
         if let Some((slot, _)) = links.min_by_key(|(_, inbound_link)| inbound_link.received_at) {
-            let inbound_link = self.inbound_links.remove(slot);
-            self.limited_log.log(
-                now,
-                &peer_label(inbound_link.node),
-                inbound_link.wire.peer(),
-                &LinkError::TooMany(limit),
-            );
+            let InboundLink { node, wire, .. } = self.inbound_links.remove(slot);
+            self.limited_log.log(now, &peer_label(node), wire.peer(), &LinkError::TooMany(limit));
         }
     }
 
@@ -147,24 +138,17 @@ impl InboundLinks {
                 inbound_link.received_at = now;
                 Ok::<(), LinkError>(())
             });
-            let ended = understood.err().or(received.err().map(LinkError::from));
-            if let Some(error) = ended.as_ref().filter(|error| !error.is_goodbye()) {
-                limited_log.log(now, &peer_label(inbound_link.node), inbound_link.wire.peer(), error);
+            let is_late = inbound_link.node.is_none() && now > inbound_link.since.after(JOINER_TIME_MAX);
+            let why = match understood.and(received.map_err(LinkError::from)) {
+                Err(error) => error,
+                Ok(_) if inbound_link.wire.is_late(now) => LinkError::Slow,
+                Ok(_) if is_late => LinkError::NotJoining,
+                Ok(_) => return true,
+            };
+            if !why.is_goodbye() {
+                limited_log.log(now, &peer_label(inbound_link.node), inbound_link.wire.peer(), &why);
             }
-            let slow = ended.is_none() && inbound_link.wire.is_late(now);
-            if slow {
-                limited_log.log(
-                    now,
-                    &peer_label(inbound_link.node),
-                    inbound_link.wire.peer(),
-                    &LinkError::Slow,
-                );
-            }
-            let late = inbound_link.node.is_none() && now > inbound_link.since.after(JOINER_TIME_MAX);
-            if late && ended.is_none() && !slow {
-                limited_log.log(now, &peer_label(None), inbound_link.wire.peer(), &LinkError::NotJoining);
-            }
-            ended.is_none() && !late && !slow
+            false
         });
     }
 

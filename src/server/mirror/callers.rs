@@ -14,28 +14,18 @@ use crate::machine::sockets::{Event, Registry, TcpListener};
 use crate::mirror::host::Host;
 use crate::net::link::{LimitedLog, LinkError, Wire};
 use crate::net::stream::Stream;
+use crate::shared::callers::{PEER, detach};
 use crate::shared::cluster::ClusterHandle;
-use crate::shared::messages::ToControl;
 use crate::shared::mirror::WorkerRole;
 use annulus_core::config::link::{HANDSHAKE_TIMEOUT, INBOUND_MAX};
-use annulus_core::protocol::addresses::decode_addresses;
-use annulus_core::protocol::handshake::{
-    Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
-};
-use annulus_core::protocol::{Field, ProtocolError};
+use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose};
 use annulus_core::types::Timestamp;
 
 /// The token of the listeners. Those of callers follow it.
 pub(super) const LISTENERS: usize = 1 << 32;
 
-/// The first byte of a TLS connection (RFC 8446, section 5.1).
-const TLS_HANDSHAKE: u8 = 22;
-
 /// After so much work on handshakes, the streams get their turn.
 const TURN_MAX: Duration = Duration::from_millis(10);
-
-/// The name of the other end in log lines.
-const PEER: &str = "another node";
 
 /// A connection whose handshake was accepted and answered. It is not registered with any poll.
 pub(super) struct Welcomed {
@@ -105,14 +95,11 @@ impl Callers {
                 Ok(Some(introduced)) => Ok(introduced),
                 Err(error) => Err(error),
             };
-            let stream = self.waiting.remove(slot).0.into_stream().ok_or(LinkError::Hasty);
+            let (wire, _) = self.waiting.remove(slot);
             let handed = outcome.and_then(|(theirs, extension)| {
-                let mut stream = stream?;
-                registry.deregister(stream.socket())?;
+                let stream = detach(wire, registry)?;
                 if matches!(theirs.purpose, Purpose::Control | Purpose::Join) {
-                    // If the control thread is overloaded, the other end will try again.
-                    let addresses = decode_addresses(&extension).collect();
-                    let _ = cluster.control.send(ToControl::Serve(stream, theirs, addresses));
+                    cluster.give_to_control(stream, theirs, &extension);
                 } else {
                     welcomed.push(Welcomed { stream, theirs });
                 }
@@ -130,7 +117,7 @@ impl Callers {
 
     fn accept(&mut self, index: usize, now: Timestamp, registry: &Registry, cluster: &ClusterHandle) {
         // After a failure, the next event starts another attempt.
-        while let Ok((mut socket, peer)) = self.listeners[index].accept() {
+        while let Ok((socket, peer)) = self.listeners[index].accept() {
             if !spares_files(&socket) {
                 self.limited_log.log(now, PEER, Some(peer), &"the limit of open files is too low");
                 continue;
@@ -142,10 +129,8 @@ impl Callers {
                 oldest.into_iter().for_each(|slot| drop(self.waiting.remove(slot)));
             }
             let entry = self.waiting.vacant_entry();
-            let token = Token(LISTENERS + 1 + entry.key());
-            let registered = registry.register(&mut socket, token, Interest::READABLE | Interest::WRITABLE);
-            match registered.and_then(|()| Stream::accept(socket, cluster.identity.get())) {
-                Ok(stream) => _ = entry.insert((Wire::new(stream), now)),
+            match cluster.open_caller(socket, registry, Token(LISTENERS + 1 + entry.key())) {
+                Ok(wire) => _ = entry.insert((wire, now)),
                 Err(error) => self.limited_log.log(now, PEER, Some(peer), &error),
             }
         }
@@ -154,37 +139,16 @@ impl Callers {
 
 /// Reads the handshake with its extension, and answers it unless it is for the control thread.
 fn introduction(wire: &mut Wire, host: &Host) -> Result<Option<(Handshake, Vec<u8>)>, LinkError> {
-    let cluster = &*host.cluster;
     let ended = wire.receive();
     let Some((bytes, extension)) = wire.take_handshake() else {
         wire.flush()?;
         return Ok(ended.map(|_| None)?);
     };
-    let judged = match decode_handshake(&bytes) {
-        Ok(theirs) if matches!(theirs.purpose, Purpose::Control | Purpose::Join) => {
-            return Ok(Some((theirs, extension)));
-        }
+    let theirs = host.cluster.greet_caller(wire, &bytes, |purpose| match purpose {
         // The client then stays with its follower, which tries again and may know the next primary by then.
-        Ok(theirs) if theirs.purpose == Purpose::Pass && host.mirror().role().0 != WorkerRole::Serves => {
-            Err(LinkRefusal::OtherProcess)
-        }
-        Ok(theirs)
-            if matches!(
-                theirs.purpose,
-                Purpose::Follow | Purpose::Heartbeats | Purpose::Pass | Purpose::Trunk
-            ) =>
-        {
-            cluster.accept(&theirs, &wire.principal()).map(|()| theirs)
-        }
-        Ok(_) => return Err(LinkError::Misplaced),
-        Err(_) if bytes[0] == TLS_HANDSHAKE => return Err(LinkError::Encrypted),
-        Err(ProtocolError { field: Field::ProtocolVersion, .. }) => Err(LinkRefusal::Version),
-        Err(error) => return Err(error.into()),
-    };
-    let purpose = judged.map_or_else(Purpose::Refused, |_| Purpose::Welcome);
-    wire.output().extend_from_slice(&encode_handshake(&Handshake { purpose, ..cluster.own }));
-    wire.flush()?;
-    let theirs = judged.map_err(LinkError::Refused)?;
-    wire.socket().set_nodelay(true)?;
+        Purpose::Pass if host.mirror().role().0 != WorkerRole::Serves => Some(Err(LinkRefusal::OtherProcess)),
+        Purpose::Follow | Purpose::Heartbeats | Purpose::Pass | Purpose::Trunk => Some(Ok(())),
+        _ => None,
+    })?;
     Ok(Some((theirs, extension)))
 }

@@ -11,6 +11,7 @@ use crate::machine::sockets::{Event, Registry, TcpStream};
 use crate::mirror::host::Host;
 use crate::net::link::{LinkError, Wire};
 use crate::net::stream::Stream;
+use crate::shared::callers::detach;
 use crate::shared::mirror::PrimaryAddress;
 use annulus_core::config::link::HANDSHAKE_TIMEOUT;
 use annulus_core::config::mirror::RECONNECT_PAUSE;
@@ -95,9 +96,7 @@ impl Dialing {
             _ => return Err(LinkError::Misplaced),
         }
         wire.socket().set_nodelay(true)?;
-        let mut stream = self.wire.take().and_then(|wire| wire.into_stream()).ok_or(LinkError::Hasty)?;
-        registry.deregister(stream.socket())?;
         self.due_at = now;
-        Ok(Some(stream))
+        self.wire.take().map(|wire| detach(*wire, registry)).transpose()
     }
 }

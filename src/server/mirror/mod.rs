@@ -35,8 +35,8 @@ use crate::machine::sockets::{Events, Poll, TcpListener, Waker};
 use crate::machine::threads;
 use crate::net::mailbox::Mailbox;
 use crate::shared::Shared;
+use crate::shared::callers::give_to_worker;
 use crate::shared::cluster::ClusterHandle;
-use crate::shared::placing::give_to_worker;
 use annulus_core::protocol::handshake::Purpose;
 
 use callers::{Callers, LISTENERS, Welcomed};

@@ -539,7 +539,7 @@ impl Replication {
         store: &Store,
         _budget: &mut Budget,
     ) {
-        self.inbound_links.accept(now, registry, &self.cluster.identity);
+        self.inbound_links.accept(now, registry, &self.cluster);
         let Self { cluster, replica, grace, operations: Operations { view, limits, .. }, .. } = self;
         let old = floor_at(grace, replica, now, wall);
         let host = Host { cluster, replica, view, store, now, wall, limits, old };

@@ -4,6 +4,7 @@
 
 pub(crate) mod aside;
 pub(crate) mod background;
+pub(crate) mod callers;
 pub(crate) mod census;
 pub(crate) mod client_pause;
 pub(crate) mod cluster;
@@ -17,7 +18,6 @@ pub(crate) mod kills;
 pub(crate) mod messages;
 pub(crate) mod mirror;
 pub(crate) mod other_ports;
-pub(crate) mod placing;
 pub(crate) mod programs;
 pub(crate) mod published_view;
 pub(crate) mod run;

@@ -10,7 +10,6 @@ use bytes::Bytes;
 
 use crate::machine::sockets::Event;
 use crate::net::link::{LinkError, Wire};
-use crate::net::stream::Stream;
 use crate::replication::links::unsaved::{UnsavedAnswers, write_answer};
 use crate::replication::serving::lookahead::Lookahead;
 use crate::replication::serving::pages::list_for;
@@ -28,34 +27,26 @@ use annulus_core::message::peer::{
 };
 use annulus_core::protocol::FrameLimits;
 use annulus_core::protocol::acknowledgement::AnswerWriter;
-use annulus_core::protocol::addresses::{NodeAddress, decode_addresses};
 use annulus_core::protocol::chunk::operation_of;
-use annulus_core::protocol::handshake::{
-    HANDSHAKE_BYTES, Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
-};
+use annulus_core::protocol::handshake::{Handshake, Purpose};
 use annulus_core::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat, encode_relayed};
 use annulus_core::protocol::range_copy::CopyStep;
-use annulus_core::protocol::{Field, ProtocolError};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp, Version, WallTime};
 use annulus_store::{Journal, Shareable, Store};
-
-/// The first byte of a TLS connection (RFC 8446, section 5.1).
-const TLS_HANDSHAKE: u8 = 22;
 
 /// Whether an inbound link belongs to this worker.
 pub(crate) enum Welcome {
     /// It does.
     Stays,
     /// It belongs to the control thread, which must answer this handshake, or find a worker for a relayed client.
-    SpeaksOfTheCluster(Handshake, Vec<NodeAddress>),
+    ForControl(Handshake, Vec<u8>),
 }
 
 /// A link, on the accepting side.
 pub(crate) struct InboundLink {
     wire: Wire,
     since: Timestamp,
-    welcomed: bool,
     /// Bytes of memory charged for its buffers.
     pub(crate) charged_bytes: usize,
     /// Whether it is in the list of links with work.
@@ -63,7 +54,7 @@ pub(crate) struct InboundLink {
     /// Distinguishes it from earlier links in the same slot.
     pub(crate) serial: u64,
     /// The node at the other end, after the handshake.
-    node: NodeNumber,
+    node: Option<NodeNumber>,
     /// Answers that wait until changes are saved.
     unsaved: UnsavedAnswers,
     postponed: PostponedReads,
@@ -107,15 +98,14 @@ pub(crate) struct Host<'h> {
 }
 
 impl InboundLink {
-    pub(crate) fn new(stream: Stream, now: Timestamp, serial: u64) -> Self {
+    pub(crate) fn new(wire: Wire, now: Timestamp, serial: u64) -> Self {
         Self {
-            wire: Wire::new(stream),
+            wire,
             since: now,
-            welcomed: false,
             charged_bytes: 0,
             queued: false,
             serial,
-            node: NodeNumber(0),
+            node: None,
             unsaved: UnsavedAnswers::default(),
             postponed: PostponedReads::default(),
             long_outcome: None,
@@ -137,13 +127,13 @@ impl InboundLink {
     }
 
     /// The node at the other end, after the handshake.
-    pub(crate) fn node(&self) -> Option<NodeNumber> {
-        self.welcomed.then_some(self.node)
+    pub(crate) const fn node(&self) -> Option<NodeNumber> {
+        self.node
     }
 
     /// Whether the handshake is overdue.
     pub(crate) fn is_late(&self, now: Timestamp) -> bool {
-        !self.welcomed && now > self.since.after(HANDSHAKE_TIMEOUT)
+        self.node.is_none() && now > self.since.after(HANDSHAKE_TIMEOUT)
     }
 
     /// Whether a message, or the answers to it, make no progress.
@@ -158,7 +148,7 @@ impl InboundLink {
 
     #[inline]
     pub(crate) fn has_handshake_step(&self) -> bool {
-        !self.welcomed && self.wire.has_handshake_step()
+        self.node.is_none() && self.wire.has_handshake_step()
     }
 
     /// Charges its buffers to the `total` of all links, in place of what they took before.
@@ -240,14 +230,16 @@ impl InboundLink {
     ) -> Result<Welcome, LinkError> {
         let Host { cluster, store, limits, .. } = *host;
         let ended = self.wire.receive();
-        if !self.welcomed {
+        if self.node.is_none() {
             let Some((bytes, extension)) = self.wire.take_handshake() else {
                 return Ok(ended.map(|_| Welcome::Stays)?);
             };
-            if let Some(theirs) = self.welcome(&bytes, cluster)? {
-                let addresses = decode_addresses(&extension).collect();
-                return Ok(Welcome::SpeaksOfTheCluster(theirs, addresses));
+            let judge = |purpose| matches!(purpose, Purpose::Hello | Purpose::Pass).then_some(Ok(()));
+            let theirs = cluster.greet_caller(&mut self.wire, &bytes, judge)?;
+            if theirs.purpose != Purpose::Hello {
+                return Ok(Welcome::ForControl(theirs, extension));
             }
+            self.node = Some(theirs.node);
         }
         let (writer, unsaved, journal) = (AnswerWriter::default(), &mut self.unsaved, store.journal());
         let mut answers =
@@ -284,37 +276,8 @@ impl InboundLink {
         Ok(ended.map(|_| Welcome::Stays)?)
     }
 
-    /// Returns the socket, if no unprocessed bytes were read from it.
-    pub(crate) fn into_stream(self) -> Option<Stream> {
-        self.wire.into_stream()
-    }
-
-    /// Reads the handshake and answers it, unless it is of a control link. Returns it if the link leaves this worker.
-    fn welcome(
-        &mut self,
-        bytes: &[u8; HANDSHAKE_BYTES],
-        cluster: &ClusterHandle,
-    ) -> Result<Option<Handshake>, LinkError> {
-        let judged = match decode_handshake(bytes) {
-            Ok(theirs) if matches!(theirs.purpose, Purpose::Control | Purpose::Join) => {
-                return Ok(Some(theirs));
-            }
-            Ok(theirs) if matches!(theirs.purpose, Purpose::Hello | Purpose::Pass) => {
-                self.node = theirs.node;
-                cluster.accept(&theirs, &self.wire.principal()).map(|()| theirs)
-            }
-            Ok(_) => return Err(LinkError::Misplaced),
-            Err(_) if bytes[0] == TLS_HANDSHAKE => return Err(LinkError::Encrypted),
-            Err(ProtocolError { field: Field::ProtocolVersion, .. }) => Err(LinkRefusal::Version),
-            Err(error) => return Err(error.into()),
-        };
-        let purpose = judged.map_or_else(Purpose::Refused, |_| Purpose::Welcome);
-        self.wire.output().extend_from_slice(&encode_handshake(&Handshake { purpose, ..cluster.own }));
-        self.wire.flush()?;
-        let theirs = judged.map_err(LinkError::Refused)?;
-        self.wire.socket().set_nodelay(true)?;
-        self.welcomed = theirs.purpose == Purpose::Hello;
-        Ok((!self.welcomed).then_some(theirs))
+    pub(crate) fn into_wire(self) -> Wire {
+        self.wire
     }
 }
 

@@ -15,11 +15,11 @@ use crate::machine::process::spares_files;
 use crate::machine::sockets::{Event, Registry, TcpListener};
 use crate::net::handshakes::HandshakeBudget;
 use crate::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
-use crate::net::stream::Stream;
 use crate::replication::coordinating::waiting::Destination;
 use crate::replication::links::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
 use crate::replication::serving::pages::{WantedPage, WantedPages};
-use crate::shared::messages::ToControl;
+use crate::shared::callers::{PEER, detach};
+use crate::shared::cluster::ClusterHandle;
 use annulus_cluster::forwarding::OwnedProposal;
 use annulus_cluster::link::Long;
 use annulus_core::config::link::INBOUND_MAX;
@@ -27,7 +27,6 @@ use annulus_core::message::peer::ReplicaResponse;
 use annulus_core::protocol::handshake::LinkRefusal;
 use annulus_core::protocol::peer::{Heartbeat, encode_heartbeat};
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::tls::CurrentIdentity;
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_store::Journal;
 
@@ -38,9 +37,6 @@ pub(crate) struct Carrier {
     pub(crate) slot: usize,
     pub(crate) node: NodeNumber,
 }
-
-/// The name of the other end in log lines.
-const PEER: &str = "another node";
 
 /// The inbound links of one worker.
 pub(crate) struct InboundLinks {
@@ -126,10 +122,10 @@ impl InboundLinks {
         self.accepting || !self.queued.is_empty()
     }
 
-    pub(crate) fn accept(&mut self, now: Timestamp, registry: &Registry, identity: &CurrentIdentity) {
+    pub(crate) fn accept(&mut self, now: Timestamp, registry: &Registry, cluster: &ClusterHandle) {
         self.accepting &= !self.has_said_goodbye;
         while self.accepting {
-            let Ok((mut socket, peer)) = self.listener.accept() else {
+            let Ok((socket, peer)) = self.listener.accept() else {
                 // After a failure, the next event starts another attempt.
                 self.accepting = false;
                 return;
@@ -155,12 +151,10 @@ impl InboundLinks {
                 }
             }
             let entry = self.inbound_links.vacant_entry();
-            let token = Token(INBOUND + entry.key());
-            let registered = registry.register(&mut socket, token, Interest::READABLE | Interest::WRITABLE);
-            match registered.and_then(|()| Stream::accept(socket, identity.get())) {
-                Ok(stream) => {
+            match cluster.open_caller(socket, registry, Token(INBOUND + entry.key())) {
+                Ok(wire) => {
                     self.seen += 1;
-                    entry.insert(InboundLink::new(stream, now, self.seen));
+                    entry.insert(InboundLink::new(wire, now, self.seen));
                 }
                 Err(error) => self.limited_log.log(now, PEER, Some(peer), &error),
             }
@@ -211,18 +205,11 @@ impl InboundLinks {
                     self.queued.push(slot);
                 }
                 Ok(Welcome::Stays) => {}
-                Ok(Welcome::SpeaksOfTheCluster(theirs, addresses)) => {
-                    let inbound_link = self.remove(slot);
+                Ok(Welcome::ForControl(theirs, extension)) => {
                     let peer = inbound_link.peer();
-                    match inbound_link.into_stream() {
-                        None => self.limited_log.log(now, PEER, peer, &LinkError::Hasty),
-                        Some(mut stream) => {
-                            if registry.deregister(stream.socket()).is_ok() {
-                                // If the control thread is overloaded, the other end will try again.
-                                let _ =
-                                    host.cluster.control.send(ToControl::Serve(stream, theirs, addresses));
-                            }
-                        }
+                    match detach(self.remove(slot).into_wire(), registry) {
+                        Ok(stream) => host.cluster.give_to_control(stream, theirs, &extension),
+                        Err(error) => self.limited_log.log(now, PEER, peer, &error),
                     }
                 }
                 Err(error) => self.close(now, slot, &error),
