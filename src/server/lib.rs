@@ -25,7 +25,7 @@ mod mirror;
 mod monitor;
 mod net;
 mod preflight;
-mod replication;
+mod ring;
 mod sentinel;
 mod session;
 mod shared;
@@ -86,7 +86,7 @@ pub use net::mailbox::Mailbox;
 pub use net::sync as mailbox_parts;
 pub use net::unix::try_path;
 pub use preflight::check_directory;
-use replication::Replication;
+use ring::RingWorker;
 use sentinel::SentinelPort;
 use session::passed::first_id;
 use shared::Shared;
@@ -269,14 +269,14 @@ impl RunningNode {
     }
 
     /// The replication state of a worker.
-    fn replication(&self, config: &Config, listener: TcpListener, index: u32) -> Option<Box<Replication>> {
+    fn replication(&self, config: &Config, listener: TcpListener, index: u32) -> Option<Box<RingWorker>> {
         let (settings, cluster) = (config.cluster.as_ref()?, self.shared.cluster.clone()?);
         let (limits, seed) = (&self.shared.limits, fastrand::u64(..));
         self.shared.store.expect_promises();
         // Proposed changes count toward the limit of link buffers, and may use only a part of it.
         let proposed_bytes_max = limits.peer_buffered_bytes_max / (2 * config.workers.get());
         let coordinator = CoordinatorConfig { proposed_bytes_max, ..settings.coordinator.clone() };
-        Some(Box::new(Replication::new(&coordinator, cluster, listener, index, limits, seed)))
+        Some(Box::new(RingWorker::new(&coordinator, cluster, listener, index, limits, seed)))
     }
 
     /// The address for clients.

@@ -48,7 +48,7 @@ pub(super) fn ask(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
         let text = info(context.engine, &context.engine.recorder, &sections);
         reply::verbatim(context.out.bytes(), context.session.resp, &text);
         // It waits for the commit log as DBSIZE does. Other forms of INFO must be answered while the disk hangs.
-        if context.engine.standalone && sections == ["keyspace"] {
+        if context.engine.has_all_keys && sections == ["keyspace"] {
             context.engine.shared.store.journal().note_all_seen();
         }
         context.engine.budget.charge(work::STEPS_PER_ANSWER);
@@ -386,7 +386,7 @@ fn latency_stats(text: &mut String, node: &Facts<'_>) {
 /// The latencies of the stages for each operation and level.
 fn level_stats(text: &mut String, node: &Facts<'_>) {
     let Some(merged) = node.merged else { return };
-    // The requests of a standalone node have no level, and no other stage.
+    // The requests of a node with all keys have no level, and no other stage.
     for (number, operation) in merged.operations().iter().enumerate().filter(|(_, it)| it.disk.count() > 0) {
         let [p50, p99, p999] =
             [0.5, 0.99, 0.999].map(|share| operation.disk.at_quantile_ns(share) as f64 / 1000.0);

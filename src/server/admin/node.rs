@@ -33,12 +33,12 @@ const LATENCY_ADVICE: &str = "This node records no latency events, so there is n
 
 pub(super) fn time(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let engine = &mut *context.engine;
-    if engine.standalone {
+    if engine.has_all_keys {
         engine.read_clock();
     }
     // The time of a cluster has a resolution of a millisecond.
     let wall = engine.clock.wall();
-    let micros = if engine.standalone { engine.shared.time.next_micros(wall) } else { 0 };
+    let micros = if engine.has_all_keys { engine.shared.time.next_micros(wall) } else { 0 };
     let parts = [wall.0 / 1000, wall.0 % 1000 * 1000 + u64::from(micros)];
     context.reply(&Reply::array(parts.map(|part| Reply::text(part.to_string()))));
     Ok(())

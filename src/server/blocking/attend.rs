@@ -11,7 +11,7 @@ use crate::execute::context::fail;
 use crate::execute::deferred::Deferred;
 use crate::execute::engine::Engine;
 use crate::net::transport::Transport;
-use crate::replication::{Replication, Tried as Ended};
+use crate::ring::{RingWorker, Tried as Ended};
 use crate::session::{ConnectionId, Presence, Session};
 use crate::shared::slow_log::excerpt;
 use crate::users::shared::refused;
@@ -65,7 +65,7 @@ impl Connections {
 
     /// Attends to the clients that were woken or stirred, or whose time has come.
     #[cold]
-    pub(crate) fn attend_blocked(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>) {
+    pub(crate) fn attend_blocked(&mut self, engine: &mut Engine, mut replication: Option<&mut RingWorker>) {
         let budget = std::mem::replace(&mut engine.budget, Budget::new(work::STEPS));
         // No try is made under rules that have been replaced.
         self.adopt_users(engine);
@@ -81,7 +81,7 @@ impl Connections {
     }
 
     /// Handles the tries that have ended in a cluster.
-    pub(super) fn conclude_tries(&mut self, engine: &mut Engine, replication: &mut Replication) {
+    pub(super) fn conclude_tries(&mut self, engine: &mut Engine, replication: &mut RingWorker) {
         for Ended { session, since, looked_at, result } in replication.take_tried(engine) {
             if let Some(parked) =
                 self.blocked.parked.get_mut(&session).filter(|it| it.wait.waiter.since == since)
@@ -96,7 +96,7 @@ impl Connections {
     pub(crate) fn conclude_try(
         &mut self,
         engine: &mut Engine,
-        replication: Option<&mut Replication>,
+        replication: Option<&mut RingWorker>,
         session: u64,
         result: Result<Outcome, CommandError>,
     ) {
@@ -107,7 +107,7 @@ impl Connections {
     }
 
     /// Goes on with a command until it ends or must wait.
-    fn advance(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>, session: u64) {
+    fn advance(&mut self, engine: &mut Engine, mut replication: Option<&mut RingWorker>, session: u64) {
         while let Some(parked) = self.blocked.parked.get_mut(&session) {
             let connection = self.slab.client_mut(parked.client);
             let has_left = match connection.as_ref().map_or(Presence::Gone, |it| it.presence()) {
@@ -171,7 +171,7 @@ impl Connections {
         waiters.waited_keys.fetch_sub(parked.wait.key_count(), Ordering::Relaxed);
         waiters.blocked_clients.fetch_sub(parked.is_counted.into(), Ordering::Relaxed);
         let operation = parked.wait.id.0;
-        let level = (!engine.standalone).then_some(Level::Linearizable);
+        let level = (!engine.has_all_keys).then_some(Level::Linearizable);
         let timing =
             Timing { queue_ns: 0, local_ns: 0, replicas_ns: parked.tried_ns, disk_ns: 0, flush_ns: 0 };
         engine.recorder.record_many(operation, level, &timing, 1);
@@ -202,7 +202,7 @@ impl Parked {
     fn make_try(
         &mut self,
         engine: &mut Engine,
-        replication: Option<&mut Replication>,
+        replication: Option<&mut RingWorker>,
         session: &Session,
     ) -> Option<Box<Deferred>> {
         self.tried_at = engine.time.now();

@@ -7,7 +7,7 @@ use std::mem;
 
 use crate::blocking::shared::notices::Notice;
 use crate::execute::engine::Engine;
-use crate::replication::Replication;
+use crate::ring::RingWorker;
 use crate::shared::messages::ToWorker;
 use crate::worker::connections::Connections;
 use annulus_core::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
@@ -20,11 +20,7 @@ use annulus_program::waiter::Waiter;
 impl Connections {
     /// Handles the results of tries and the notices for this worker, and passes on those for others.
     #[cold]
-    pub(crate) fn exchange_notices(
-        &mut self,
-        engine: &mut Engine,
-        mut replication: Option<&mut Replication>,
-    ) {
+    pub(crate) fn exchange_notices(&mut self, engine: &mut Engine, mut replication: Option<&mut RingWorker>) {
         if let Some(replication) = &mut replication {
             self.conclude_tries(engine, replication);
         }
@@ -51,12 +47,7 @@ impl Connections {
         }
     }
 
-    fn receive_notice(
-        &mut self,
-        engine: &mut Engine,
-        replication: Option<&Replication>,
-        notice: &Notice<'_>,
-    ) {
+    fn receive_notice(&mut self, engine: &mut Engine, replication: Option<&RingWorker>, notice: &Notice<'_>) {
         let (own, shared) = (engine.own_destination(), &engine.shared);
         let store = (&shared.store, engine.now, engine.clock.wall());
         match *notice {
@@ -83,7 +74,7 @@ impl Connections {
 
     /// Renews the waiters of this worker when that is due. The first worker also removes those of the node's keys that
     /// were not renewed.
-    pub(crate) fn renew_waiters(&mut self, engine: &mut Engine, replication: Option<&Replication>) {
+    pub(crate) fn renew_waiters(&mut self, engine: &mut Engine, replication: Option<&RingWorker>) {
         let (blocked, (own, worker)) = (&mut self.blocked, engine.own_destination());
         if worker == 0 && engine.now >= blocked.expiry_at {
             blocked.expiry_at = engine.now.after(EXPIRY_INTERVAL);
@@ -121,7 +112,7 @@ impl Connections {
 }
 
 /// Tells the proposer of a key that a waiter is gone. The other replicas forget it when its lease ends.
-pub(super) fn leave(engine: &mut Engine, replication: Option<&Replication>, key: &[u8], waiter: Waiter) {
+pub(super) fn leave(engine: &mut Engine, replication: Option<&RingWorker>, key: &[u8], waiter: Waiter) {
     let (own, worker) = engine.own_destination();
     if let Some(node) = replication.map_or(Some(own), |it| it.proposer_of(engine.shared.store.hash(key))) {
         engine.notices.add((node, worker), &Notice::Leave { key: Blob(key), waiter });

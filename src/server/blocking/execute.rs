@@ -1,4 +1,4 @@
-//! The beginning of a blocking command, and its tries on a standalone node.
+//! The beginning of a blocking command, and its tries on a node with all keys.
 //!
 //! Invariant: a command that cannot be answered at once is handed to its worker as a query, and is counted when it
 //! ends. In a cluster, the worker makes its first try too, and so it does if that try cannot end at once.
@@ -54,8 +54,8 @@ pub(crate) fn begin(
         shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
     let ((node, worker), since) = (engine.own_destination(), waiters.next_since(engine.clock.wall()));
     let waiter = Waiter { lane: shape.lane, since, node, worker, session: session.id };
-    let mut wait = Wait::new(*id, arguments, shape, keys, waiter, engine.standalone, engine.time.now());
-    if engine.standalone {
+    let mut wait = Wait::new(*id, arguments, shape, keys, waiter, engine.has_all_keys, engine.time.now());
+    if engine.has_all_keys {
         match try_here(engine, session, &mut wait)? {
             Tried::Ended(outcome) if outcome.blocked.is_none() => {
                 out.give(outcome.reply);
@@ -77,13 +77,13 @@ pub(crate) fn next_try(engine: &mut Engine, session: &Session, wait: &mut Wait) 
     program
 }
 
-/// What has become of a try on a standalone node.
+/// What has become of a try on a node with all keys.
 pub(crate) enum Tried {
     Ended(Outcome),
     Deferred(Box<Deferred>),
 }
 
-/// Makes the try that is due, on a standalone node.
+/// Makes the try that is due, on a node with all keys.
 pub(crate) fn try_here(
     engine: &mut Engine,
     session: &Session,

@@ -121,7 +121,7 @@ impl Waiters {
         !is_empty
     }
 
-    /// Handles a program of a standalone node, whose shards are still locked. It has stored `writes`, and if it
+    /// Handles a program of a node with all keys, whose shards are still locked. It has stored `writes`, and if it
     /// `is_blocked`, it is a try that has found nothing.
     #[inline]
     pub(crate) fn note_program(

@@ -71,7 +71,7 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     let verb = verb(arguments).ok_or(CommandError::Syntax)?;
     let shared = &*context.engine.shared;
     match verb {
-        Verb::Begin | Verb::Follow if shared.ring().is_some() => begin(context, CaptureKind::Names, None),
+        Verb::Begin | Verb::Follow if !shared.has_all_keys() => begin(context, CaptureKind::Names, None),
         Verb::Begin => begin(context, CaptureKind::Once, None),
         Verb::Follow => begin(context, CaptureKind::Following, None),
         Verb::Local => {
@@ -79,7 +79,7 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         }
         Verb::Next => next(context),
         Verb::Mark => {
-            if shared.mirror.is_some() {
+            if shared.commits_by_majority() {
                 shared.store.journal().begin_group();
             }
             let now = now(context);
@@ -110,7 +110,7 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
 
 fn now(context: &Context<'_>) -> WallTime {
     let engine = &context.engine;
-    if engine.shared.ring().is_some() { engine.clock.wall() } else { engine.shared.advance_time(engine.time) }
+    if engine.has_all_keys { engine.shared.advance_time(engine.time) } else { engine.clock.wall() }
 }
 
 /// Begins the first pass, and replies with its moment. A follower must have applied a group from after `later_than`.
@@ -230,7 +230,7 @@ pub(crate) fn sync(context: &mut Context<'_>) -> Result<(), CommandError> {
     if !context.session.capture.wants_rdb_only || context.session.stage() != Stage::None {
         return Err(SavingError::NoReplicas.into());
     }
-    if engine.shared.ring().is_some() {
+    if !engine.shared.has_all_keys() {
         return Err(SavingError::NoFileOfRing.into());
     }
     check_reads_all(context.session)?;

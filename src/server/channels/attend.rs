@@ -6,7 +6,7 @@ use crate::channels::worker::{Awaited, ChannelRequest, Delayed, WorkerChannels};
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::net::output::Output;
-use crate::replication::Replication;
+use crate::ring::RingWorker;
 use crate::session::{ConnectionId, Presence};
 use crate::users::shared::refused;
 use crate::worker::connection::BySession;
@@ -24,7 +24,7 @@ impl Connections {
     pub(crate) fn attend_channels(
         &mut self,
         engine: &mut Engine,
-        replication: Option<&mut Replication>,
+        replication: Option<&mut RingWorker>,
     ) -> bool {
         if engine.shared.store.announcements().are_waiting() {
             engine.publish_announced();
@@ -119,7 +119,7 @@ impl Connections {
         let (client, holds_messages) = (connection.id(slot), connection.session.channels.holds_messages);
         let is_next =
             matches!(*query, Pause::Channels(ChannelQuery::Subscribe(..) | ChannelQuery::Unsubscribe(..)))
-                && engine.standalone
+                && engine.has_all_keys
                 && !(holds_messages || connection.is_within_reply() || engine.budget.is_spent())
                 && asked.is_empty()
                 && engine.shared.channels.inbox(self.index).added == *taken;

@@ -111,7 +111,7 @@ impl Connections {
             if let Some(output) = self.slab.get_mut(slot).and_then(|connection| connection.output.take()) {
                 let is_tracking = self.slab[slot].session.tracking().is_some();
                 if is_tracking || self.tracking.is_recipient(slot) {
-                    engine.await_changes_in_mirror();
+                    engine.await_commit_of_changes();
                     self.hold(engine, slot);
                 }
                 self.send_unless_held(engine, slot, output);

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a message is only queued here, for workers of this node and for links to other nodes. Each worker handles
 //! its queues at the end of a turn, so a message never lands inside a reply, not even that of its own publisher.
-//! On a standalone node a message waits for the commit log as the reply to its publisher does, and the messages of a
+//! On a node with all keys a message waits for the commit log as the reply to its publisher does, and the messages of a
 //! program are queued together, before its shards are unlocked, and before those of any later moment.
 
 mod notifying;
@@ -103,7 +103,7 @@ impl Publishing {
         if is_unsure {
             shared.store.journal().begin_group();
         }
-        let awaited = shared.store.journal().awaited().filter(|_| shared.ring().is_none());
+        let awaited = shared.store.journal().awaited().filter(|_| shared.has_all_keys());
         seeded_bug!(MessageSentBeforeSaved => let awaited = None);
         self.unwoken.extend(shared.channels.post(&route.workers, publication, awaited));
         self.set_due(true);

@@ -193,8 +193,8 @@ impl Channels {
         self.read().route(channel, false, &mut Budget::unlimited())
     }
 
-    /// Keeps the other workers from posting their clients' messages meanwhile. On a standalone node it has the latest
-    /// moment at which a message was published.
+    /// Keeps the other workers from posting their clients' messages meanwhile. On a node with all keys it has the
+    /// latest moment at which a message was published.
     pub(crate) fn in_order(&self) -> MutexGuard<'_, Moment> {
         self.order.lock().unwrap_or_else(PoisonError::into_inner)
     }

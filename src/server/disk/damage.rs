@@ -85,7 +85,7 @@ pub(super) fn go_on(
 /// Loads what can be read, and replaces the files by a snapshot of it.
 fn keep_what_is_left(disk: &Directory, shared: &Shared) -> io::Result<Loaded> {
     let store = &shared.store;
-    let mut loader = Loader::new(store, shared.ring().is_some());
+    let mut loader = Loader::new(store, !shared.has_all_keys());
     let mut loaded = salvage(disk, &mut loader)?;
     loader.finish();
     CommitLog::begin(disk.clone(), &loaded, fastrand::u64(..))?.end()?;

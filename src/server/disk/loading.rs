@@ -110,8 +110,8 @@ fn load_parts(
     })
 }
 
-/// Loads a store like [`load`](annulus_store::durability::load), and finishes the loader. `progress` is told how many more
-/// bytes were read. Also returns a backlog of up to `backlog_bytes`, if the files are those of a mirror's member.
+/// Loads a store like [`load`](annulus_store::durability::load), and finishes the loader. `progress` is told how many
+/// more bytes were read. Also returns a backlog of up to `backlog_bytes`, if the files are those of a mirror's member.
 pub(super) fn load_on_all_cores(
     disk: &(impl Disk + Sync),
     loader: Loader<'_>,

@@ -183,7 +183,7 @@ pub(crate) fn open(
     }
     let progress = progress(clock, disk.bytes().map_err(failed)?, percent);
     let backlog_bytes = backlog::loaded_bytes_max(shared);
-    let loader = Loader::new(store, shared.ring().is_some());
+    let loader = Loader::new(store, !shared.has_all_keys());
     let (loaded, backlog) = loading::load_on_all_cores(&disk, loader, backlog_bytes, progress)
         .inspect_err(|error| doubt_if_unsaved(&disk, error))
         .or_else(|error| damage::go_on(error, &disk, shared, remedies).map(|it| (it, Default::default())))
@@ -220,7 +220,7 @@ pub(crate) fn open(
     if durability == Durability::Interval {
         store.journal().set_syncs_later();
     }
-    if shared.ring().is_none()
+    if shared.has_all_keys()
         && let Some(resolved) = locks::resolve_locks(store)
     {
         tracing::warn!("{}: {resolved}", path.display());

@@ -1,4 +1,4 @@
-//! Carries out a program on a standalone node: evaluates it, stores its writes, and queues its messages.
+//! Carries out a program on a node with all keys: evaluates it, stores its writes, and queues its messages.
 //!
 //! Invariant: all that happens while the shards of its keys are locked, and its time is read under these locks. If it
 //! uses a key in another shard, or scans the keys, its result is dropped, and it runs again with more locks. One that
@@ -296,7 +296,7 @@ impl Pass<'_> {
             evaluated.failure.clone().map_or(Ok(()), Err)?;
             (&evaluated.writes, moment)
         } else {
-            let mut node = Node::standalone(shared, *time);
+            let mut node = Node::with_all_keys(shared, *time);
             node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
             let mut source = Locked::new(shared, &shards, now, heeds, hashes);
             let result = evaluator.evaluate(program, &mut source, &mut node, outcome);

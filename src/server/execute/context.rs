@@ -25,12 +25,12 @@ pub(crate) struct Context<'w> {
 }
 
 impl Context<'_> {
-    /// The same for a command about keys, which needs less.
+    /// The smaller context of a command about keys in the local store.
     #[inline(always)]
-    pub(crate) fn standalone(&mut self) -> Standalone<'_> {
+    pub(crate) fn local(&mut self) -> LocalContext<'_> {
         let Self { engine, session, out, id, hash, pause } = self;
         let (dialect, operation) = (Dialect::Resp(session.resp), id.0);
-        Standalone { engine, out, dialect, operation, hash: *hash, pause }
+        LocalContext { engine, out, dialect, operation, hash: *hash, pause }
     }
 
     /// Has the connection pause until its worker has the answer.
@@ -50,7 +50,7 @@ impl Context<'_> {
 }
 
 /// The state of one command about keys. It writes exactly one reply, or begins a pause that ends with the reply.
-pub(crate) struct Standalone<'w> {
+pub(crate) struct LocalContext<'w> {
     pub(crate) engine: &'w mut Engine,
     pub(crate) out: &'w mut Output,
     /// The protocol of the client.
@@ -63,7 +63,7 @@ pub(crate) struct Standalone<'w> {
     pub(crate) pause: &'w mut Option<Box<Pause>>,
 }
 
-impl Standalone<'_> {
+impl LocalContext<'_> {
     /// Runs `work` within the turn's budget. Replies if it is finished; otherwise the rest runs in later turns.
     pub(crate) fn run_long(&mut self, mut work: impl LongCommand + 'static) -> Result<(), CommandError> {
         let progress = work.resume(self.engine);

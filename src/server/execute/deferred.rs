@@ -1,4 +1,4 @@
-//! A program of a standalone node that cannot end at once: it is large, or it is [hindered](super::hindrance).
+//! A program of a node with all keys that cannot end at once: it is large, or it is [hindered](super::hindrance).
 //!
 //! Invariant: it takes effect at one moment, like any program, and whether or not its client is still there. A large
 //! one holds and claims its keys while a helper evaluates it, so other commands rarely outdate its result; after a few

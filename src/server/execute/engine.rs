@@ -71,7 +71,7 @@ pub(crate) struct Engine {
     pub(crate) notices: Notices,
     pub(crate) tracker: Box<Tracker>,
     /// Whether the store has all keys, as on a standalone node and in a mirror.
-    pub(crate) standalone: bool,
+    pub(crate) has_all_keys: bool,
     /// In a mirror, the strictest level that the running requests of a connection have named.
     pub(crate) named_level: Option<Level>,
 }
@@ -80,7 +80,7 @@ impl Engine {
     pub(crate) fn new(shared: Arc<Shared>, clock: HybridClock, time: Clock) -> Self {
         Self {
             limits: shared.limits.clone(),
-            standalone: shared.ring().is_none(),
+            has_all_keys: shared.has_all_keys(),
             named_level: None,
             tracker: Box::new(Tracker::new(shared.mailboxes.len())),
             shared,
@@ -122,14 +122,14 @@ impl Engine {
     /// Reads the wall clock. In a cluster, the worker then replaces that time by the cluster's.
     #[inline]
     pub(crate) fn read_clock(&mut self) {
-        self.clock.observe(if self.standalone {
+        self.clock.observe(if self.has_all_keys {
             self.shared.advance_time(self.time)
         } else {
             self.time.wall()
         });
     }
 
-    /// Adopts the time that other workers of a standalone node have reached, and returns the present time.
+    /// Adopts the time that other workers of a node with all keys have reached, and returns the present time.
     #[inline]
     pub(crate) fn catch_up(&mut self) -> WallTime {
         self.clock.catch_up(self.shared.store.time())
@@ -184,7 +184,7 @@ impl Engine {
     /// The level is `all`, and a member is missing.
     #[cold]
     pub(crate) fn require_level(&mut self, level: Level) -> Result<(), CommandError> {
-        if self.shared.mirror.is_none() || !self.shared.store.journal().is_on() {
+        if !self.shared.commits_by_majority() || !self.shared.store.journal().is_on() {
             return Ok(());
         }
         self.check_level(level)?;
@@ -197,8 +197,8 @@ impl Engine {
     }
 
     /// In a mirror, has the next output wait for all changes so far, because it tells of some of them.
-    pub(crate) fn await_changes_in_mirror(&self) {
-        if self.shared.mirror.is_some() {
+    pub(crate) fn await_commit_of_changes(&self) {
+        if self.shared.commits_by_majority() {
             self.shared.store.journal().note_all_seen();
         }
     }
@@ -206,7 +206,7 @@ impl Engine {
     /// The limit of what a connection queues for its transaction. In a cluster, that travels as one request.
     pub(crate) fn queue_limit(&self) -> QueueLimit {
         match self.shared.settings.program_bytes_max() {
-            bytes_max if self.standalone || bytes_max <= self.limits.request_bytes_max => {
+            bytes_max if self.has_all_keys || bytes_max <= self.limits.request_bytes_max => {
                 QueueLimit { bytes_max, setting: "program-memory-max" }
             }
             _ => QueueLimit { bytes_max: self.limits.request_bytes_max, setting: "value-max" },

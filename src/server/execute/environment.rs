@@ -69,8 +69,8 @@ pub(crate) struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// A standalone node.
-    pub(crate) fn standalone(shared: &'a Shared, clock: Clock) -> Self {
+    /// A node with all keys.
+    pub(crate) fn with_all_keys(shared: &'a Shared, clock: Clock) -> Self {
         Self::new(shared, clock, None, shared.settings.program_time_max())
     }
 

@@ -1,4 +1,4 @@
-//! FUNCTION on one node: all of it on a standalone node, and in a ring the subcommands that need no replicas.
+//! FUNCTION on one node: all of it on a node with all keys, and in a ring the subcommands that need no replicas.
 
 use crate::execute::context::Context;
 use annulus_command::CommandError;

@@ -1,4 +1,4 @@
-//! What keeps a command of a standalone node from running now: a large program, or a blocked client that was woken.
+//! What keeps a command of a node with all keys from running now: a large program, or a blocked client that was woken.
 //!
 //! Invariant: a command that is hindered runs as a [deferred](super::deferred) program. One that passes a hold or a
 //! claim unnoticed is still correct, and only makes the large program begin again.

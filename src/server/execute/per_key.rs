@@ -1,4 +1,4 @@
-//! Commands that do the same with each of several keys, on a standalone node.
+//! Commands that do the same with each of several keys, on a node with all keys.
 //!
 //! Invariant: such a command is one step, under the locks of all its shards, and its changes are in one group of the
 //! commit log. Only one with more than [`work::KEYS_AT_ONCE_MAX`] keys takes many steps, over several turns. If that
@@ -7,7 +7,7 @@
 use std::mem;
 use std::ops::Range;
 
-use crate::execute::context::Standalone;
+use crate::execute::context::LocalContext;
 use crate::execute::engine::Engine;
 use crate::execute::long_running::LongCommand;
 use crate::execute::reads;
@@ -165,7 +165,7 @@ impl LongCommand for Many {
 
 /// Runs a command that does the same with each of its `keys` keys.
 pub(super) fn run(
-    local: &mut Standalone<'_>,
+    local: &mut LocalContext<'_>,
     each: PerKey,
     keys: usize,
     arguments: &Arguments<'_>,

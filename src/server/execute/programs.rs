@@ -1,4 +1,4 @@
-//! MULTI, EXEC, WATCH, EVAL and their kin on one node: all of them on a standalone node, and in a cluster those that
+//! MULTI, EXEC, WATCH, EVAL and their kin on one node: all of them on a node with all keys, and in a cluster those that
 //! need no replicas.
 
 use std::mem;
@@ -117,7 +117,7 @@ pub(crate) fn run(
         ProgramCommand::Function if concerns_libraries(arguments) => return run_alone(context, arguments),
         ProgramCommand::Function => return functions::answer(context, arguments),
         ProgramCommand::Script => return script(context, arguments),
-        ProgramCommand::SwapDatabases if engine.standalone => return run_alone(context, arguments),
+        ProgramCommand::SwapDatabases if engine.has_all_keys => return run_alone(context, arguments),
         ProgramCommand::SwapDatabases => return Err(SavingError::SwapInRing.into()),
         ProgramCommand::Multi => {
             session.transaction.get_or_insert_default().program.setting.durable = session.awaits_sync;
@@ -155,7 +155,7 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
             if arguments.len() > 3 || !arguments.get(2).is_none_or(is_mode) {
                 return Err(ProgramError::FlushOption.into());
             }
-            return context.standalone().run(Command::Scan(Box::new(Scan::Flush(Space::SCRIPTS.into()))));
+            return context.local().run(Command::Scan(Box::new(Scan::Flush(Space::SCRIPTS.into()))));
         }
         ScriptCommand::Kill if context.engine.shared.programs.kill_scripts() => {
             reply::ok(context.out.bytes());
@@ -168,7 +168,7 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
     Ok(())
 }
 
-/// Runs one command as a program, on a standalone node.
+/// Runs one command as a program, on a node with all keys.
 pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let Context { engine, session, out, id, hash, .. } = context;
     let mut buffers = engine.workbench.take_buffers();

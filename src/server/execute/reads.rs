@@ -1,4 +1,4 @@
-//! Commands that read one key, on a standalone node.
+//! Commands that read one key, on a node with all keys.
 //!
 //! Invariant: the reply is written while the key's shard is locked; a long value is shared with the store, not copied.
 //! [`Read`] computes the reply.

@@ -1,4 +1,4 @@
-//! Evaluates a large program of a standalone node without locks, on values that it shares with the store.
+//! Evaluates a large program of a node with all keys without locks, on values that it shares with the store.
 //!
 //! Invariant: the evaluation changes nothing, and claims each key before it reads it. Its result counts only if no
 //! claimed key has changed. The program then takes effect at its commit, unless it has depended on an earlier time:
@@ -224,7 +224,7 @@ impl Evaluated {
         }
         program.setting.now = source.now;
         let (mut evaluator, mut outcome) = (Evaluator::default(), Outcome::default());
-        let mut node = Node::standalone(shared, clock);
+        let mut node = Node::with_all_keys(shared, clock);
         let failure = match evaluator.evaluate(program, &mut source, &mut node, &mut outcome) {
             Err(Unfinished::Listing(..) | Unfinished::Large) => unreachable!("it has all keys, and no meter"),
             Err(Unfinished::Failed(error)) => Some(error),

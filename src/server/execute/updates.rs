@@ -1,4 +1,4 @@
-//! Commands that change one key, on a standalone node.
+//! Commands that change one key, on a node with all keys.
 //!
 //! Invariant: [`Update`] computes the effect and the reply under the lock of the key's shard. If there is not enough
 //! memory for the effect, the caller removes the reply again.
@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
-use crate::execute::context::Standalone;
+use crate::execute::context::LocalContext;
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::execute::reads;
@@ -48,7 +48,7 @@ pub(crate) enum Change {
 /// `parsed_at`, its expiry time counts from the moment at which it takes effect.
 #[inline]
 pub(crate) fn run(
-    local: &mut Standalone<'_>,
+    local: &mut LocalContext<'_>,
     key: &[u8],
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
@@ -62,7 +62,7 @@ pub(crate) fn run(
 /// Changes a key with keyspace notifications. A client of RESP then waits while their subscribers are behind.
 #[inline(never)]
 fn run_with_events(
-    local: &mut Standalone<'_>,
+    local: &mut LocalContext<'_>,
     key: &[u8],
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
@@ -76,12 +76,12 @@ fn run_with_events(
 }
 
 fn change<const ANNOUNCES: bool>(
-    local: &mut Standalone<'_>,
+    local: &mut LocalContext<'_>,
     key: &[u8],
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
 ) -> Result<Change, CommandError> {
-    let Standalone { engine, out, dialect, hash, .. } = local;
+    let LocalContext { engine, out, dialect, hash, .. } = local;
     let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
     let (dialect, mut computed) = (*dialect, Computed::default());
     let (shareable, mut held, mut found_bytes) = (Shareable(engine.long_input.as_ref()), None, None);

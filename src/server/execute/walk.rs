@@ -1,10 +1,10 @@
-//! Commands about all keys, on a standalone node.
+//! Commands about all keys, on a node with all keys.
 //!
 //! Invariant: a page of keys is copied from the store and matched without a lock; this continues in another turn if the
 //! budget is spent. A page of SCAN visits about as many keys as requested. DBSIZE sees one moment, and so do KEYS and
 //! RANDOMKEY unless the database is large.
 
-use crate::execute::context::Standalone;
+use crate::execute::context::LocalContext;
 use crate::execute::engine::Engine;
 use crate::execute::long_running::LongCommand;
 use crate::execute::pause::Pause;
@@ -94,7 +94,7 @@ pub(crate) fn write_keys(listing: Listing, out: &mut Output) {
 }
 
 /// Runs a command about all keys.
-pub(super) fn run(local: &mut Standalone<'_>, scan: Scan) -> Result<(), CommandError> {
+pub(super) fn run(local: &mut LocalContext<'_>, scan: Scan) -> Result<(), CommandError> {
     let dialect = local.dialect;
     match scan {
         Scan::Page { space, filter, count, cursor } => {
@@ -170,7 +170,7 @@ impl LongCommand for Drawing {
     }
 }
 
-fn count(local: &mut Standalone<'_>, space: Space) -> Result<(), CommandError> {
+fn count(local: &mut LocalContext<'_>, space: Space) -> Result<(), CommandError> {
     let shared = &local.engine.shared;
     // Another worker may be in the middle of a command that changes several keys.
     let shards = (shared.mailboxes.len() > 1).then(|| shared.store.read_all_shards());
@@ -180,7 +180,7 @@ fn count(local: &mut Standalone<'_>, space: Space) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn flush(local: &mut Standalone<'_>, spaces: Spaces) -> Result<(), CommandError> {
+fn flush(local: &mut LocalContext<'_>, spaces: Spaces) -> Result<(), CommandError> {
     let shared = &local.engine.shared;
     if let Some(cluster) = shared.ring() {
         let (node, requested_at) = (cluster.own.node, local.engine.time.now());

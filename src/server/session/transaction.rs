@@ -21,7 +21,7 @@ const WATCH_BYTES: usize = 96;
 
 /// What a watched key was like.
 pub(crate) enum Watched {
-    /// On a standalone node.
+    /// On a node with all keys.
     Version(Version),
     Absent(Absence),
     /// In a cluster.

@@ -26,7 +26,7 @@ pub(crate) struct Helpers {
     jobs: Mutex<Jobs>,
     /// For each worker, whether it has yet to look at what it has put aside.
     is_due: Box<[AtomicBool]>,
-    /// For each worker of a standalone node, the number of its programs that wait.
+    /// For each worker of a node with all keys, the number of its programs that wait.
     pub(crate) waiting: Box<[AtomicUsize]>,
 }
 

@@ -1,4 +1,4 @@
-//! The keys that large programs hold on a standalone node, and the programs that wait for them.
+//! The keys that large programs hold on a node with all keys, and the programs that wait for them.
 //!
 //! Invariant: a large program takes its keys when no earlier ticket names any of them. Any other program waits only
 //! while a key is held. Tickets have one order, so no programs wait in a circle, and none waits for ever. Holds serve

@@ -137,9 +137,21 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The cluster, if it is a ring. Otherwise the store has all keys, and commands run as on a standalone node.
+    /// The cluster, if it is a ring.
     pub(crate) fn ring(&self) -> Option<&ClusterHandle> {
         self.cluster.as_deref().filter(|_| self.mirror.is_none())
+    }
+
+    /// Whether commands run on the local store, as on a standalone node and in a mirror.
+    #[inline]
+    pub(crate) fn has_all_keys(&self) -> bool {
+        self.ring().is_none()
+    }
+
+    /// Whether a change in the journal counts only when a majority of the nodes holds it, as in a mirror.
+    #[inline]
+    pub(crate) const fn commits_by_majority(&self) -> bool {
+        self.mirror.is_some()
     }
 
     /// What this node is for Redis clients.
@@ -264,7 +276,7 @@ impl Shared {
         let [held, freed] = self.mirror.as_ref().map_or([0, 0], of_mirror);
         let bytes = grown_bytes.saturating_sub((links + self.clients.buffers.total()) as u64 + held);
         let freed = freed.min(bytes.saturating_sub(self.store.used_bytes() + self.store.dead_bytes()));
-        let unused_bytes = self.store.note_resident_bytes(bytes - freed, self.ring().is_some()) + freed;
+        let unused_bytes = self.store.note_resident_bytes(bytes - freed, !self.has_all_keys()) + freed;
         self.freeing.unused_bytes.store(unused_bytes, Ordering::Relaxed);
         Some((unused_bytes, self.store.memory_bytes_max().is_some_and(|max| grown_bytes >= max / 2)))
     }

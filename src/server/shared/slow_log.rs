@@ -79,7 +79,7 @@ pub(crate) fn disk_note(disk_us: u64) -> Vec<u8> {
 }
 
 /// The same in a mirror, whose replies wait for a majority of the members and their disks.
-pub(crate) fn followers_note(wait_us: u64) -> Vec<u8> {
+pub(crate) fn majority_note(wait_us: u64) -> Vec<u8> {
     format!("... (followers: {wait_us} us)").into_bytes()
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::execute::engine::Engine;
 use crate::machine::sockets::Events;
 use crate::net::tap::Tap;
-use crate::replication::{Finished, Replication};
+use crate::ring::{Finished, RingWorker};
 use crate::session::ConnectionId;
 use crate::session::readiness::Readiness;
 use crate::trace::worker::Tracer;
@@ -100,7 +100,7 @@ impl Connections {
     pub(crate) fn serve_traced(
         &mut self,
         engine: &mut Engine,
-        mut replication: Option<&mut Replication>,
+        mut replication: Option<&mut RingWorker>,
         intake: &mut Intake,
         events: &Events,
     ) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
-use crate::replication::Replication;
+use crate::ring::RingWorker;
 use crate::session::ConnectionId;
 use crate::session::transaction::Stage;
 use crate::tracking::session::Tracking;
@@ -60,7 +60,7 @@ impl Connections {
     }
 
     /// Handles the changes of this node and of others, and reports the former to other nodes.
-    pub(crate) fn follow_changes(&mut self, engine: &mut Engine, replication: Option<&mut Replication>) {
+    pub(crate) fn follow_changes(&mut self, engine: &mut Engine, replication: Option<&mut RingWorker>) {
         let (tracking, changes) = (&mut self.tracking, engine.collect_changes());
         let mut follows = engine.tracker.has_clients();
         if let Some(replication) = replication {

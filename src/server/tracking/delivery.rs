@@ -102,7 +102,7 @@ pub(crate) fn release(engine: &mut Engine, slot: usize, session: &mut Session, o
     };
     let (held, out) = (mem::take(&mut client.held), output.bytes());
     let Some(recipient) = client.recipient.clone() else {
-        engine.await_changes_in_mirror();
+        engine.await_commit_of_changes();
         return encode(&held, session, false, out);
     };
     if recipient.is_gone.load(Ordering::Relaxed) {

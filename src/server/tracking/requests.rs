@@ -1,12 +1,12 @@
 //! Records the keys that the requests of a tracking client read and write.
 //!
-//! Invariant: a key is recorded in the turn in which its read begins, before any change is handled. On a standalone
-//! node a client is told of all earlier changes before each reply, and of its own ones right behind it.
+//! Invariant: a key is recorded in the turn in which its read begins, before any change is handled. On a node
+//! with all keys a client is told of all earlier changes before each reply, and of its own ones right behind it.
 
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::net::output::Output;
-use crate::replication::{Finished, KeptReply};
+use crate::ring::{Finished, KeptReply};
 use crate::session::ConnectionId;
 use crate::session::Session;
 use crate::session::transaction::Stage;
@@ -44,7 +44,7 @@ impl Ran<'_> {
         if stage == Stage::Queuing && self.command(request).is_some_and(|(id, _)| id == EXEC) {
             note_transaction(engine, self.slot, &connection.session);
         }
-        Store::set_author(engine.standalone.then_some(connection.session.id));
+        Store::set_author(engine.has_all_keys.then_some(connection.session.id));
         (stage, sequence)
     }
 
@@ -82,7 +82,7 @@ impl Ran<'_> {
 
     /// Writes the invalidations that are due, if the output ends with a complete reply.
     fn catch_up(&self, engine: &mut Engine, connection: &mut Connection, output: &mut Output) {
-        if engine.standalone {
+        if engine.has_all_keys {
             engine.collect_changes();
         }
         if !connection.is_within_reply() && !connection.session.readiness.waits() {
@@ -166,8 +166,8 @@ struct Keys {
 impl Keys {
     /// Records the keys of a command, whose reply in a cluster has the number `sequence`.
     fn note(&mut self, engine: &mut Engine, id: CommandId, arguments: &Arguments<'_>, sequence: Option<u64>) {
-        let (spec, Engine { tracker, limits, budget, standalone, .. }) = (entry(id), engine);
-        let matters = if reads(spec) { self.records } else { spec.writes() && !*standalone };
+        let (spec, Engine { tracker, limits, budget, has_all_keys, .. }) = (entry(id), engine);
+        let matters = if reads(spec) { self.records } else { spec.writes() && !*has_all_keys };
         if !matters || !spec.fits(arguments.len()) {
             return;
         }

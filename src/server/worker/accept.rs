@@ -206,7 +206,7 @@ pub(super) fn serve(
         }
     };
     let id = engine.shared.clients.next_id.fetch_add(1, Ordering::Relaxed);
-    let mut session = Session::new(id, engine.now, false, !engine.standalone);
+    let mut session = Session::new(id, engine.now, false, !engine.has_all_keys);
     if engine.shared.mirror.is_some() {
         session.set_binding(Binding::Unbound);
     }

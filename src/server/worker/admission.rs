@@ -7,7 +7,7 @@ use crate::admin::unknown;
 use crate::execute::engine::Engine;
 use crate::execute::native;
 use crate::net::output::Output;
-use crate::replication::Replication;
+use crate::ring::RingWorker;
 use crate::session::Session;
 use crate::session::readiness::{Readiness, Until};
 use crate::session::transaction::Stage;
@@ -79,7 +79,7 @@ impl Ran<'_> {
     pub(super) fn admit(
         &self,
         engine: &mut Engine,
-        replication: Option<&Replication>,
+        replication: Option<&RingWorker>,
         session: &mut Session,
         request: &Request,
     ) -> Admission {
@@ -111,7 +111,7 @@ impl Ran<'_> {
     fn judge(
         &self,
         engine: &mut Engine,
-        replication: Option<&Replication>,
+        replication: Option<&RingWorker>,
         session: &mut Session,
         request: &Request,
     ) -> Admission {

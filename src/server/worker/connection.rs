@@ -17,7 +17,7 @@ use crate::net::input::Input;
 use crate::net::output::Output;
 use crate::net::stream::Read;
 use crate::net::transport::Transport;
-use crate::replication::PendingReplies;
+use crate::ring::PendingReplies;
 use crate::session::passed::Credentials;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;

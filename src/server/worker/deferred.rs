@@ -1,4 +1,4 @@
-//! The deferred programs of a worker on a standalone node: resumes them, and replies when they have ended.
+//! The deferred programs of a worker on a node with all keys: resumes them, and replies when they have ended.
 //!
 //! Invariant: the connection waits, and keeps its later requests. The programs are resumed in the order of their
 //! arrival, within a budget, and only after a reminder: a turn without one pays nothing for them.

@@ -120,9 +120,9 @@ fn run_on_keys(
     if is_hindered || matches!(command, Command::MultiKey { .. }) {
         return programs::run_alone(context, arguments);
     }
-    let Command::Update { key, update } = command else { return context.standalone().run(command) };
+    let Command::Update { key, update } = command else { return context.local().run(command) };
     let parsed_at = Some(context.engine.clock.wall());
-    match updates::run(&mut context.standalone(), key, &update, parsed_at)? {
+    match updates::run(&mut context.local(), key, &update, parsed_at)? {
         Change::Made => Ok(()),
         Change::Outdated => run(context, arguments),
     }
@@ -155,7 +155,7 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
     if let Some(Pause::Blocked(wait)) = context.pause.as_deref_mut() {
         (wait.level, wait.durable) = (Some(level), durable);
         // In a cluster, the replicas sync.
-        context.session.awaits_sync &= context.engine.standalone;
+        context.session.awaits_sync &= context.engine.has_all_keys;
     }
     result
 }

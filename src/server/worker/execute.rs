@@ -10,7 +10,7 @@ use crate::execute::engine::Engine;
 use crate::execute::native;
 use crate::execute::pause::Pause;
 use crate::net::output::{Mark, Output};
-use crate::replication::{Client, Dispatch, Replication, begin_native};
+use crate::ring::{Client, Dispatch, RingWorker, begin_native};
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::session::{Replies, Session};
@@ -35,7 +35,7 @@ use annulus_store::{LiveCell, is_long};
 /// Whether the client's reads are answered from the local store at once.
 #[inline]
 pub(super) fn looks_here(engine: &Engine, session: &Session) -> bool {
-    engine.standalone || session.context.level == Level::One
+    engine.has_all_keys || session.context.level == Level::One
 }
 
 /// Prefetches the slot of a request's key if the local store is used. In a cluster, replicas prefetch themselves.
@@ -102,7 +102,7 @@ impl Ran<'_> {
     pub(super) fn run(
         &self,
         engine: &mut Engine,
-        mut replication: Option<&mut Replication>,
+        mut replication: Option<&mut RingWorker>,
         connections: &mut Connections,
         output: &mut Output,
         output_bytes_high: usize,
@@ -140,7 +140,7 @@ impl Ran<'_> {
         &self,
         first: usize,
         engine: &mut Engine,
-        mut replication: Option<&mut Replication>,
+        mut replication: Option<&mut RingWorker>,
         connection: &mut Connection,
         output: &mut Output,
         output_bytes_high: usize,
@@ -210,7 +210,7 @@ impl Ran<'_> {
     fn serve(
         &self,
         engine: &mut Engine,
-        replication: Option<&mut Replication>,
+        replication: Option<&mut RingWorker>,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
@@ -239,7 +239,7 @@ impl Ran<'_> {
     fn answer(
         &self,
         engine: &mut Engine,
-        replication: Option<&mut Replication>,
+        replication: Option<&mut RingWorker>,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
@@ -293,7 +293,7 @@ impl Ran<'_> {
     fn replicate(
         &self,
         engine: &mut Engine,
-        replication: &mut Replication,
+        replication: &mut RingWorker,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,

@@ -7,14 +7,14 @@
 //! one connection may get all of these, and they must keep one order among its replies.
 
 use crate::execute::engine::Engine;
-use crate::replication::Replication;
+use crate::ring::RingWorker;
 use crate::shared::messages::ToWorker;
 use crate::worker::connections::Connections;
 
 impl Connections {
     /// Ends a turn in which a feature has work. Clients can see the order of these steps.
     #[cold]
-    pub(super) fn attend_features(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>) {
+    pub(super) fn attend_features(&mut self, engine: &mut Engine, mut replication: Option<&mut RingWorker>) {
         // Blocking comes first, so that its wake-ups leave with the streams of this turn.
         self.exchange_notices(engine, replication.as_deref_mut());
         // No message is delivered under rules that have been replaced.

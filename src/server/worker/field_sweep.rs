@@ -7,8 +7,8 @@
 
 use crate::execute::engine::Engine;
 use crate::execute::expired_fields::LocalRemovals;
-use crate::replication::Replication;
-use crate::replication::upkeep::expired_fields::ProposedRemovals;
+use crate::ring::RingWorker;
+use crate::ring::upkeep::expired_fields::ProposedRemovals;
 use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::config::turn;
 use annulus_core::message::notification::KeyEvent;
@@ -48,7 +48,7 @@ impl FieldSweep {
     }
 
     /// Sweeps for a while, as a part of this job; returns `true` if it should continue soon.
-    pub(super) fn run(&mut self, engine: &mut Engine, mut ring: Option<&mut Replication>, job: Job) -> bool {
+    pub(super) fn run(&mut self, engine: &mut Engine, mut ring: Option<&mut RingWorker>, job: Job) -> bool {
         let (store, classes) = (&engine.shared.store, engine.shared.store.announcements().classes());
         let (is_needed, is_announced) = match self.expiring {
             Expiring::Fields => (store.had_expiring_fields(), classes.include(KeyEvent::Hexpired)),

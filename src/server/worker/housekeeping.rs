@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
 use crate::machine::purge::Purge;
-use crate::replication::Replication;
+use crate::ring::RingWorker;
 use crate::worker::connections::Connections;
 use crate::worker::field_sweep::FieldSweep;
 use annulus_cluster::background::{Job, OtherWork};
@@ -64,7 +64,7 @@ impl Housekeeping {
         &mut self,
         engine: &mut Engine,
         connections: &mut Connections,
-        mut ring: Option<&mut Replication>,
+        mut ring: Option<&mut RingWorker>,
         frees: Frees,
     ) {
         let unused_bytes = engine.shared.freeing.unused_bytes.load(Ordering::Relaxed);
@@ -195,7 +195,7 @@ impl Housekeeping {
     }
 }
 
-/// Evicts keys of a standalone cache that holds more than its limit, because that was lowered or its saved values are
+/// Evicts keys of a cache that holds more than its limit, because that was lowered or its saved values are
 /// larger; returns `true` if it should continue soon.
 fn evict_excess(engine: &mut Engine) -> bool {
     let (begun, mut evicted) = (engine.time.now(), false);

@@ -12,7 +12,7 @@ use bytes::{Buf, Bytes};
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::net::input::Input;
-use crate::replication::Replication;
+use crate::ring::RingWorker;
 use crate::session::readiness::{PauseEnd, Readiness};
 use crate::session::{ConnectionId, Protocol};
 use crate::shared::Shared;
@@ -138,7 +138,7 @@ impl Intake {
     pub(crate) fn execute(
         &mut self,
         engine: &mut Engine,
-        mut replication: Option<&mut Replication>,
+        mut replication: Option<&mut RingWorker>,
         connections: &mut Connections,
     ) {
         let Some(first) = self.batch.spans.first() else { return };
@@ -177,7 +177,7 @@ impl Intake {
     fn execute_span(
         &mut self,
         engine: &mut Engine,
-        mut replication: Option<&mut Replication>,
+        mut replication: Option<&mut RingWorker>,
         connections: &mut Connections,
         index: usize,
     ) {
@@ -269,7 +269,7 @@ fn begin_pause(engine: &mut Engine, slot: usize, connection: &mut Connection, pa
 
 /// Lets the requests that run next share the long values in `input`.
 #[cold]
-fn share_input(engine: &mut Engine, replication: Option<&mut Replication>, input: Option<&Bytes>) {
+fn share_input(engine: &mut Engine, replication: Option<&mut RingWorker>, input: Option<&Bytes>) {
     engine.long_input = input.cloned();
     replication.into_iter().for_each(|replication| replication.share_input(input));
 }

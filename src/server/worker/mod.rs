@@ -49,7 +49,7 @@ use crate::admin::info;
 use crate::execute::engine::Engine;
 use crate::machine::sockets::{Event, Events, Poll};
 use crate::mirror::Mirroring;
-use crate::replication::Replication;
+use crate::ring::RingWorker;
 use crate::shared::messages::ToWorker;
 use annulus_core::config::turn;
 use annulus_core::types::Timestamp;
@@ -97,7 +97,7 @@ impl Worker {
         poll: Poll,
         listeners: Vec<Listener>,
         mut engine: Engine,
-        replication: Option<Box<Replication>>,
+        replication: Option<Box<RingWorker>>,
         spin: Duration,
     ) -> Self {
         engine.publishing.worker = index;

@@ -3,7 +3,7 @@
 //! Invariant: this is an estimate from the names and the first keys of a bounded number of requests. Only speed depends
 //! on it.
 
-use crate::replication::Outlook;
+use crate::ring::Outlook;
 use crate::worker::batch::{Kind, Request};
 use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
 use annulus_core::config::program::OUTLOOK_REQUESTS_MAX;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::execute::engine::Engine;
 use crate::machine::sockets::{Event, Registry};
 use crate::net::link::LINKS;
-use crate::replication::{Finished, KeptReply, Owner, PartReply, Recipient, Replication, ReplyTo};
+use crate::ring::{Finished, KeptReply, Owner, PartReply, Recipient, ReplyTo, RingWorker};
 use crate::session::ConnectionId;
 use crate::session::readiness::Readiness;
 use crate::shared::published_view::PublishedView;
@@ -21,18 +21,18 @@ use annulus_command::counted::{is_write, operation_name};
 use annulus_core::metrics::{ErrorKind, Recorder, Timing};
 use annulus_core::types::{Level, Timestamp};
 
-/// The replication state of a worker; `None` on a standalone node.
-pub(super) struct Peers(Option<Box<Replication>>);
+/// The replication state of a worker; `None` on a node with all keys.
+pub(super) struct Peers(Option<Box<RingWorker>>);
 
 impl Peers {
-    pub(super) fn new(mut replication: Option<Box<Replication>>, engine: &Engine) -> Self {
+    pub(super) fn new(mut replication: Option<Box<RingWorker>>, engine: &Engine) -> Self {
         replication.iter_mut().for_each(|replication| replication.attach(engine));
         Self(replication)
     }
 
     /// The replication state, if there is a cluster.
     #[inline]
-    pub(super) fn get_mut(&mut self) -> Option<&mut Replication> {
+    pub(super) fn get_mut(&mut self) -> Option<&mut RingWorker> {
         self.0.as_deref_mut()
     }
 
@@ -95,7 +95,7 @@ fn record_timings(engine: &mut Engine, finished: &[Finished], now: Timestamp) {
 /// Runs the replication's part of a turn, and passes replies to the clients.
 #[inline(never)]
 fn attend_cluster(
-    replication: &mut Replication,
+    replication: &mut RingWorker,
     engine: &mut Engine,
     connections: &mut Connections,
     registry: &Registry,

@@ -19,7 +19,7 @@ use crate::execute::pause::Pause;
 use crate::execute::query::Query;
 use crate::machine::sockets::Registry;
 use crate::net::output::Output;
-use crate::replication::Replication;
+use crate::ring::RingWorker;
 use crate::session::ConnectionId;
 use crate::session::client_filter::ClientFilter;
 use crate::shared::census::{Census, Collected, Forget, Wanted};
@@ -268,7 +268,7 @@ impl Queries {
 pub(super) struct QueryContext<'w> {
     pub(super) engine: &'w mut Engine,
     pub(super) connections: &'w mut Connections,
-    pub(super) replication: Option<&'w mut Replication>,
+    pub(super) replication: Option<&'w mut RingWorker>,
     /// Number of unfinished commands.
     pub(super) unfinished: usize,
 }

@@ -11,7 +11,7 @@ use crate::execute::engine::Engine;
 use crate::execute::native;
 use crate::session::ConnectionId;
 use crate::session::readiness::Readiness;
-use crate::shared::slow_log::{disk_note, followers_note, shown};
+use crate::shared::slow_log::{disk_note, majority_note, shown};
 use crate::shared::until_saved::UntilSaved;
 use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::confirming::Confirming;
@@ -193,7 +193,7 @@ impl Connections {
         let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
         let (ran_ns, waited_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
         // In a mirror the wait is one for other replicas.
-        let disk_ns = if engine.shared.mirror.is_some() { 0 } else { waited_ns };
+        let disk_ns = if engine.shared.commits_by_majority() { 0 } else { waited_ns };
         if self.tracer.is_some() {
             self.trace_step(
                 client,
@@ -237,7 +237,7 @@ impl Connections {
     /// Adds the wait to the slow log: to the entries of these requests, or as one entry for all of them.
     fn log_wait(&mut self, engine: &mut Engine, slot: Option<usize>, requests: &Waiting) {
         let disk_us = engine.now.nanos_since(requests.held_at) / 1000;
-        let note = if engine.shared.mirror.is_some() { followers_note } else { disk_note };
+        let note = if engine.shared.commits_by_majority() { majority_note } else { disk_note };
         engine.slow_log.add_wait(requests.logged.clone(), disk_us, note);
         let Some((operation, key_bytes)) = requests.about else { return };
         let key = self.held.keys.drain(..key_bytes.min(SLOW_ARGUMENT_BYTES_MAX));

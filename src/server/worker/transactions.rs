@@ -10,7 +10,7 @@ use crate::execute::pause::Pause;
 use crate::execute::programs::publish;
 use crate::execute::refusals::log_refusals;
 use crate::net::output::Output;
-use crate::replication::{Finished, KeptReply};
+use crate::ring::{Finished, KeptReply};
 use crate::session::last_write::LastWrite;
 use crate::session::transaction::{Stage, Transaction, Watched};
 use crate::session::{Replies, Session};
@@ -98,10 +98,10 @@ fn shares_moment(
     transaction: &Transaction,
     engine: &Engine,
 ) -> bool {
-    engine.standalone && matches!(entry(id).subject, Subject::Node(NodeCommand::Time))
+    engine.has_all_keys && matches!(entry(id).subject, Subject::Node(NodeCommand::Time))
         || entry(id).publishes()
             && !transaction.changes_subscriptions
-            && (engine.standalone || !engine.is_congested(entry(id), arguments))
+            && (engine.has_all_keys || !engine.is_congested(entry(id), arguments))
 }
 
 /// What can be said against a command before it runs.

@@ -28,7 +28,7 @@ struct Entry {
     seen: Version,
     /// The end of its lease.
     until: Timestamp,
-    /// On a standalone node: it begins when the waiter is woken, and ends with its next try.
+    /// On a node with all keys: it begins when the waiter is woken, and ends with its next try.
     reservation: Option<Reservation>,
 }
 

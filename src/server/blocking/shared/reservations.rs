@@ -1,4 +1,4 @@
-//! The keys of a standalone node that are reserved for blocked clients which were woken, and have not tried yet.
+//! The keys of a node with all keys that are reserved for blocked clients which were woken, and have not tried yet.
 //!
 //! Invariant: a reservation begins under the lock of the shard in which the change was stored, and other commands on
 //! the key wait until it ends. So a waiter gets its element before any later command sees that, as in Redis.

@@ -62,7 +62,7 @@ impl Publishing {
             }
             let change = version.map(|version| (shared.store.hash(key), version));
             let publication = Publication { change, ..Publication::new(&self.channel, content, false) };
-            if shared.ring().is_none() {
+            if shared.has_all_keys() {
                 shared.store.journal().note_all_seen();
                 seeded_bug!(EventSentBeforeSaved => shared.store.journal().take_awaited());
                 self.reached.extend(&route.workers);

@@ -1,11 +1,11 @@
-//! Requests of the native protocol on a standalone node; those about keys are run as commands.
+//! Requests of the native protocol on a node with all keys; those about keys are run as commands.
 //!
 //! Invariant: a frame gets exactly one response with its id, and a refused request has changed nothing. A standalone
 //! node meets every consistency level, so the level is checked and then ignored.
 
 mod batch;
 
-use crate::execute::context::{Standalone, fail};
+use crate::execute::context::{LocalContext, fail};
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::execute::query::Query;
@@ -205,7 +205,7 @@ fn run(
         return run_other(engine, out, limits, envelope);
     };
     let (dialect, mark, mut pause) = (Dialect::Native(id), out.mark(), None);
-    let result = Standalone { engine, out, dialect, operation, hash, pause: &mut pause }.run(command);
+    let result = LocalContext { engine, out, dialect, operation, hash, pause: &mut pause }.run(command);
     if let Err(error) = result {
         out.rewind(mark);
         fail(engine, out, dialect, operation, &error);

@@ -126,7 +126,7 @@ impl Connections {
     ) {
         engine.recorder.totals.connections_accepted += 1;
         let id = engine.shared.clients.next_id.fetch_add(1, Ordering::Relaxed);
-        let mut session = Session::new(id, engine.now, false, !engine.standalone);
+        let mut session = Session::new(id, engine.now, false, !engine.has_all_keys);
         session.set_binding(if engine.shared.mirror.is_some() { Binding::Unbound } else { Binding::Relayed });
         session.readiness.wait(Readiness::AwaitsSession);
         let connection = Connection::new(transport, follower, session, engine.now);

@@ -1,0 +1,31 @@
+//! Runs a parsed command on the store of a node with all keys.
+
+use crate::execute::context::LocalContext;
+use crate::execute::{memory_tasks, per_key, reads, updates, walk};
+use annulus_command::{Command, CommandError};
+use annulus_core::protocol::resp::reply;
+
+impl LocalContext<'_> {
+    /// Runs a command whose sizes were checked, or starts it. After an error nothing was changed, unless it says so.
+    #[inline(always)]
+    pub(crate) fn run(&mut self, command: Command<'_>) -> Result<(), CommandError> {
+        match command {
+            Command::Read { key, read } => {
+                reads::read_one(self.engine, self.hash, key, read, self.dialect, self.out);
+                Ok(())
+            }
+            Command::Update { key, update } => updates::run(self, key, &update, None).map(drop),
+            Command::PerKey { each, keys, arguments } => per_key::run(self, each, keys, &arguments),
+            Command::Scan(scan) => walk::run(self, *scan),
+            Command::MultiKey { .. } => unreachable!("it is a program, and no native request is one"),
+            Command::Memory(task) => {
+                memory_tasks::answer(&self.engine.shared, task, self.dialect, self.out.bytes());
+                Ok(())
+            }
+            Command::Help(lines) => {
+                reply::lines(self.out.bytes(), lines);
+                Ok(())
+            }
+        }
+    }
+}
