@@ -19,6 +19,7 @@ pub mod disk;
 mod embedded;
 mod execute;
 mod http;
+mod layout;
 mod listeners;
 pub mod machine;
 mod mirror;
@@ -70,6 +71,7 @@ pub use disk::{
 pub use embedded::EmbeddedNode;
 use execute::engine::Engine;
 use http::HttpPort;
+use layout::Layout;
 use listeners::{among_workers, listen, listen_for_clients, listen_for_http, listen_for_sentinel};
 use machine::clock::Clock;
 pub use machine::log_level::{log_level, set_log_level};
@@ -226,12 +228,11 @@ impl RunningNode {
     ) -> io::Result<()> {
         // In a cluster, the coordinator's clock issues all versions.
         let writer = WriterId::new(WriterId::STANDALONE, index as u32).expect("config.rs bounds the workers");
-        let replication = peers.and_then(|listener| self.replication(config, listener, index as u32));
+        let layout = self.layout(config, peers, index as u32);
         let engine = Engine::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
-        let mirroring = self.mirror.clone();
         let spin = config.spin;
         self.spawn(&format!("worker-{index}"), move || {
-            Worker::new(index, poll, ports, engine, replication, spin).sending_with(mirroring).run()
+            Worker::new(index, poll, ports, engine, layout, spin).run()
         })
     }
 
@@ -268,15 +269,19 @@ impl RunningNode {
         Ok(())
     }
 
-    /// The replication state of a worker.
-    fn replication(&self, config: &Config, listener: TcpListener, index: u32) -> Option<Box<RingWorker>> {
-        let (settings, cluster) = (config.cluster.as_ref()?, self.shared.cluster.clone()?);
+    /// A worker's part in the layout. Only the workers of a ring listen for other nodes.
+    fn layout(&self, config: &Config, peers: Option<TcpListener>, index: u32) -> Layout {
+        let (Some(settings), Some(cluster), Some(listener)) =
+            (&config.cluster, self.shared.cluster.clone(), peers)
+        else {
+            return self.mirror.clone().map_or(Layout::Standalone, Layout::Mirror);
+        };
         let (limits, seed) = (&self.shared.limits, fastrand::u64(..));
         self.shared.store.expect_promises();
         // Proposed changes count toward the limit of link buffers, and may use only a part of it.
         let proposed_bytes_max = limits.peer_buffered_bytes_max / (2 * config.workers.get());
         let coordinator = CoordinatorConfig { proposed_bytes_max, ..settings.coordinator.clone() };
-        Some(Box::new(RingWorker::new(&coordinator, cluster, listener, index, limits, seed)))
+        Layout::Ring(Box::new(RingWorker::new(&coordinator, cluster, listener, index, limits, seed)))
     }
 
     /// The address for clients.

@@ -5,13 +5,13 @@
 use std::sync::atomic::Ordering;
 
 use crate::blocking::delivery::leave;
-use crate::blocking::execute::{Tried, next_try, try_here};
+use crate::blocking::execute::Tried;
 use crate::blocking::worker::Parked;
 use crate::execute::context::fail;
 use crate::execute::deferred::Deferred;
 use crate::execute::engine::Engine;
+use crate::layout::{Layout, Tried as Ended};
 use crate::net::transport::Transport;
-use crate::ring::{RingWorker, Tried as Ended};
 use crate::session::{ConnectionId, Presence, Session};
 use crate::shared::slow_log::excerpt;
 use crate::users::shared::refused;
@@ -65,7 +65,7 @@ impl Connections {
 
     /// Attends to the clients that were woken or stirred, or whose time has come.
     #[cold]
-    pub(crate) fn attend_blocked(&mut self, engine: &mut Engine, mut replication: Option<&mut RingWorker>) {
+    pub(crate) fn attend_blocked(&mut self, engine: &mut Engine, layout: &mut Layout) {
         let budget = std::mem::replace(&mut engine.budget, Budget::new(work::STEPS));
         // No try is made under rules that have been replaced.
         self.adopt_users(engine);
@@ -73,7 +73,7 @@ impl Connections {
             let due =
                 self.blocked.timers.first().filter(|(at, _)| *at <= engine.now && !engine.budget.is_spent());
             let Some(&(_, session)) = due else { break };
-            self.advance(engine, replication.as_deref_mut(), session);
+            self.advance(engine, layout, session);
         }
         self.blocked.next_at = self.blocked.timers.first().map_or(Timestamp(u64::MAX), |(at, _)| *at);
         (engine.budget, engine.ends_turn) = (budget, false);
@@ -81,13 +81,13 @@ impl Connections {
     }
 
     /// Handles the tries that have ended in a cluster.
-    pub(super) fn conclude_tries(&mut self, engine: &mut Engine, replication: &mut RingWorker) {
-        for Ended { session, since, looked_at, result } in replication.take_tried(engine) {
+    pub(super) fn conclude_tries(&mut self, engine: &mut Engine, layout: &mut Layout) {
+        for Ended { session, since, looked_at, result } in layout.take_tried(engine) {
             if let Some(parked) =
                 self.blocked.parked.get_mut(&session).filter(|it| it.wait.waiter.since == since)
             {
                 parked.note(engine, looked_at, result);
-                self.advance(engine, Some(replication), session);
+                self.advance(engine, layout, session);
             }
         }
     }
@@ -96,18 +96,18 @@ impl Connections {
     pub(crate) fn conclude_try(
         &mut self,
         engine: &mut Engine,
-        replication: Option<&mut RingWorker>,
+        layout: &mut Layout,
         session: u64,
         result: Result<Outcome, CommandError>,
     ) {
         if let Some(parked) = self.blocked.parked.get_mut(&session) {
             parked.note(engine, 0, result);
-            self.advance(engine, replication, session);
+            self.advance(engine, layout, session);
         }
     }
 
     /// Goes on with a command until it ends or must wait.
-    fn advance(&mut self, engine: &mut Engine, mut replication: Option<&mut RingWorker>, session: u64) {
+    fn advance(&mut self, engine: &mut Engine, layout: &mut Layout, session: u64) {
         while let Some(parked) = self.blocked.parked.get_mut(&session) {
             let connection = self.slab.client_mut(parked.client);
             let has_left = match connection.as_ref().map_or(Presence::Gone, |it| it.presence()) {
@@ -124,7 +124,7 @@ impl Connections {
                         let wait = &parked.wait;
                         wait.registered()
                             .iter()
-                            .for_each(|waited| leave(engine, None, &waited.key, wait.waiter));
+                            .for_each(|waited| leave(engine, layout, &waited.key, wait.waiter));
                     }
                     return self.blocked.set_timer(session, Some(engine.now.after(LEASE_CHECK_INTERVAL)));
                 }
@@ -136,8 +136,8 @@ impl Connections {
                 (Next::Try, Some(connection)) => {
                     parked.is_passed_over = false;
                     let Some(forbidden) = forbidden(&connection.session, &parked.wait) else {
-                        let (client, replication) = (parked.client, replication.as_deref_mut());
-                        if let Some(deferred) = parked.make_try(engine, replication, &connection.session) {
+                        let client = parked.client;
+                        if let Some(deferred) = parked.make_try(engine, layout, &connection.session) {
                             self.defer_try(engine, client, deferred);
                         }
                         continue;
@@ -202,22 +202,14 @@ impl Parked {
     fn make_try(
         &mut self,
         engine: &mut Engine,
-        replication: Option<&mut RingWorker>,
+        layout: &mut Layout,
         session: &Session,
     ) -> Option<Box<Deferred>> {
         self.tried_at = engine.time.now();
-        let Some(replication) = replication else {
-            match try_here(engine, session, &mut self.wait) {
-                Ok(Tried::Deferred(deferred)) => return Some(deferred),
-                Ok(Tried::Ended(outcome)) => self.note(engine, 0, Ok(outcome)),
-                Err(error) => self.note(engine, 0, Err(error)),
-            }
-            return None;
-        };
-        let program = next_try(engine, session, &mut self.wait);
-        let looked_at = self.wait.looked_at();
-        if let Err(error) = replication.begin_try(engine, self.wait.waiter, looked_at, program) {
-            self.note(engine, looked_at, Err(error));
+        match layout.make_try(engine, session, &mut self.wait)? {
+            (_, Ok(Tried::Deferred(deferred))) => return Some(deferred),
+            (looked_at, Ok(Tried::Ended(outcome))) => self.note(engine, looked_at, Ok(outcome)),
+            (looked_at, Err(error)) => self.note(engine, looked_at, Err(error)),
         }
         None
     }

@@ -7,7 +7,7 @@ use std::mem;
 
 use crate::blocking::shared::notices::Notice;
 use crate::execute::engine::Engine;
-use crate::ring::RingWorker;
+use crate::layout::Layout;
 use crate::shared::messages::ToWorker;
 use crate::worker::connections::Connections;
 use annulus_core::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
@@ -20,20 +20,16 @@ use annulus_program::waiter::Waiter;
 impl Connections {
     /// Handles the results of tries and the notices for this worker, and passes on those for others.
     #[cold]
-    pub(crate) fn exchange_notices(&mut self, engine: &mut Engine, mut replication: Option<&mut RingWorker>) {
-        if let Some(replication) = &mut replication {
-            self.conclude_tries(engine, replication);
-        }
-        let replication = replication.as_deref();
+    pub(crate) fn exchange_notices(&mut self, engine: &mut Engine, layout: &mut Layout) {
+        self.conclude_tries(engine, layout);
         for wait in mem::take(&mut self.blocked.left) {
-            wait.registered().iter().for_each(|waited| leave(engine, replication, &waited.key, wait.waiter));
+            wait.registered().iter().for_each(|waited| leave(engine, layout, &waited.key, wait.waiter));
         }
         let own = engine.own_destination();
         while !engine.notices.is_empty() {
             for (to @ (node, worker), batch) in engine.notices.take() {
                 if to == own {
-                    Notice::all_in(&batch)
-                        .for_each(|notice| self.receive_notice(engine, replication, &notice));
+                    Notice::all_in(&batch).for_each(|notice| self.receive_notice(engine, layout, &notice));
                 } else if node == own.0 {
                     let mailbox = engine.shared.mailboxes.get(usize::from(worker));
                     drop(mailbox.map(|mailbox| mailbox.send(ToWorker::Notices(batch))));
@@ -47,7 +43,7 @@ impl Connections {
         }
     }
 
-    fn receive_notice(&mut self, engine: &mut Engine, replication: Option<&RingWorker>, notice: &Notice<'_>) {
+    fn receive_notice(&mut self, engine: &mut Engine, layout: &Layout, notice: &Notice<'_>) {
         let (own, shared) = (engine.own_destination(), &engine.shared);
         let store = (&shared.store, engine.now, engine.clock.wall());
         match *notice {
@@ -58,7 +54,7 @@ impl Connections {
             Notice::Wake { key: Blob(key), waiter, version } => {
                 let parked = self.blocked.parked.get_mut(&waiter.session);
                 let Some(parked) = parked.filter(|parked| parked.wait.waiter == waiter) else {
-                    return leave(engine, replication, key, waiter);
+                    return leave(engine, layout, key, waiter);
                 };
                 parked.wait.wake(key, version);
                 self.blocked.stir(engine, waiter.session);
@@ -74,7 +70,7 @@ impl Connections {
 
     /// Renews the waiters of this worker when that is due. The first worker also removes those of the node's keys that
     /// were not renewed.
-    pub(crate) fn renew_waiters(&mut self, engine: &mut Engine, replication: Option<&RingWorker>) {
+    pub(crate) fn renew_waiters(&mut self, engine: &mut Engine, layout: &Layout) {
         let (blocked, (own, worker)) = (&mut self.blocked, engine.own_destination());
         if worker == 0 && engine.now >= blocked.expiry_at {
             blocked.expiry_at = engine.now.after(EXPIRY_INTERVAL);
@@ -97,8 +93,8 @@ impl Connections {
         for alike in keys.flat_map(|alike| alike.chunks(RENEWED_MAX)) {
             let WaitedKey { key, hash, .. } = alike[0].1;
             let has_young = alike.iter().any(|(_, _, waiter)| waiter.since > young_since);
-            let proposer = replication.filter(|_| has_young).and_then(|it| it.proposer_of(*hash));
-            for node in replication.map_or(std::slice::from_ref(&own), |it| it.replicas_of(*hash)) {
+            let proposer = if has_young { layout.proposer_of(*hash, own) } else { None };
+            for node in layout.keepers_of(*hash, &own) {
                 // Another replica may not know the waiters ahead of a young one yet, and would wake it out of turn.
                 let is_other = proposer.is_some_and(|proposer| proposer != *node);
                 let waiters = alike.iter().map(|(_, waited, waiter)| {
@@ -112,9 +108,9 @@ impl Connections {
 }
 
 /// Tells the proposer of a key that a waiter is gone. The other replicas forget it when its lease ends.
-pub(super) fn leave(engine: &mut Engine, replication: Option<&RingWorker>, key: &[u8], waiter: Waiter) {
+pub(super) fn leave(engine: &mut Engine, layout: &Layout, key: &[u8], waiter: Waiter) {
     let (own, worker) = engine.own_destination();
-    if let Some(node) = replication.map_or(Some(own), |it| it.proposer_of(engine.shared.store.hash(key))) {
+    if let Some(node) = layout.proposer_of(engine.shared.store.hash(key), own) {
         engine.notices.add((node, worker), &Notice::Leave { key: Blob(key), waiter });
     }
 }

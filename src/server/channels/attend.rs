@@ -5,8 +5,8 @@ use crate::channels::worker::subscribers::Confirmations;
 use crate::channels::worker::{Awaited, ChannelRequest, Delayed, WorkerChannels};
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
+use crate::layout::Layout;
 use crate::net::output::Output;
-use crate::ring::RingWorker;
 use crate::session::{ConnectionId, Presence};
 use crate::users::shared::refused;
 use crate::worker::connection::BySession;
@@ -21,18 +21,12 @@ use annulus_value::budget::Budget;
 
 impl Connections {
     /// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
-    pub(crate) fn attend_channels(
-        &mut self,
-        engine: &mut Engine,
-        replication: Option<&mut RingWorker>,
-    ) -> bool {
+    pub(crate) fn attend_channels(&mut self, engine: &mut Engine, layout: &mut Layout) -> bool {
         if engine.shared.store.announcements().are_waiting() {
             engine.publish_announced();
         }
         self.channels.subscribers.tell(engine);
-        if let Some(replication) = replication {
-            replication.receive_relayed(engine, |stream| self.channels.subscribers.introduce(stream));
-        }
+        layout.receive_relayed(engine, |stream| self.channels.subscribers.introduce(stream));
         let is_unfinished = self.empty_inbox(engine);
         self.channels.subscribers.tell(engine);
         is_unfinished

@@ -1,4 +1,4 @@
-//! Commands about all keys, on a node with all keys.
+//! Commands that walk the whole store, on a node with all keys.
 //!
 //! Invariant: a page of keys is copied from the store and matched without a lock; this continues in another turn if the
 //! budget is spent. A page of SCAN visits about as many keys as requested. DBSIZE sees one moment, and so do KEYS and

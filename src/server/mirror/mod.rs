@@ -37,6 +37,7 @@ use crate::net::mailbox::Mailbox;
 use crate::shared::Shared;
 use crate::shared::callers::give_to_worker;
 use crate::shared::cluster::ClusterHandle;
+use crate::shared::mirror::MirrorHandle;
 use annulus_core::protocol::handshake::Purpose;
 
 use callers::{Callers, LISTENERS, Welcomed};
@@ -68,6 +69,11 @@ impl Mirroring {
         let to_heartbeats = Mailbox::new(NEW_LINKS_MAX, waker);
         let host = Host { shared, cluster, clock, heartbeats: Mutex::default(), to_heartbeats };
         Self { member: Mutex::new(Member::new(&host)), host, ends: AtomicBool::new(false) }
+    }
+
+    #[inline]
+    pub(crate) fn handle(&self) -> &MirrorHandle {
+        self.host.mirror()
     }
 
     /// Sends what was recorded to the followers, or has the thread do so.

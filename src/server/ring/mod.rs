@@ -46,6 +46,7 @@ use annulus_core::config::recovery::RETRY_PAUSE;
 use annulus_core::config::{CoordinatorConfig, DRIFT_MAX_DEFAULT, Limits, work};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::message::trace::ConnectionStep;
+use annulus_core::metrics::Recorder;
 use annulus_core::ring::Ring;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
@@ -164,13 +165,11 @@ impl RingWorker {
         }
     }
 
-    /// Gives it the node of its worker, before the first turn.
-    pub(crate) fn attach(&mut self, engine: &Engine) {
-        self.operations.outbox.evaluation.attach(
-            Arc::clone(&engine.shared),
-            engine.time,
-            self.index as usize,
-        );
+    /// Attaches it to the node of its worker, and starts to listen for other nodes.
+    pub(crate) fn start(&mut self, engine: &Engine, registry: &Registry) -> io::Result<()> {
+        let shared = Arc::clone(&engine.shared);
+        self.operations.outbox.evaluation.attach(shared, engine.time, self.index as usize);
+        self.inbound_links.register(registry)
     }
 
     /// Goes on with the large programs that helpers have evaluated.
@@ -291,11 +290,6 @@ impl RingWorker {
         self.operations.handle_forwarded(now, forwarded, store);
     }
 
-    /// Number of scans in progress, and of programs at helpers.
-    pub(crate) fn unfinished_commands(&self) -> usize {
-        self.scans.len() + self.operations.outbox.evaluation.count_aside()
-    }
-
     /// Number of scans in progress.
     pub(crate) fn scans_in_progress(&self) -> usize {
         self.scans.len()
@@ -309,19 +303,6 @@ impl RingWorker {
     /// Cancels the scans of clients that are gone; `client_at` returns the state of a client by slot and session.
     pub(crate) fn look_at_scanners(&mut self, now: Timestamp, client_at: impl Fn(ConnectionId) -> Presence) {
         self.scans.look_at_clients(&mut self.operations, now, client_at);
-    }
-
-    /// Starts to listen for other nodes.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub(crate) fn register(&mut self, registry: &Registry) -> io::Result<()> {
-        self.inbound_links.register(registry)
-    }
-
-    /// Number of operations in progress.
-    pub(crate) fn under_way(&self) -> usize {
-        self.operations.coordinator.under_way() + self.operations.cache.len()
     }
 
     /// Sets the time at the start of a turn; returns the cluster's wall time, which never goes back.
@@ -364,7 +345,7 @@ impl RingWorker {
     }
 
     /// Records an I/O event.
-    pub(crate) fn note(&mut self, event: &Event) {
+    pub(crate) fn handle_event(&mut self, event: &Event) {
         match event.token() {
             PEER_LISTENER => self.inbound_links.note_listener(),
             Token(token) if token >= INBOUND => self.inbound_links.note(token - INBOUND, event),
@@ -397,7 +378,7 @@ impl RingWorker {
         // Work on long values for other nodes has its own budget, so that busy clients do not delay them.
         let peer_budget = &mut Budget::new(work::STEPS);
         let served = self.inbound_links.replica_requests.served;
-        self.attend_inbound_links(now, wall, registry, store, peer_budget);
+        self.attend_inbound_links(now, wall, registry, store);
         for (node, answer) in self.received.answers.drain(..) {
             self.operations.take_acceptance(node, answer);
         }
@@ -493,15 +474,18 @@ impl RingWorker {
         self.departure.advance(&mut self.operations, &mut self.inbound_links, &mut self.programs, now)
     }
 
-    /// Counters of replication.
-    pub(crate) fn counters(&self) -> Vec<(&'static str, u64)> {
+    /// Adds its counters, and its scans, programs at helpers and operations in progress.
+    pub(crate) fn add_counts(&self, recorder: &mut Recorder) {
+        let Operations { coordinator, outbox, cache, .. } = &self.operations;
+        recorder.totals.unfinished_commands += (self.scans.len() + outbox.evaluation.count_aside()) as u64;
+        recorder.totals.operations_under_way = (coordinator.under_way() + cache.len()) as u64;
         let replica = [
             ("replica_requests", self.inbound_links.replica_requests.served),
             ("replica_requests_refused", self.inbound_links.replica_requests.refused),
         ];
         let rounds = self.rounds.counters();
-        let counts = self.operations.coordinator.counts().named().into_iter();
-        counts.chain(replica).chain(rounds).chain(self.programs.counters()).collect()
+        let counts = coordinator.counts().named().into_iter();
+        recorder.counters = counts.chain(replica).chain(rounds).chain(self.programs.counters()).collect();
     }
 
     /// Resets the counters.
@@ -531,14 +515,7 @@ impl RingWorker {
         self.operations.outbox.replies = Replies { finished, bytes };
     }
 
-    fn attend_inbound_links(
-        &mut self,
-        now: Timestamp,
-        wall: WallTime,
-        registry: &Registry,
-        store: &Store,
-        _budget: &mut Budget,
-    ) {
+    fn attend_inbound_links(&mut self, now: Timestamp, wall: WallTime, registry: &Registry, store: &Store) {
         self.inbound_links.accept(now, registry, &self.cluster);
         let Self { cluster, replica, grace, operations: Operations { view, limits, .. }, .. } = self;
         let old = floor_at(grace, replica, now, wall);

@@ -64,6 +64,11 @@ impl Readiness {
         matches!(self, Self::Blocked(_))
     }
 
+    /// Whether it waits for no command of its own, but at most for the permission to begin the next one.
+    pub(crate) const fn is_before_request(&self) -> bool {
+        matches!(self, Self::Ready | Self::BehindSaving | Self::HeldBack | Self::AwaitsPrimary(_))
+    }
+
     /// Whether the silence of its client is no reason for a timeout.
     pub(crate) const fn excuses_silence(&self) -> bool {
         matches!(self, Self::Blocked(_) | Self::HeldBack | Self::AwaitsPrimary(_) | Self::PassedOn)

@@ -12,7 +12,7 @@ use crate::machine::sockets::{Registry, TcpStream};
 use crate::net::link::{LinkError, Wire};
 use crate::net::stream::Stream;
 use crate::shared::cluster::ClusterHandle;
-use crate::shared::messages::{ToControl, ToWorker};
+use crate::shared::messages::{ToControl, ToLayout, ToWorker};
 use crate::shared::{Clients, Shared};
 use annulus_core::protocol::addresses::decode_addresses;
 use annulus_core::protocol::handshake::{
@@ -92,11 +92,14 @@ pub(crate) fn give_to_worker(shared: &Shared, stream: Stream, theirs: &Handshake
     let Shared { clients: Clients { loads, .. }, mailboxes, trunk_places, .. } = shared;
     if theirs.purpose == Purpose::Trunk {
         let (worker, place) = trunk_places.choose(theirs.node, mailboxes.len());
-        return drop(mailboxes[worker].send(ToWorker::ServeTrunk(Box::new((stream, *theirs)), place)));
+        return drop(
+            mailboxes[worker]
+                .send(ToWorker::Layout(ToLayout::ServeTrunk(Box::new((stream, *theirs)), place))),
+        );
     }
     let least = (0..loads.len()).min_by_key(|worker| loads[*worker].load(Ordering::Relaxed)).unwrap_or(0);
     loads[least].fetch_add(1, Ordering::Relaxed);
-    if mailboxes[least].send(ToWorker::ServePassed(Box::new(stream))).is_err() {
+    if mailboxes[least].send(ToWorker::Layout(ToLayout::ServePassed(Box::new(stream)))).is_err() {
         loads[least].fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -32,22 +32,24 @@ pub(crate) enum PortKind {
 pub(crate) enum ToWorker {
     /// Serve this connection of the client at this address.
     Serve(TcpStream, PortKind, Option<SocketAddr>),
-    /// Serve a client that another member passes on. Its handshake was answered, and nothing further was read.
-    ServePassed(Box<Stream>),
-    /// The same for a trunk, with the handshake of its follower.
-    ServeTrunk(Box<(Stream, Handshake)>, TrunkPlace),
+    Layout(ToLayout),
     /// Add your data to a census.
     Collect(Arc<Census>),
     /// A census of yours is complete.
     Collected,
     /// Adopt this view of the cluster.
     Adopt(Arc<PublishedView>),
-    /// A proposal of another worker, or the outcome of one of yours.
-    Forwarded(Forwarded),
     /// The outcome of a change of the topology or of users that a connection has requested.
-    ChangeOutcome { requester: Requester, outcome: Result<(), CommandError> },
+    ChangeOutcome {
+        requester: Requester,
+        outcome: Result<(), CommandError>,
+    },
     /// The outcome of a login; the time is when to reply that it is refused.
-    LoggedIn { login: Box<Login>, requester: Requester, outcome: Result<Arc<Account>, Timestamp> },
+    LoggedIn {
+        login: Box<Login>,
+        requester: Requester,
+        outcome: Result<Arc<Account>, Timestamp>,
+    },
     /// Changes that a reply of yours waits for are saved.
     Saved,
     /// Your inbox has published messages, or that of another worker has room again.
@@ -60,6 +62,16 @@ pub(crate) enum ToWorker {
     UsersChanged,
     /// Check whether the node is stopping.
     Stop,
+}
+
+/// Messages that a worker leaves to its layout.
+pub(crate) enum ToLayout {
+    /// Serve a client that another member passes on. Its handshake was answered, and nothing further was read.
+    ServePassed(Box<Stream>),
+    /// Serve the trunk of the follower with this handshake.
+    ServeTrunk(Box<(Stream, Handshake)>, TrunkPlace),
+    /// A proposal of another worker, or the outcome of one of yours.
+    Forwarded(Forwarded),
 }
 
 /// Messages to the control thread.

@@ -7,9 +7,10 @@ use std::mem;
 use std::time::Duration;
 
 use crate::execute::engine::Engine;
+use crate::layout::Layout;
 use crate::machine::sockets::Events;
 use crate::net::tap::Tap;
-use crate::ring::{Finished, RingWorker};
+use crate::ring::Finished;
 use crate::session::ConnectionId;
 use crate::session::readiness::Readiness;
 use crate::trace::worker::Tracer;
@@ -100,7 +101,7 @@ impl Connections {
     pub(crate) fn serve_traced(
         &mut self,
         engine: &mut Engine,
-        mut replication: Option<&mut RingWorker>,
+        layout: &mut Layout,
         intake: &mut Intake,
         events: &Events,
     ) {
@@ -122,7 +123,7 @@ impl Connections {
             }
             let (command, client) = (command_of(&intake.batch), self.slab[slot].id(slot));
             tracer.lap(engine.time.now(), None);
-            intake.execute(engine, replication.as_deref_mut(), self);
+            intake.execute(engine, layout, self);
             let time = tracer.lap(engine.worked_until, command);
             if let Some((earlier, since)) = tracer.unfinished.remove(&slot) {
                 self.trace_step(earlier, ConnectionStep::Ran(since..time.start));

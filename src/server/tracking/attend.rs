@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
-use crate::ring::RingWorker;
+use crate::layout::Layout;
 use crate::session::ConnectionId;
 use crate::session::transaction::Stage;
 use crate::tracking::session::Tracking;
@@ -60,13 +60,12 @@ impl Connections {
     }
 
     /// Handles the changes of this node and of others, and reports the former to other nodes.
-    pub(crate) fn follow_changes(&mut self, engine: &mut Engine, replication: Option<&mut RingWorker>) {
+    pub(crate) fn follow_changes(&mut self, engine: &mut Engine, layout: &mut Layout) {
         let (tracking, changes) = (&mut self.tracking, engine.collect_changes());
         let mut follows = engine.tracker.has_clients();
-        if let Some(replication) = replication {
-            follows |= replication.report_changes(&changes);
-            engine.tracker.report(&replication.take_reported());
-            tracking.coverage.check(engine, replication.epoch());
+        if let Some((is_followed, epoch)) = layout.exchange_changes(engine, &changes) {
+            follows |= is_followed;
+            tracking.coverage.check(engine, epoch);
         }
         tracking.coverage.tell(engine);
         if mem::replace(&mut tracking.follows, follows) != follows {

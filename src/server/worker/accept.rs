@@ -17,9 +17,9 @@ use crate::machine::sockets::{Registry, TcpListener, TcpStream};
 use crate::net::stream::Stream;
 use crate::net::transport::Transport;
 use crate::net::unix::UnixListener;
+use crate::session::Protocol;
 use crate::session::binding::Binding;
 use crate::session::readiness::Readiness;
-use crate::session::{Protocol, Session};
 use crate::shared::messages::{PortKind, ToWorker};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
@@ -28,9 +28,9 @@ use annulus_core::config::LOOPBACK_CONNECTIONS;
 use annulus_core::config::turn::ACCEPTED_MAX;
 
 /// The token of the connection in slot 0.
-pub(super) const FIRST_CONNECTION: usize = 4;
+pub(crate) const FIRST_CONNECTION: usize = 4;
 
-pub(super) const BOTH_WAYS: Interest = Interest::READABLE.add(Interest::WRITABLE);
+pub(crate) const BOTH_WAYS: Interest = Interest::READABLE.add(Interest::WRITABLE);
 
 const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
 
@@ -205,11 +205,7 @@ pub(super) fn serve(
             return;
         }
     };
-    let id = engine.shared.clients.next_id.fetch_add(1, Ordering::Relaxed);
-    let mut session = Session::new(id, engine.now, false, !engine.has_all_keys);
-    if engine.shared.mirror.is_some() {
-        session.set_binding(Binding::Unbound);
-    }
+    let session = engine.new_session(Binding::Needless);
     let mut connection = Connection::new(Transport::Socket(stream), peer, session, engine.now);
     connection.begin_session(&engine.shared);
     entry.insert(connection);
@@ -231,13 +227,13 @@ pub(super) fn watch_congested(engine: &Engine, connections: &mut Connections, re
 }
 
 /// The machine of a client. Those of the Unix socket are on this one.
-pub(super) fn host_of(peer: Option<SocketAddr>) -> IpAddr {
+pub(crate) fn host_of(peer: Option<SocketAddr>) -> IpAddr {
     peer.map_or(Ipv4Addr::LOCALHOST.into(), |peer| peer.ip())
 }
 
 /// The number of connections that clients at this address may use, of `most` in total: some are reserved for clients on
 /// this machine.
-pub(super) fn connections_max_for(most: usize, address: IpAddr) -> usize {
+pub(crate) fn connections_max_for(most: usize, address: IpAddr) -> usize {
     if address.to_canonical().is_loopback() { most } else { most - LOOPBACK_CONNECTIONS.min(most / 8) }
 }
 

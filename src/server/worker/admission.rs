@@ -6,8 +6,8 @@
 use crate::admin::unknown;
 use crate::execute::engine::Engine;
 use crate::execute::native;
+use crate::layout::Layout;
 use crate::net::output::Output;
-use crate::ring::RingWorker;
 use crate::session::Session;
 use crate::session::readiness::{Readiness, Until};
 use crate::session::transaction::Stage;
@@ -49,7 +49,7 @@ pub(crate) enum Reason {
 pub(crate) enum Later {
     /// It must wait for earlier ones.
     Replies(Until),
-    /// It has stopped at the gate of a mirror.
+    /// It has stopped at the gate, where the layout decides on which node it runs.
     Gate,
     /// CLIENT PAUSE holds it back.
     ClientPause,
@@ -79,14 +79,14 @@ impl Ran<'_> {
     pub(super) fn admit(
         &self,
         engine: &mut Engine,
-        replication: Option<&RingWorker>,
+        layout: &Layout,
         session: &mut Session,
         request: &Request,
     ) -> Admission {
         if self.is_admitted_at_once(session, request) {
             return Admission::Run;
         }
-        self.judge(engine, replication, session, request)
+        self.judge(engine, layout, session, request)
     }
 
     /// Whether a few steps without any effect show that a request runs.
@@ -111,7 +111,7 @@ impl Ran<'_> {
     fn judge(
         &self,
         engine: &mut Engine,
-        replication: Option<&RingWorker>,
+        layout: &Layout,
         session: &mut Session,
         request: &Request,
     ) -> Admission {
@@ -119,15 +119,16 @@ impl Ran<'_> {
         if session.stage() == Stage::Replying {
             return Admission::Run;
         }
-        replication.into_iter().for_each(|replication| session.follow_default(replication.default_level));
+        layout.apply_default_level(session);
         let admission = self.judge_by_session(engine, session, request);
         if session.is_under_pause()
             && !matches!(admission, Admission::Refuse(_))
+            && layout.serves_here(session)
             && self.is_held_back(engine, session, request)
         {
             return Admission::Wait(Later::ClientPause);
         }
-        // The gate goes before a refusal, because the primary may know newer users.
+        // The gate goes before a refusal, because the node that serves the client may know newer users.
         if session.is_gated()
             && let Some(stopped) = self.stop_at_gate(engine, session, request)
         {

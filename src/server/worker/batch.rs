@@ -121,7 +121,7 @@ pub(crate) struct Batch {
 pub(crate) struct Ran<'b> {
     pub(crate) batch: &'b Batch,
     pub(crate) input: &'b [u8],
-    pub(super) requests: Range<usize>,
+    pub(crate) requests: Range<usize>,
     /// Slot of the connection.
     pub(crate) slot: usize,
     /// The requests before this index run one by one, because their series has failed.

@@ -1,7 +1,7 @@
 //! Holds requests back while CLIENT PAUSE is on.
 //!
 //! Invariant: such a request stays in its connection's input, and is judged anew after each change of the pause. A
-//! request that has begun is never held back. In a mirror, a pause holds only while this node is the primary.
+//! request that has begun is never held back. A pause holds only the clients that this node serves itself.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -9,12 +9,10 @@ use std::sync::atomic::Ordering;
 use crate::admin::ends_pause;
 use crate::execute::engine::Engine;
 use crate::session::Session;
-use crate::session::binding::Binding;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::shared::Shared;
 use crate::shared::client_pause::Paused;
-use crate::shared::mirror::WorkerRole;
 use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::connection::{BySession, Connection};
 use crate::worker::connections::Connections;
@@ -36,16 +34,8 @@ impl Ran<'_> {
     #[cold]
     pub(super) fn is_held_back(&self, engine: &Engine, session: &Session, request: &Request) -> bool {
         let Some((paused, _)) = engine.shared.clients.pause.at(engine.now) else { return false };
-        let is_served_here = match session.binding() {
-            Binding::Needless | Binding::Relayed | Binding::Bound => true,
-            Binding::Draining => false,
-            Binding::Unbound | Binding::Refused(_) => {
-                engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.role().0 == WorkerRole::Serves)
-            }
-        };
         // An operator must be able to log in and to end the pause.
-        is_served_here
-            && session.is_authenticated()
+        session.is_authenticated()
             && matches!(session.stage(), Stage::None | Stage::Queuing)
             && self.weakest_pause(&engine.shared, session, request).is_some_and(|weakest| weakest <= paused)
     }

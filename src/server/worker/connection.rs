@@ -13,11 +13,12 @@ use slab::Slab;
 
 use crate::execute::client_line::{self, Traffic};
 use crate::execute::engine::Engine;
+use crate::layout::PendingReplies;
+use crate::layout::passage::Passage;
 use crate::net::input::Input;
 use crate::net::output::Output;
 use crate::net::stream::Read;
 use crate::net::transport::Transport;
-use crate::ring::PendingReplies;
 use crate::session::passed::Credentials;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
@@ -25,7 +26,6 @@ use crate::session::{ConnectionId, Presence, Protocol, Session};
 use crate::shared::Shared;
 use crate::users::password::Account;
 use crate::users::shared::{Refusal, Users};
-use crate::worker::passage::Passage;
 use annulus_core::config::{Limits, turn, work};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
@@ -38,8 +38,8 @@ pub(crate) struct Connection {
     pub(crate) session: Session,
     /// Requests that wait for replicas.
     pub(crate) pending_replies: Option<Box<PendingReplies>>,
-    /// Its part in passing a client on from a follower to the primary, if it has one.
-    pub(super) passage: Option<Box<Passage>>,
+    /// Its part in passing a client on from one node to another, if it has one.
+    pub(crate) passage: Option<Box<Passage>>,
     /// Received bytes that were not executed.
     pub(crate) input: Input,
     /// Bytes that the socket did not accept.
@@ -137,8 +137,8 @@ impl Connection {
         ConnectionId { slot, session: self.session.id }
     }
 
-    /// How the client has connected, to this node or to the follower that has passed it on.
-    pub(super) fn credentials(&self) -> Credentials {
+    /// How the client has connected, to this node or to the one that has passed it on.
+    pub(crate) fn credentials(&self) -> Credentials {
         match self.passage.as_deref() {
             Some(Passage::Arrived { credentials, .. }) => credentials.clone(),
             _ => Credentials {
@@ -160,7 +160,7 @@ impl Connection {
     }
 
     /// Makes the client the user that it is without a login.
-    pub(super) fn begin_session(&mut self, shared: &Shared) {
+    pub(crate) fn begin_session(&mut self, shared: &Shared) {
         self.session.login.is_provisional = !shared.users.are_up_to_date();
         self.session.login.is_certified = self.stream.is_certified();
         let users = shared.users.current();
@@ -294,7 +294,7 @@ impl Connection {
         })
     }
 
-    /// Whether its client has taken all that it may have, and the further replies wait for a disk or for followers.
+    /// Whether its client has taken all that it may have, and the further replies wait for a disk or for other nodes.
     pub(crate) fn awaits_commit(&self) -> bool {
         seeded_bug!(HeldReplyTimesOut => return false);
         self.unsaved > 0

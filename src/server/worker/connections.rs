@@ -20,6 +20,8 @@ use crate::blocking::worker::BlockedClients;
 use crate::channels::worker::WorkerChannels;
 use crate::execute::deferred::WaitingProgram;
 use crate::execute::engine::Engine;
+use crate::layout::confirming::Confirming;
+use crate::layout::passage::Passing;
 use crate::monitor::worker::WorkerMonitors;
 use crate::net::input::Input;
 use crate::net::link::LimitedLog;
@@ -29,18 +31,14 @@ use crate::session::{ConnectionId, Presence, Protocol, Session};
 use crate::trace::worker::Tracer;
 use crate::tracking::worker::WorkerTracking;
 use crate::users::worker::WorkerUsers;
-use crate::worker::confirming::Confirming;
 use crate::worker::connection::{BySession, Connection, Received};
-use crate::worker::passage::Primary;
 use crate::worker::saving::HeldReplies;
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::config::turn;
 use annulus_core::message::RequestId;
 use annulus_core::metrics::ErrorKind;
 use annulus_core::protocol::resp::{RespVersion, reply};
-use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::tls::KEYS;
-use annulus_core::types::Level;
 
 /// The connections of a worker.
 pub(crate) struct Connections {
@@ -50,7 +48,7 @@ pub(crate) struct Connections {
     /// Connections with work in this turn.
     pub(crate) active: Vec<usize>,
     /// Connections with work for the next turn.
-    pub(super) queued: Vec<usize>,
+    pub(crate) queued: Vec<usize>,
     /// Connections that wait for a step of their TLS handshake.
     pub(super) handshakes: VecDeque<ConnectionId>,
     /// Clients of the Unix socket whose socket has become full for the first time.
@@ -59,16 +57,16 @@ pub(crate) struct Connections {
         clippy::vec_box,
         reason = "a connection holds one as a pointer, so that an idle one stays small"
     )]
-    pub(super) spare_outputs: Vec<Box<Output>>,
+    pub(crate) spare_outputs: Vec<Box<Output>>,
     /// Bytes charged for all of them.
     pub(super) buffered_bytes: usize,
     /// Bytes written in this turn.
     written_bytes: usize,
     /// Those whose replies wait until changes are saved.
-    pub(super) held: HeldReplies,
+    pub(crate) held: HeldReplies,
     /// Those whose next request waits for the end of CLIENT PAUSE.
     pub(super) held_back: Vec<ConnectionId>,
-    pub(super) confirming: Confirming,
+    pub(crate) confirming: Confirming,
     pub(crate) users: WorkerUsers,
     pub(crate) channels: WorkerChannels,
     pub(crate) tracking: WorkerTracking,
@@ -76,10 +74,10 @@ pub(crate) struct Connections {
     pub(crate) blocked: BlockedClients,
     /// Present while connections of this worker are traced.
     pub(crate) tracer: Option<Box<Tracer>>,
-    pub(super) deferred: Vec<WaitingProgram>,
-    pub(super) primary: Primary,
+    pub(crate) deferred: Vec<WaitingProgram>,
+    pub(crate) passing: Passing,
     /// Log lines about closed connections.
-    pub(super) limited_log: LimitedLog,
+    pub(crate) limited_log: LimitedLog,
 }
 
 impl Connections {
@@ -104,7 +102,7 @@ impl Connections {
             blocked: BlockedClients::default(),
             tracer: None,
             deferred: Vec::new(),
-            primary: Primary::default(),
+            passing: Passing::default(),
             limited_log: LimitedLog::default(),
         }
     }
@@ -137,7 +135,7 @@ impl Connections {
     }
 
     /// Writes the unsent output of a connection.
-    pub(super) fn write(&mut self, engine: &mut Engine, slot: usize) {
+    pub(crate) fn write(&mut self, engine: &mut Engine, slot: usize) {
         let connection = &mut self.slab[slot];
         if let Some(output) = connection.output.take() {
             self.send(engine, slot, output);
@@ -154,7 +152,7 @@ impl Connections {
         self.send_unless_held(engine, slot, output);
     }
 
-    /// The same, when it is known whether the replies wait for the disk.
+    /// Writes the part of `output` that waits for no commit, and keeps the rest.
     #[inline]
     pub(crate) fn send_unless_held(&mut self, engine: &mut Engine, slot: usize, mut output: Box<Output>) {
         let connection = &mut self.slab[slot];
@@ -219,7 +217,7 @@ impl Connections {
         }
     }
 
-    /// The same for a connection that runs no request now. If its client is blocked, the event may be that it has left.
+    /// Settles a connection that runs no request now. If its client is blocked, the event may be that it has left.
     #[inline(never)]
     pub(super) fn settle_waiting(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
         if self.slab[slot].passage.is_some() {
@@ -461,13 +459,7 @@ impl Connections {
             PauseEnd::Replies => write(engine, &mut connection.session, &mut output),
             PauseEnd::Silent => write(engine, &mut connection.session, &mut Output::default()),
         }
-        if connection.session.is_bound_to_primary() {
-            // Of the levels that a request may have named, only `all` is remembered. The others need at most this.
-            let level = if connection.session.awaits_all { Level::All } else { Level::Linearizable };
-            seeded_bug!(LateCommandForgetsAll => let level = Level::Linearizable);
-            engine.named_level = Some(level);
-            self.confirming.confirm(engine, &mut connection.session, client.slot);
-        }
+        self.confirming.confirm_late(engine, &mut connection.session, client.slot);
         self.send(engine, client.slot, output);
         self.settle(engine, client.slot);
     }
@@ -489,7 +481,7 @@ impl Connections {
 }
 
 /// Encodes the error that the node has no room for a client's requests.
-pub(super) fn refuse_connection(protocol: Protocol, error: &CommandError, out: &mut Vec<u8>) {
+pub(crate) fn refuse_connection(protocol: Protocol, error: &CommandError, out: &mut Vec<u8>) {
     let dialect = match protocol {
         Protocol::Native => Dialect::Native(RequestId(0)),
         Protocol::Resp | Protocol::Unknown => Dialect::Resp(RespVersion::Two),

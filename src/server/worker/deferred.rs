@@ -10,6 +10,7 @@ use crate::execute::deferred::{Deferred, DeferredRequest, WaitingProgram};
 use crate::execute::engine::Engine;
 use crate::execute::programs::{count_error, reply_with};
 use crate::execute::refusals::log_refusals;
+use crate::layout::Layout;
 use crate::session::ConnectionId;
 use crate::session::transaction::Stage;
 use crate::worker::connection::BySession;
@@ -42,12 +43,12 @@ impl Connections {
     }
 
     /// Lets the programs go on that can.
-    pub(super) fn resume_deferred(&mut self, engine: &mut Engine) {
+    pub(crate) fn resume_deferred(&mut self, engine: &mut Engine, layout: &mut Layout) {
         let (budget, mut waiting) = (mem::replace(&mut engine.budget, Budget::new(work::STEPS)), Vec::new());
         for mut pending in mem::take(&mut self.deferred) {
             let result = if engine.budget.is_spent() { None } else { self.resume_one(engine, &mut pending) };
             match result {
-                Some(result) => self.conclude(engine, pending, result),
+                Some(result) => self.conclude(engine, layout, pending, result),
                 None => waiting.push(pending),
             }
         }
@@ -79,6 +80,7 @@ impl Connections {
     fn conclude(
         &mut self,
         engine: &mut Engine,
+        layout: &mut Layout,
         pending: WaitingProgram,
         result: Result<Outcome, CommandError>,
     ) {
@@ -95,7 +97,7 @@ impl Connections {
             self.hold(engine, client.slot);
         }
         let Some((operation, excerpt)) = request else {
-            return self.conclude_try(engine, None, client.session, result);
+            return self.conclude_try(engine, layout, client.session, result);
         };
         self.record_late(engine, client, operation, arrived);
         self.end_pause(engine, client, |engine, session, output| {

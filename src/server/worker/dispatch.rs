@@ -128,7 +128,7 @@ fn run_on_keys(
     }
 }
 
-/// Runs the command after AT; a standalone node meets every level.
+/// Runs the command after AT.
 fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let leveled = Leveled::of(arguments).inspect_err(|_| note_transaction(context.session, arguments))?;
     let Leveled { id, spec, durable, level, ref arguments } = leveled;

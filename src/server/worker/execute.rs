@@ -9,16 +9,15 @@ use crate::execute::context::Context;
 use crate::execute::engine::Engine;
 use crate::execute::native;
 use crate::execute::pause::Pause;
+use crate::layout::{Dispatch, Layout};
 use crate::net::output::{Mark, Output};
-use crate::ring::{Client, Dispatch, RingWorker, begin_native};
+use crate::session::Session;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
-use crate::session::{Replies, Session};
 use crate::worker::admission::{Admission, Later};
 use crate::worker::batch::{Failure, Kind, Ran, Request};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
-use crate::worker::outlook::outlook;
 use crate::worker::{dispatch, transactions};
 use annulus_command::spec;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -102,16 +101,15 @@ impl Ran<'_> {
     pub(super) fn run(
         &self,
         engine: &mut Engine,
-        mut replication: Option<&mut RingWorker>,
+        layout: &mut Layout,
         connections: &mut Connections,
         output: &mut Output,
         output_bytes_high: usize,
     ) -> (Option<usize>, Option<Box<Pause>>) {
         let mut first = self.requests.start;
         loop {
-            let (replication, connection) = (replication.as_deref_mut(), &mut connections.slab[self.slot]);
-            let (at, pause) =
-                self.run_from(first, engine, replication, connection, output, output_bytes_high);
+            let connection = &mut connections.slab[self.slot];
+            let (at, pause) = self.run_from(first, engine, layout, connection, output, output_bytes_high);
             let pause = match pause {
                 Some(pause) => connections.subscribe_at_once(engine, self.slot, pause, output),
                 None if at.is_some()
@@ -140,7 +138,7 @@ impl Ran<'_> {
         &self,
         first: usize,
         engine: &mut Engine,
-        mut replication: Option<&mut RingWorker>,
+        layout: &mut Layout,
         connection: &mut Connection,
         output: &mut Output,
         output_bytes_high: usize,
@@ -161,7 +159,7 @@ impl Ran<'_> {
             if let Some(ahead) = requests.get(index + CELLS_AHEAD) {
                 prefetch_cell(engine, ahead, here);
             }
-            let pause = match self.admit(engine, replication.as_deref(), &mut connection.session, request) {
+            let pause = match self.admit(engine, layout, &mut connection.session, request) {
                 Admission::Run if connection.session.is_plain() => {
                     if request.is_short && runs_short {
                         self.run_short(engine, &connection.session, output, request);
@@ -179,14 +177,7 @@ impl Ran<'_> {
                     }
                 }
                 admission => {
-                    let served = self.serve(
-                        engine,
-                        replication.as_deref_mut(),
-                        connection,
-                        output,
-                        request,
-                        admission,
-                    );
+                    let served = self.serve(engine, layout, connection, output, request, admission);
                     let Ok(pause) = served.map_err(|later| later.begin(engine, &mut connection.session))
                     else {
                         return (Some(request.start), None);
@@ -210,7 +201,7 @@ impl Ran<'_> {
     fn serve(
         &self,
         engine: &mut Engine,
-        replication: Option<&mut RingWorker>,
+        layout: &mut Layout,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
@@ -223,7 +214,7 @@ impl Ran<'_> {
         let monitored = session.is_monitored().then(|| self.begin_monitored(engine, session, request));
         let tracked =
             session.tracking().is_some().then(|| self.begin_tracked(engine, connection, output, request));
-        let result = self.answer(engine, replication, connection, output, request, admission);
+        let result = self.answer(engine, layout, connection, output, request, admission);
         let admitted = Some(request).filter(|_| !is_refused);
         if let Some(before) = tracked {
             self.end_tracked(engine, connection, output, admitted, before, &result);
@@ -234,12 +225,12 @@ impl Ran<'_> {
         result
     }
 
-    /// Runs, queues or refuses a request. In a ring it may have to wait for the replies to earlier ones.
+    /// Runs, queues or refuses a request. It may have to wait for the replies to earlier ones.
     #[inline(always)]
     fn answer(
         &self,
         engine: &mut Engine,
-        replication: Option<&mut RingWorker>,
+        layout: &mut Layout,
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
@@ -249,18 +240,12 @@ impl Ran<'_> {
             return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
         }
         let under_way = connection.pending_replies.as_ref().map_or(0, |it| it.len());
-        let begun = match (&admission, replication) {
+        let begun = match admission {
             // Held messages would never be sent to a client that always has a request under way.
             _ if under_way > 0 && connection.session.channels.holds_messages => Dispatch::AFTER_ALL,
-            (Admission::Refuse(_), _) if under_way > 0 => Dispatch::AFTER_ALL,
-            (Admission::Queue(_), _) if under_way > HELD_REPLIES_MAX => Dispatch::AFTER_ALL,
-            (Admission::Run, Some(replication)) if connection.session.is_authenticated() => {
-                let silent = connection.session.replies() != Replies::All;
-                let begun = self.replicate(engine, replication, connection, output, request, silent);
-                // Work on a long value may have been done at once.
-                engine.ends_turn |= replication.charge(&mut engine.budget);
-                begun
-            }
+            Admission::Refuse(_) if under_way > 0 => Dispatch::AFTER_ALL,
+            Admission::Queue(_) if under_way > HELD_REPLIES_MAX => Dispatch::AFTER_ALL,
+            Admission::Run => layout.dispatch(engine, self, connection, output, request),
             _ => Dispatch::Local,
         };
         if let Dispatch::Deferred(until) = begun {
@@ -287,34 +272,6 @@ impl Ran<'_> {
             return Ok(pause.or_else(|| transactions::reply_to_exec(engine, &mut connection.session, output)));
         }
         Ok(end_command(connection, output, mark, pause))
-    }
-
-    /// Starts a request at the replicas of its keys, if it concerns keys.
-    fn replicate(
-        &self,
-        engine: &mut Engine,
-        replication: &mut RingWorker,
-        connection: &mut Connection,
-        output: &mut Output,
-        request: &Request,
-        silent: bool,
-    ) -> Dispatch {
-        let hash = request.hash.unwrap_or(KeyHash(0));
-        let input = &self.input[request.start..];
-        let Connection { session, pending_replies, received_at, .. } = connection;
-        let received = *received_at;
-        let outlook = &|| {
-            let requests = &self.batch.requests[self.requests.clone()];
-            outlook(&requests[requests.partition_point(|it| it.start < request.start)..])
-        };
-        let mut client =
-            Client { slot: self.slot, session, pending_replies, received, out: output, silent, outlook };
-        let mut dispatcher = replication.dispatcher(engine, &mut client);
-        match request.kind {
-            Kind::Command(id) => dispatcher.begin(id, &self.arguments(request), hash),
-            Kind::Frame => begin_native(&mut dispatcher, input, &self.batch.frame_limits, hash),
-            Kind::UnknownCommand | Kind::Preamble => dispatcher.begin_other(),
-        }
     }
 
     /// The arguments of a command.

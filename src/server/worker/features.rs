@@ -7,30 +7,29 @@
 //! one connection may get all of these, and they must keep one order among its replies.
 
 use crate::execute::engine::Engine;
-use crate::ring::RingWorker;
+use crate::layout::Layout;
 use crate::shared::messages::ToWorker;
 use crate::worker::connections::Connections;
 
 impl Connections {
     /// Ends a turn in which a feature has work. Clients can see the order of these steps.
     #[cold]
-    pub(super) fn attend_features(&mut self, engine: &mut Engine, mut replication: Option<&mut RingWorker>) {
+    pub(super) fn attend_features(&mut self, engine: &mut Engine, layout: &mut Layout) {
         // Blocking comes first, so that its wake-ups leave with the streams of this turn.
-        self.exchange_notices(engine, replication.as_deref_mut());
+        self.exchange_notices(engine, layout);
         // No message is delivered under rules that have been replaced.
         self.adopt_users(engine);
         self.prepare_tracking(engine);
-        let is_unfinished = self.attend_channels(engine, replication.as_deref_mut());
+        let is_unfinished = self.attend_channels(engine, layout);
         // Changes are followed before a client learns that it tracks.
-        self.follow_changes(engine, replication.as_deref_mut());
-        let has_paused = replication.as_mut().is_some_and(|replication| replication.send_relayed(engine));
+        self.follow_changes(engine, layout);
+        let has_paused = layout.send_relayed(engine);
         self.answer_delayed(engine);
         self.send_invalidations(engine);
         self.send_messages(engine);
         let has_lines = self.send_monitor_lines(engine);
 
-        let has_relayed = replication.is_some_and(|replication| replication.has_relayed());
-        let has_more = is_unfinished || self.channels.subscribers.has_untold() || has_relayed;
+        let has_more = is_unfinished || self.channels.subscribers.has_untold() || layout.has_relayed();
         if has_more {
             // If the mailbox is full, the worker does not sleep either.
             let _ = engine.shared.mailboxes[self.index].send(ToWorker::Channels);

@@ -6,14 +6,14 @@
 use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
+use crate::layout::field_sweep::FieldSweep;
+use crate::layout::{Frees, Layout};
 use crate::machine::purge::Purge;
-use crate::ring::RingWorker;
 use crate::worker::connections::Connections;
-use crate::worker::field_sweep::FieldSweep;
 use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::config::turn;
 use annulus_core::message::notification::KeyEvent;
-use annulus_core::types::{Timestamp, WallTime};
+use annulus_core::types::Timestamp;
 use annulus_store::expired_fields::Expiring;
 use annulus_store::{Store, Sweeper};
 
@@ -30,7 +30,7 @@ pub(super) struct Housekeeping {
     /// Drops dead cells that all replicas have agreed on.
     collector: Sweeper,
     pub(super) fields: FieldSweep,
-    /// Has the proposers of a ring announce expired keys.
+    /// Announces expired keys whose cells stay for other nodes.
     keys: FieldSweep,
     purge: Purge,
     /// Whether the warning about dead cells was logged.
@@ -59,21 +59,16 @@ impl Housekeeping {
         }
     }
 
-    /// Runs one round; `frees` says which expired cells may be freed.
-    pub(super) fn keep(
-        &mut self,
-        engine: &mut Engine,
-        connections: &mut Connections,
-        mut ring: Option<&mut RingWorker>,
-        frees: Frees,
-    ) {
+    /// Runs one round.
+    pub(super) fn keep(&mut self, engine: &mut Engine, connections: &mut Connections, layout: &mut Layout) {
+        let frees = layout.frees(engine, connections);
         let unused_bytes = engine.shared.freeing.unused_bytes.load(Ordering::Relaxed);
         let freeing = &engine.shared.freeing;
         let looks = self.purge.look(engine.now, unused_bytes, freeing.last(), engine.time);
         freeing.follow(self.index, self.purge.followed());
-        let sweeps = (frees != Frees::Nothing && self.keys.run(engine, ring.as_deref_mut(), self.job))
+        let sweeps = (frees != Frees::Nothing && self.keys.run(engine, layout, self.job))
             | self.sweep(engine, frees)
-            | (frees != Frees::Nothing && self.fields.run(engine, ring, self.job))
+            | (frees != Frees::Nothing && self.fields.run(engine, layout, self.job))
             | (frees == Frees::Cells && evict_excess(engine));
         if sweeps {
             engine.shared.freeing.step();
@@ -211,17 +206,6 @@ fn evict_excess(engine: &mut Engine) -> bool {
         engine.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
     }
     evicted
-}
-
-/// What to free of expired cells.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Frees {
-    /// Nothing: the cluster's settings are not known yet, or the node is not the primary of its mirror.
-    Nothing,
-    /// The values that expired up to this time: other nodes may still ask for the cells.
-    Values { until: WallTime },
-    /// The whole cells.
-    Cells,
 }
 
 /// Whether a shard with this number of cells is logged.

@@ -11,8 +11,8 @@ use bytes::{Buf, Bytes};
 
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
+use crate::layout::Layout;
 use crate::net::input::Input;
-use crate::ring::RingWorker;
 use crate::session::readiness::{PauseEnd, Readiness};
 use crate::session::{ConnectionId, Protocol};
 use crate::shared::Shared;
@@ -138,16 +138,14 @@ impl Intake {
     pub(crate) fn execute(
         &mut self,
         engine: &mut Engine,
-        mut replication: Option<&mut RingWorker>,
+        layout: &mut Layout,
         connections: &mut Connections,
     ) {
         let Some(first) = self.batch.spans.first() else { return };
         // Whatever was read after a change of users was answered is subject to it.
         connections.adopt_users(engine);
         let here = looks_here(engine, &connections.slab[first.connection].session);
-        if replication.is_some() {
-            engine.batch_at = engine.time.now();
-        }
+        layout.begin_batch(engine);
         for request in self.batch.requests.iter().take(SLOTS_AHEAD) {
             prefetch_slot(engine, request, here);
         }
@@ -164,7 +162,7 @@ impl Intake {
         };
         engine.key_samples.count(self.batch.requests.len(), hash_of);
         for index in 0..self.batch.spans.len() {
-            self.execute_span(engine, replication.as_deref_mut(), connections, index);
+            self.execute_span(engine, layout, connections, index);
         }
         self.batch.clear();
         self.used = 0;
@@ -177,7 +175,7 @@ impl Intake {
     fn execute_span(
         &mut self,
         engine: &mut Engine,
-        mut replication: Option<&mut RingWorker>,
+        layout: &mut Layout,
         connections: &mut Connections,
         index: usize,
     ) {
@@ -204,12 +202,12 @@ impl Intake {
         let high = output_bytes_max(&engine.limits, length);
         let authenticated = connection.session.is_authenticated();
         if let Some(Own::Held(bytes)) = &own {
-            share_input(engine, replication.as_deref_mut(), Some(bytes));
+            layout.share_input(engine, Some(bytes));
         }
-        let (stopped_at, pause) = ran.run(engine, replication.as_deref_mut(), connections, &mut output, high);
+        let (stopped_at, pause) = ran.run(engine, layout, connections, &mut output, high);
         let (stopped_at, connection) = (stopped_at.or(waits), &mut connections.slab[slot]);
         if let Some(Own::Held(_)) = own {
-            share_input(engine, replication, None);
+            layout.share_input(engine, None);
         }
         if let Some(Kind::Command(id)) = batch.requests[span.first..span.end].last().map(|last| last.kind) {
             connection.session.details.command = Some(id);
@@ -265,13 +263,6 @@ fn begin_pause(engine: &mut Engine, slot: usize, connection: &mut Connection, pa
     connection.session.readiness.wait(Readiness::Paused(end));
     let is_provisional = connection.session.login.is_provisional;
     Asked { client: connection.id(slot), peer: connection.peer, is_provisional, pause }
-}
-
-/// Lets the requests that run next share the long values in `input`.
-#[cold]
-fn share_input(engine: &mut Engine, replication: Option<&mut RingWorker>, input: Option<&Bytes>) {
-    engine.long_input = input.cloned();
-    replication.into_iter().for_each(|replication| replication.share_input(input));
 }
 
 /// Keeps the bytes that were not executed: `rest` of the connection's own buffer, or of the worker's `input`.

@@ -1,7 +1,7 @@
 //! Closes the connections of a worker that CLIENT KILL names.
 //!
 //! Invariant: a connection that waits for a command is closed after its reply, and runs nothing further. A client that
-//! is passed on counts only on the primary, which has its present session.
+//! is passed on counts only on the node that has its present session.
 
 use crate::execute::engine::Engine;
 use crate::session::Session;
@@ -13,7 +13,7 @@ use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::protocol::resp::{RespVersion, reply};
 
 impl Connection {
-    pub(super) fn matches(&self, engine: &Engine, filter: &ClientFilter) -> bool {
+    pub(crate) fn matches(&self, engine: &Engine, filter: &ClientFilter) -> bool {
         let (session, ends) = (&self.session, &|| engine.shared.clients.ends_of(self.peer));
         let [age_s, idle_s] = [session.details.connected_at, self.active_at]
             .map(|since| engine.now.nanos_since(since) / 1_000_000_000);
@@ -25,7 +25,7 @@ impl Connection {
 
 impl Connections {
     /// Closes the matching connections that the kill `concerns`, and returns their number.
-    pub(super) fn kill(
+    pub(crate) fn kill(
         &mut self,
         engine: &Engine,
         filter: &ClientFilter,
@@ -36,12 +36,7 @@ impl Connections {
         for &slot in &slots {
             let session = &mut self.slab[slot].session;
             match session.readiness {
-                Readiness::Ready
-                | Readiness::BehindSaving
-                | Readiness::HeldBack
-                | Readiness::AwaitsPrimary(_) => {
-                    self.close(engine, slot);
-                }
+                ref state if state.is_before_request() => self.close(engine, slot),
                 Readiness::Blocked(_) => {
                     session.closing = true;
                     self.blocked.stir(engine, session.id);
@@ -54,7 +49,7 @@ impl Connections {
 }
 
 /// Encodes the reply to a kill. The form with only an address is not counted.
-pub(super) fn answer_kill(closed: u64, is_counted: bool, version: RespVersion, out: &mut Vec<u8>) {
+pub(crate) fn answer_kill(closed: u64, is_counted: bool, version: RespVersion, out: &mut Vec<u8>) {
     match (is_counted, closed) {
         (true, _) => reply::integer(out, closed as i64),
         (false, 0) => refuse(Dialect::Resp(version), "", &CommandError::NoSuchClient, out),

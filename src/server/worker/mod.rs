@@ -9,29 +9,22 @@
 //!      -> messages -> accept -> features (in the order that `features` states)
 //! ```
 
-mod accept;
+pub(crate) mod accept;
 pub(crate) mod admission;
 pub(crate) mod batch;
-mod changes;
 mod client_pause;
-mod confirming;
 pub(crate) mod connection;
 pub(crate) mod connections;
 mod deferred;
 pub(crate) mod dispatch;
 pub(crate) mod execute;
 mod features;
-mod field_sweep;
 mod handshakes;
 mod housekeeping;
 pub(crate) mod intake;
-mod killing;
-mod outlook;
-mod passage;
-mod peers;
-mod primary;
+pub(crate) mod killing;
 mod queries;
-mod saving;
+pub(crate) mod saving;
 mod series;
 mod snapshot_waits;
 pub(crate) mod transactions;
@@ -39,7 +32,6 @@ mod unfinished;
 
 use std::io;
 use std::mem;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -47,9 +39,8 @@ use mio::Token;
 
 use crate::admin::info;
 use crate::execute::engine::Engine;
+use crate::layout::Layout;
 use crate::machine::sockets::{Event, Events, Poll};
-use crate::mirror::Mirroring;
-use crate::ring::RingWorker;
 use crate::shared::messages::ToWorker;
 use annulus_core::config::turn;
 use annulus_core::types::Timestamp;
@@ -57,9 +48,8 @@ use annulus_core::types::Timestamp;
 pub(crate) use accept::Listener;
 use accept::{Acceptor, FIRST_CONNECTION, serve};
 use connections::Connections;
-use housekeeping::{Frees, Housekeeping};
+use housekeeping::Housekeeping;
 use intake::Intake;
-use peers::Peers;
 use queries::{Queries, QueryContext};
 use unfinished::UnfinishedCommands;
 
@@ -73,7 +63,7 @@ pub(crate) struct Worker {
     index: usize,
     poll: Poll,
     engine: Engine,
-    peers: Peers,
+    layout: Layout,
     /// For the plain port, then for the one with TLS and for the Unix socket, if the worker has them.
     acceptors: Vec<Acceptor>,
     connections: Connections,
@@ -97,14 +87,14 @@ impl Worker {
         poll: Poll,
         listeners: Vec<Listener>,
         mut engine: Engine,
-        replication: Option<Box<RingWorker>>,
+        layout: Layout,
         spin: Duration,
     ) -> Self {
         engine.publishing.worker = index;
         Self {
             index,
             poll,
-            peers: Peers::new(replication, &engine),
+            layout,
             acceptors: listeners.into_iter().map(|listener| Acceptor::new(index, listener)).collect(),
             connections: Connections::new(index),
             intake: Intake::new(&engine.limits),
@@ -119,12 +109,6 @@ impl Worker {
         }
     }
 
-    /// Returns the worker of a node that may be the member of a mirror.
-    pub(crate) fn sending_with(mut self, mirroring: Option<Arc<Mirroring>>) -> Self {
-        self.connections.confirming.mirroring = mirroring;
-        self
-    }
-
     /// Runs until the node stops and all requests that were read are answered.
     ///
     /// # Errors
@@ -134,74 +118,88 @@ impl Worker {
         for acceptor in &mut self.acceptors {
             acceptor.register(self.poll.registry())?;
         }
-        self.peers.get_mut().map_or(Ok(()), |replication| replication.register(self.poll.registry()))?;
+        self.layout.start(&self.engine, self.poll.registry())?;
         loop {
-            if !self.connections.congested.is_empty() {
-                accept::watch_congested(&self.engine, &mut self.connections, self.poll.registry());
-            }
-            let has_frames = self.connections.primary.has_trunks() && self.connections.flush_trunks();
-            let awake = has_frames || self.engine.now < self.awake_until;
-            let mut timeout = if awake { Duration::ZERO } else { self.idle_for() };
-            if self.connections.tracer.is_some() {
-                timeout = self.connections.end_traced_turn(&self.engine, timeout);
-            }
-            match self.poll.poll(&mut events, Some(timeout)) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                result => result?,
-            }
-            self.engine.begin_turn();
-            if !events.is_empty() {
-                self.awake_until = self.engine.now.after(self.spin);
-            }
-            self.peers.steer_clock(&mut self.engine);
-            self.connections.begin_turn();
-            self.connections.adopt_users(&self.engine);
-            self.attend_primary();
-            self.connections.release_saved(&mut self.engine);
-            for event in &events {
-                self.note(event);
-            }
-            if self.connections.primary.has_trunks() {
-                self.connections.receive_trunks(&mut self.engine);
-            }
-            self.attend_blocked();
-            self.unfinished.resume(&mut self.engine, &mut self.connections);
-            if self.connections.tracer.is_some() {
-                self.connections.serve_traced(
-                    &mut self.engine,
-                    self.peers.get_mut(),
-                    &mut self.intake,
-                    &events,
-                );
-            }
-            self.serve_active();
-            self.peers.attend(&mut self.engine, &mut self.connections, self.poll.registry());
-            self.receive_messages();
-            let answers = self.peers.get_mut().is_some_and(|replication| replication.awaits_saving());
-            self.connections.ask_to_save(&mut self.engine, answers);
-            self.connections.bound_buffers(&mut self.engine);
-            for acceptor in &mut self.acceptors {
-                acceptor.accept(&mut self.engine, &mut self.connections, self.poll.registry());
-            }
-            if !self.connections.handshakes.is_empty() {
-                self.connections.step_handshakes(&self.engine);
-            }
-            if self.engine.now >= self.housekeeping.next_at {
-                self.run_housekeeping();
-            }
-            let (queries, mut context) = self.queries_with_context();
-            queries.attend(&mut context);
-            if self.engine.publishing.is_due() {
-                self.connections.attend_features(&mut self.engine, self.peers.get_mut());
-                self.due_at = self.housekeeping.next_at.min(self.connections.blocked.next_at);
-            }
+            self.wait(&mut events)?;
+            self.begin_turn(&events);
+            self.serve_clients(&events);
+            self.end_turn();
             if self.engine.shared.run.stopping.load(Ordering::Relaxed) && self.has_stopped() {
                 // Delayed messages to other nodes are sent before the worker ends.
-                self.peers.attend(&mut self.engine, &mut self.connections, self.poll.registry());
+                self.layout.exchange(&mut self.engine, &mut self.connections, self.poll.registry());
                 // This reports the versions of the last turn, which the lowered clock bound must cover.
-                self.peers.steer_clock(&mut self.engine);
+                self.layout.steer_clock(&mut self.engine);
                 return Ok(());
             }
+        }
+    }
+
+    /// Sleeps until an event arrives or work is due.
+    fn wait(&mut self, events: &mut Events) -> io::Result<()> {
+        if !self.connections.congested.is_empty() {
+            accept::watch_congested(&self.engine, &mut self.connections, self.poll.registry());
+        }
+        let awake = self.layout.flush_passed(&mut self.connections) || self.engine.now < self.awake_until;
+        let mut timeout = if awake { Duration::ZERO } else { self.idle_for() };
+        if self.connections.tracer.is_some() {
+            timeout = self.connections.end_traced_turn(&self.engine, timeout);
+        }
+        match self.poll.poll(events, Some(timeout)) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Learns what has happened since the last turn, and sends the replies whose changes are committed.
+    fn begin_turn(&mut self, events: &Events) {
+        let Self { engine, layout, connections, .. } = self;
+        engine.begin_turn();
+        if !events.is_empty() {
+            self.awake_until = engine.now.after(self.spin);
+        }
+        layout.steer_clock(engine);
+        connections.begin_turn();
+        connections.adopt_users(engine);
+        // A node that has lost its role must not send the replies that it holds.
+        layout.follow_role(engine, connections, self.poll.registry(), !self.unfinished.is_empty());
+        connections.release_saved(engine);
+        for event in events {
+            self.handle_event(event);
+        }
+        self.layout.receive_passed(&mut self.engine, &mut self.connections);
+    }
+
+    /// Goes on with the commands that have waited, and then runs new requests.
+    fn serve_clients(&mut self, events: &Events) {
+        self.attend_blocked();
+        self.unfinished.resume(&mut self.engine, &mut self.connections);
+        if self.connections.tracer.is_some() {
+            self.connections.serve_traced(&mut self.engine, &mut self.layout, &mut self.intake, events);
+        }
+        self.serve_active();
+        self.layout.exchange(&mut self.engine, &mut self.connections, self.poll.registry());
+    }
+
+    /// Attends to other threads, new connections, periodic work and the features.
+    fn end_turn(&mut self) {
+        self.receive_messages();
+        let Self { engine, layout, connections, .. } = self;
+        layout.ask_to_commit(engine, connections);
+        connections.bound_buffers(engine);
+        for acceptor in &mut self.acceptors {
+            acceptor.accept(engine, connections, self.poll.registry());
+        }
+        if !connections.handshakes.is_empty() {
+            connections.step_handshakes(engine);
+        }
+        if engine.now >= self.housekeeping.next_at {
+            self.run_housekeeping();
+        }
+        let (queries, mut context) = self.queries_with_context();
+        queries.attend(&mut context);
+        if self.engine.publishing.is_due() {
+            self.connections.attend_features(&mut self.engine, &mut self.layout);
+            self.due_at = self.housekeeping.next_at.min(self.connections.blocked.next_at);
         }
     }
 
@@ -214,13 +212,12 @@ impl Worker {
         if unfinished || self.acceptors.iter().any(|acceptor| acceptor.accepting) || !mailbox.is_empty() {
             return Duration::ZERO;
         }
-        let (now, due_at) = (self.engine.now, self.due_at.min(self.connections.primary.next_at));
-        self.peers.idle_for(Duration::from_nanos(due_at.nanos_since(now)), now)
+        self.layout.idle_for(&self.connections, self.engine.now, self.due_at)
     }
 
     /// Records an I/O event.
     #[inline]
-    fn note(&mut self, event: &Event) {
+    fn handle_event(&mut self, event: &Event) {
         match event.token() {
             LISTENER => self.acceptors[0].accepting = true,
             TLS_LISTENER => self.acceptors[1].accepting = true,
@@ -230,8 +227,7 @@ impl Worker {
                 let slot = token - FIRST_CONNECTION;
                 // The event belongs to another node, or to a connection that was closed meanwhile.
                 let Some(connection) = self.connections.slab.get_mut(slot) else {
-                    self.connections.note_passage(token, event);
-                    return self.peers.note(token, event);
+                    return self.layout.handle_event(&mut self.connections, event);
                 };
                 connection.readable |= event.is_readable();
                 connection.read_closed |= event.is_read_closed();
@@ -250,15 +246,15 @@ impl Worker {
     /// The gate counts the instructions within this function, which it finds by its name.
     #[cfg_attr(debug_assertions, inline(never))]
     fn serve_active(&mut self) {
-        let Self { engine, peers, connections, intake, .. } = self;
+        let Self { engine, layout, connections, intake, .. } = self;
         let mut active = mem::take(&mut connections.active);
         for &slot in &active {
             if intake.is_full() {
-                intake.execute(engine, peers.get_mut(), connections);
+                intake.execute(engine, layout, connections);
             }
             intake.read(engine, connections, slot);
         }
-        intake.execute(engine, peers.get_mut(), connections);
+        intake.execute(engine, layout, connections);
         active.clear();
         connections.active = active;
         if !intake.asked.is_empty() {
@@ -273,7 +269,7 @@ impl Worker {
     #[inline]
     fn attend_blocked(&mut self) {
         if self.engine.now >= self.connections.blocked.next_at {
-            self.connections.attend_blocked(&mut self.engine, self.peers.get_mut());
+            self.connections.attend_blocked(&mut self.engine, &mut self.layout);
         }
     }
 
@@ -281,9 +277,9 @@ impl Worker {
     /// workers.
     #[inline]
     fn queries_with_context(&mut self) -> (&mut Queries, QueryContext<'_>) {
-        let Self { engine, connections, peers, unfinished, queries, .. } = self;
-        let (replication, unfinished) = (peers.get_mut(), unfinished.len() + connections.deferred.len());
-        (queries, QueryContext { engine, connections, replication, unfinished })
+        let Self { engine, connections, layout, unfinished, queries, .. } = self;
+        let unfinished = unfinished.len() + connections.deferred.len();
+        (queries, QueryContext { engine, connections, layout, unfinished })
     }
 
     /// Handles a bounded number of messages.
@@ -301,26 +297,21 @@ impl Worker {
     }
 
     fn receive(&mut self, message: ToWorker) {
-        let Self { engine, connections, peers, .. } = self;
+        let Self { engine, connections, layout, .. } = self;
         match message {
             ToWorker::Serve(socket, port, peer) => {
                 serve(self.index, engine, connections, self.poll.registry(), socket, port, peer);
             }
-            ToWorker::ServePassed(stream) => connections.serve_passed(engine, self.poll.registry(), *stream),
-            ToWorker::ServeTrunk(trunk, place) => {
-                connections.serve_trunk(self.poll.registry(), *trunk, place);
+            ToWorker::Layout(message) => {
+                layout.handle_message(engine, connections, self.poll.registry(), message);
             }
             ToWorker::Collect(census) => self.queries_with_context().1.contribute(&census),
             ToWorker::Adopt(cluster_view) => {
-                peers.adopt(engine, &cluster_view);
+                layout.adopt(engine, &cluster_view);
                 self.intake.batch.limit(&engine.limits);
                 if cluster_view.closes_clients {
                     connections.close_all(engine);
                 }
-            }
-            ToWorker::Forwarded(forwarded) => {
-                let Some(replication) = peers.get_mut() else { return };
-                replication.handle_forwarded(engine.now, &forwarded, &engine.shared.store);
             }
             ToWorker::ChangeOutcome { requester, outcome } => {
                 self.queries.changes.finish(engine, connections, requester, outcome);
@@ -343,37 +334,22 @@ impl Worker {
     #[cold]
     fn attend_aside(&mut self) {
         if self.engine.shared.helpers.take_due(self.index) {
-            match self.peers.get_mut() {
-                Some(replication) => replication.take_from_helpers(),
-                None => {
-                    self.connections.resume_deferred(&mut self.engine);
-                    let may_write = self.engine.shared.mirror.is_none() || self.connections.primary.serves();
-                    self.housekeeping.fields.resume(&mut self.engine, may_write);
-                }
-            }
+            self.layout.resume_aside(&mut self.engine, &mut self.connections, &mut self.housekeeping.fields);
         }
     }
 
     fn run_housekeeping(&mut self) {
         self.attend_aside();
-        let Self { engine, connections, peers, .. } = self;
-        let frees = match peers.get_mut() {
-            None if engine.shared.mirror.is_some() && !connections.primary.serves() => Frees::Nothing,
-            None => Frees::Cells,
-            Some(replication) => match replication.frees_expired_at(engine.now, engine.clock.wall()) {
-                Some(until) => Frees::Values { until },
-                None => Frees::Nothing,
-            },
-        };
-        engine.shared.mirror.iter().for_each(|mirror| mirror.note_turn(self.index, engine.now));
+        let Self { engine, connections, layout, .. } = self;
+        layout.report_progress(self.index, engine.now);
         info::sample(engine);
-        self.housekeeping.keep(engine, connections, peers.get_mut(), frees);
-        connections.renew_waiters(engine, peers.get_mut().as_deref());
+        self.housekeeping.keep(engine, connections, layout);
+        connections.renew_waiters(engine, layout);
         self.acceptors.iter_mut().for_each(Acceptor::try_again);
         connections.answer_denied(engine);
         self.queries.snapshots.attend(engine, connections);
         connections.attend_client_pause(engine);
-        connections.attend_relays(engine);
+        layout.meet_deadlines(engine, connections);
         if let Some((_, until)) = engine.shared.clients.pause.at(engine.now) {
             self.housekeeping.next_at = self.housekeeping.next_at.min(until);
         }
@@ -389,7 +365,7 @@ impl Worker {
         let Self { engine, connections, .. } = self;
         if self.stop_at.is_none() {
             self.acceptors.iter_mut().for_each(|acceptor| acceptor.stop(self.poll.registry()));
-            connections.stop_passing(engine.now);
+            Layout::begin_stop(connections, engine.now);
         }
         // The first call sets the deadline; later turns must not extend it.
         let late = engine.now >= *self.stop_at.get_or_insert(engine.now.after(turn::STOP_TIMEOUT));
@@ -412,9 +388,6 @@ impl Worker {
                 }
             }
         }
-        let in_ring = self.peers.get_mut().filter(|_| engine.shared.mirror.is_none());
-        connections.slab.is_empty()
-            && (connections.has_finished_trunks(engine.now) || late)
-            && in_ring.is_none_or(|replication| replication.has_departed(engine.now))
+        connections.slab.is_empty() && self.layout.has_departed(connections, engine.now, late)
     }
 }

@@ -17,9 +17,10 @@ use crate::execute::client_line;
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::execute::query::Query;
+use crate::layout::Layout;
+use crate::layout::changes::Changes;
 use crate::machine::sockets::Registry;
 use crate::net::output::Output;
-use crate::ring::RingWorker;
 use crate::session::ConnectionId;
 use crate::session::client_filter::ClientFilter;
 use crate::shared::census::{Census, Collected, Forget, Wanted};
@@ -28,12 +29,10 @@ use crate::shared::messages::{Requester, ToWorker};
 use crate::shared::slow_log;
 use crate::users::shared::{Actor, UserTask};
 use crate::users::worker::Denied;
-use crate::worker::changes::Changes;
 use crate::worker::connection::{BySession, Connection};
 use crate::worker::connections::Connections;
 use crate::worker::intake::Asked;
 use crate::worker::killing::answer_kill;
-use crate::worker::primary::kills::spread_kill;
 use crate::worker::snapshot_waits::SnapshotWaits;
 use crate::worker::unfinished::UnfinishedCommands;
 use annulus_command::{CommandError, Dialect, Reply, write_resp};
@@ -49,7 +48,7 @@ struct PendingQuery {
     query: Query,
     /// Index of its list, or of its number of closed connections.
     place: usize,
-    /// Its kill, if the other members of a mirror carry that out too.
+    /// Its kill, if other nodes carry that out too.
     spread: Option<Arc<Kill>>,
 }
 
@@ -232,7 +231,7 @@ impl Queries {
                 && pending.add_to(&mut wanted)
             {
                 if let Query::Kill { filter, .. } = &pending.query {
-                    pending.spread = spread_kill(worker.engine, filter);
+                    pending.spread = worker.layout.spread_kill(worker.engine, filter);
                 }
                 self.served.extend(self.waiting.pop_front());
             }
@@ -268,7 +267,7 @@ impl Queries {
 pub(super) struct QueryContext<'w> {
     pub(super) engine: &'w mut Engine,
     pub(super) connections: &'w mut Connections,
-    pub(super) replication: Option<&'w mut RingWorker>,
+    pub(super) layout: &'w mut Layout,
     /// Number of unfinished commands.
     pub(super) unfinished: usize,
 }
@@ -291,7 +290,7 @@ impl QueryContext<'_> {
         for &what in &wanted.forgets {
             self.engine.forget(what);
             if what == Forget::Statistics {
-                self.replication.iter_mut().for_each(|replication| replication.forget_counts());
+                self.layout.forget_counts();
             }
         }
         let recorder = &mut self.engine.recorder;
@@ -299,11 +298,7 @@ impl QueryContext<'_> {
         recorder.totals.requests_per_second = recorder.requests_per_second(self.engine.now);
         recorder.totals.bytes_per_second = recorder.bytes_per_second(self.engine.now);
         recorder.totals.unfinished_commands = self.unfinished as u64;
-        if let Some(replication) = &self.replication {
-            recorder.totals.unfinished_commands += replication.unfinished_commands() as u64;
-            recorder.totals.operations_under_way = replication.under_way() as u64;
-            recorder.counters = replication.counters();
-        }
+        self.layout.add_counts(recorder);
         Collected {
             counters: wanted.counters.as_ref().map(|histograms| recorder.copy(histograms)),
             slow: if wanted.slow_log { self.engine.slow_log.entries() } else { Vec::new() },

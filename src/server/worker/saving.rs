@@ -9,12 +9,12 @@ use std::ops::Range;
 
 use crate::execute::engine::Engine;
 use crate::execute::native;
+use crate::layout::confirming::Confirming;
 use crate::session::ConnectionId;
 use crate::session::readiness::Readiness;
 use crate::shared::slow_log::{disk_note, majority_note, shown};
 use crate::shared::until_saved::UntilSaved;
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::confirming::Confirming;
 use crate::worker::connection::{BySession, Connection};
 use crate::worker::connections::Connections;
 use crate::worker::dispatch::log_if_slow;
@@ -50,11 +50,19 @@ struct Waiting {
 
 /// The connections of a worker that wait.
 #[derive(Default)]
-pub(super) struct HeldReplies {
+pub(crate) struct HeldReplies {
     queue: UntilSaved<HeldTurn>,
     /// Their requests and the beginnings of their keys, in the same order.
     counted: VecDeque<HeldRequests>,
     keys: VecDeque<u8>,
+}
+
+impl HeldReplies {
+    /// The first group that a reply waits for.
+    #[inline]
+    pub(crate) fn first_group(&self) -> Option<u64> {
+        self.queue.first_group()
+    }
 }
 
 /// The operation and the first key of a request.
@@ -88,13 +96,9 @@ fn hold<'q>(
         // A long command makes further changes.
         session.awaits_sync = session.readiness.waits();
     }
-    let lacks_only_lease = std::mem::take(&mut confirming.lacks_only_lease);
-    let (awaited, client) = (journal.take_awaited()?, ConnectionId { slot, session: session.id });
-    let was_listed = !confirming.for_lease.is_empty() && confirming.for_lease.remove(&slot).is_some();
-    if lacks_only_lease && (was_listed || *unsaved == 0) {
-        confirming.for_lease.insert(slot, (client, engine.time.now()));
-    }
-    // Earlier replies may still wait for all members of a mirror, although their group is committed.
+    let client = ConnectionId { slot, session: session.id };
+    let awaited = confirming.take_awaited(engine, client, *unsaved > 0)?;
+    // Earlier replies may still wait for all nodes, although their group is committed.
     *unsaved = queue.next_group(awaited).max(*unsaved);
     Some(queue.push(*unsaved, HeldTurn { client, requests: None }))
 }
@@ -192,7 +196,6 @@ impl Connections {
         self.release_output(engine, client);
         let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
         let (ran_ns, waited_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
-        // In a mirror the wait is one for other replicas.
         let disk_ns = if engine.shared.commits_by_majority() { 0 } else { waited_ns };
         if self.tracer.is_some() {
             self.trace_step(
@@ -215,13 +218,13 @@ impl Connections {
     }
 
     /// Sends the replies of a connection whose groups are saved, in one write.
-    pub(super) fn release_output(&mut self, engine: &mut Engine, client: ConnectionId) {
+    pub(crate) fn release_output(&mut self, engine: &mut Engine, client: ConnectionId) {
         let saved = self.confirming.released(client, engine.shared.store.journal().saved());
         self.release_until(engine, client, saved);
     }
 
     /// Sends those that wait for groups up to `saved`.
-    pub(super) fn release_until(&mut self, engine: &mut Engine, client: ConnectionId, saved: u64) {
+    pub(crate) fn release_until(&mut self, engine: &mut Engine, client: ConnectionId, saved: u64) {
         let Some(connection) = self.slab.client_mut(client).filter(|it| it.unsaved > 0) else { return };
         connection.output.iter_mut().for_each(|output| output.release(saved));
         if connection.unsaved <= saved {
@@ -251,15 +254,5 @@ impl Connections {
         engine.peer = client.peer;
         log_if_slow(engine, &client.session, operation, disk_us, words);
         engine.slow_log.close();
-    }
-
-    /// Asks to be woken when changes are saved, if a reply waits for them, or `others` do.
-    #[inline]
-    pub(super) fn ask_to_save(&mut self, engine: &mut Engine, others: bool) {
-        if self.confirming.mirroring.is_some() {
-            self.ask_to_commit(engine, self.held.queue.first_group());
-        } else if !self.held.queue.is_empty() || others {
-            engine.shared.saving.ask(self.index);
-        }
     }
 }

@@ -10,12 +10,8 @@ use crate::execute::pause::Pause;
 use crate::execute::programs::publish;
 use crate::execute::refusals::log_refusals;
 use crate::net::output::Output;
-use crate::ring::{Finished, KeptReply};
-use crate::session::last_write::LastWrite;
-use crate::session::transaction::{Stage, Transaction, Watched};
+use crate::session::transaction::{Stage, Transaction};
 use crate::session::{Replies, Session};
-use crate::worker::connection::BySession;
-use crate::worker::connections::Connections;
 use crate::worker::dispatch;
 use annulus_command::error::WrongWord;
 use annulus_command::level::Leveled;
@@ -27,7 +23,6 @@ use annulus_command::users::error::UserError;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::types::Level;
 use annulus_program::evaluate::is_evaluated;
 use annulus_program::rights::{Origin, Refused};
 use annulus_program::{Effect, Outcome};
@@ -56,7 +51,7 @@ pub(super) fn runs_at_once(id: CommandId, arguments: &Arguments<'_>) -> bool {
 }
 
 /// Queues a command. If it is refused, EXEC will be refused too.
-pub(super) fn queue(
+pub(crate) fn queue(
     engine: &mut Engine,
     session: &mut Session,
     out: &mut Output,
@@ -91,7 +86,8 @@ pub(super) fn queue(
 }
 
 /// Whether a command about the node is evaluated at the moment of its transaction. A message must not pass a change of
-/// the client's own subscriptions, though, and in a ring one that must wait for slow receivers follows the commit.
+/// the client's own subscriptions, though, and on a node without all keys one that must wait for slow receivers follows
+/// the commit.
 fn shares_moment(
     id: CommandId,
     arguments: &Arguments<'_>,
@@ -128,7 +124,7 @@ fn check(id: CommandId, arguments: &Arguments<'_>) -> Result<(), CommandError> {
 /// Notes that a command was refused with `error`, and returns what its client is told. A refused EXEC ends the
 /// transaction, any other command dooms it, and a refused WATCH dooms the next one.
 #[cold]
-pub(super) fn refusal(session: &mut Session, id: CommandId, error: CommandError) -> CommandError {
+pub(crate) fn refusal(session: &mut Session, id: CommandId, error: CommandError) -> CommandError {
     match entry(id).subject {
         Subject::Program(ProgramCommand::Exec) if session.stage() == Stage::Queuing => {
             session.end_transaction();
@@ -211,65 +207,12 @@ fn run_effects(
     None
 }
 
-/// Does what follows a program in a cluster, and leaves in `finished` what is to be written.
-pub(super) fn conclude(engine: &mut Engine, connections: &mut Connections, finished: &mut Finished) {
-    let Some(KeptReply::Program(result)) =
-        finished.reply.take_if(|reply| matches!(reply, KeptReply::Program(_)))
-    else {
-        return;
-    };
-    let (reply_to, mut result) = (finished.reply_to, *result);
-    let connection = connections.slab.client_mut(reply_to.client);
-    let client = connection.as_ref().map(|connection| (&connection.session, connection.peer));
-    result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
-    let mut session = connection.map(|connection| &mut connection.session);
-    if let Some(session) = &mut session {
-        note_outcome(session, entry(CommandId(reply_to.operation)).subject, &mut result);
-    }
-    finished.reply = Some(match (session.filter(|session| session.stage() == Stage::Running), result) {
-        (Some(session), result) => {
-            let kept =
-                result.as_ref().map_or_else(|error| error.clone().into(), |_| KeptReply::Resp(Vec::new()));
-            prepare_reply(session, result);
-            kept
-        }
-        (None, Ok(outcome)) => {
-            publish(engine, &outcome.effects);
-            KeptReply::Resp(outcome.reply)
-        }
-        (None, Err(error)) => error.into(),
-    });
-}
-
 /// Has the EXEC that waits in the input reply with this result when it runs again.
-pub(super) fn prepare_reply(session: &mut Session, result: Result<Outcome, CommandError>) {
+pub(crate) fn prepare_reply(session: &mut Session, result: Result<Outcome, CommandError>) {
     session.transaction.get_or_insert_default().unsent.outcome = result.unwrap_or_else(|error| {
         let mut outcome = Outcome::default();
         reply::error(&mut outcome.reply, error.text("exec"));
         outcome
     });
     session.set_stage(Stage::Replying);
-}
-
-fn note_outcome(session: &mut Session, subject: Subject, result: &mut Result<Outcome, CommandError>) {
-    match (subject, result) {
-        (Subject::Program(ProgramCommand::Watch), result) => {
-            let transaction = session.transaction.get_or_insert_default();
-            transaction.misses_watch |= result.is_err();
-            for watch in result.iter_mut().flat_map(|outcome| outcome.watched.drain(..)) {
-                watch
-                    .seen
-                    .into_iter()
-                    .for_each(|seen| transaction.watch(watch.key.clone(), |_| Watched::Seen(seen)));
-            }
-        }
-        (_, result) => {
-            let kind = result.as_ref().map(drop).map_err(CommandError::kind);
-            session.last_write = LastWrite::after(session.last_write, Some(Level::Linearizable), kind);
-            result
-                .iter()
-                .filter_map(|outcome| outcome.selected)
-                .for_each(|selected| session.select(selected));
-        }
-    }
 }

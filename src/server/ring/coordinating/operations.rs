@@ -24,7 +24,7 @@ use crate::ring::serving::requests::next_message;
 use crate::ring::upkeep::cache::{Cache, ClientWrite, ClusterSize};
 use crate::shared::Shared;
 use crate::shared::cluster::ClusterHandle;
-use crate::shared::messages::ToWorker;
+use crate::shared::messages::{ToLayout, ToWorker};
 use crate::shared::until_saved::UntilSaved;
 use annulus_cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
 use annulus_cluster::forwarding::{Forwarded, Forwarding, OwnedProposal, split_worker};
@@ -418,10 +418,12 @@ impl Operations {
     /// Sends messages to other workers, as far as their mailboxes have room.
     pub(crate) fn send_forwarded(&mut self, shared: &Shared) {
         self.forwarding.send(|worker, forwarded| {
-            shared.mailboxes[worker].send(ToWorker::Forwarded(forwarded)).map_err(|refused| match refused {
-                ToWorker::Forwarded(forwarded) => forwarded,
-                _ => unreachable!("what is given back is what was sent"),
-            })
+            shared.mailboxes[worker].send(ToWorker::Layout(ToLayout::Forwarded(forwarded))).map_err(
+                |refused| match refused {
+                    ToWorker::Layout(ToLayout::Forwarded(forwarded)) => forwarded,
+                    _ => unreachable!("what is given back is what was sent"),
+                },
+            )
         });
     }
 

@@ -6,10 +6,8 @@
 //! group may be behind a large one, so replies that lack only the lease also leave after a later heartbeat's answers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::execute::engine::Engine;
-use crate::mirror::Mirroring;
 use crate::session::{ConnectionId, Session};
 use annulus_core::config::passing::WAIT_MIN;
 use annulus_core::seeded_bug::seeded_bug;
@@ -25,20 +23,19 @@ pub(super) struct ForAll {
 
 /// A worker's part in the commits of a mirror.
 #[derive(Default)]
-pub(super) struct Confirming {
-    pub(super) mirroring: Option<Arc<Mirroring>>,
+pub(crate) struct Confirming {
     /// The last group that this worker has asked to be sent.
     pub(super) sent: u64,
     pub(super) for_all: Vec<ForAll>,
     /// By their slots, the connections whose held replies lack only a lease, and a time after their last request.
     pub(super) for_lease: BTreeMap<usize, (ConnectionId, Timestamp)>,
     /// Whether that is true of the requests that were just confirmed.
-    pub(super) lacks_only_lease: bool,
+    lacks_only_lease: bool,
 }
 
 impl Confirming {
     /// Has the replies to the requests of a bound session, which have just run, wait for what their level needs.
-    pub(super) fn confirm(&mut self, engine: &mut Engine, session: &mut Session, slot: usize) {
+    pub(crate) fn confirm(&mut self, engine: &mut Engine, session: &mut Session, slot: usize) {
         let named = engine.named_level.take();
         session.awaits_all = named == Some(Level::All) && session.readiness.waits();
         let Some(mirror) = engine.shared.mirror.as_ref().filter(|_| session.is_bound_to_primary()) else {
@@ -62,9 +59,37 @@ impl Confirming {
         }
     }
 
+    /// Confirms a request that has ended in a later turn.
+    pub(crate) fn confirm_late(&mut self, engine: &mut Engine, session: &mut Session, slot: usize) {
+        if session.is_bound_to_primary() {
+            // Of the levels that a request may have named, only `all` is remembered. The others need at most this.
+            let level = if session.awaits_all { Level::All } else { Level::Linearizable };
+            seeded_bug!(LateCommandForgetsAll => let level = Level::Linearizable);
+            engine.named_level = Some(level);
+            self.confirm(engine, session, slot);
+        }
+    }
+
+    /// Takes the group that a client's new replies wait for, and remembers whether a lease would release them all.
+    #[inline]
+    pub(crate) fn take_awaited(
+        &mut self,
+        engine: &Engine,
+        client: ConnectionId,
+        is_held: bool,
+    ) -> Option<u64> {
+        let lacks_only_lease = std::mem::take(&mut self.lacks_only_lease);
+        let awaited = engine.shared.store.journal().take_awaited()?;
+        let was_listed = !self.for_lease.is_empty() && self.for_lease.remove(&client.slot).is_some();
+        if lacks_only_lease && (was_listed || !is_held) {
+            self.for_lease.insert(client.slot, (client, engine.time.now()));
+        }
+        Some(awaited)
+    }
+
     /// The last group whose replies may leave a connection, if those up to `saved` are committed.
     #[inline]
-    pub(super) fn released(&self, client: ConnectionId, saved: u64) -> u64 {
+    pub(crate) fn released(&self, client: ConnectionId, saved: u64) -> u64 {
         let first = self.for_all.iter().find(|waiting| waiting.client == client);
         first.map_or(saved, |waiting| saved.min(waiting.group - 1))
     }

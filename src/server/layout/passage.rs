@@ -1,4 +1,4 @@
-//! The state of a worker and of its connections in a mirror. The folder `primary` acts on it.
+//! The state of passing clients on to another node. The event loop keeps it, and only this folder reads its fields.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use annulus_core::types::Timestamp;
 pub(super) const NEVER: Timestamp = Timestamp(u64::MAX);
 
 /// A connection's part in passing a client on.
-pub(super) enum Passage {
+pub(crate) enum Passage {
     /// On a follower, while the client waits for a connection of its own to a primary that has no trunks. A ring
     /// relays a client in the same three states.
     Opening(Box<Opening>),
@@ -33,7 +33,7 @@ pub(super) enum Passage {
 }
 
 /// What a worker knows of the primary, and its clients that depend on it.
-pub(super) struct Primary {
+pub(crate) struct Passing {
     /// The role that the worker acts on, and the number of the change that brought it.
     pub(super) role: WorkerRole,
     pub(super) change: u64,
@@ -59,7 +59,7 @@ pub(super) struct Primary {
     pub(super) next_at: Timestamp,
 }
 
-impl Default for Primary {
+impl Default for Passing {
     fn default() -> Self {
         Self {
             role: WorkerRole::default(),
@@ -79,7 +79,7 @@ impl Default for Primary {
     }
 }
 
-impl Primary {
+impl Passing {
     /// Whether this worker may change the store on its own account.
     pub(super) fn serves(&self) -> bool {
         self.role == WorkerRole::Serves
@@ -87,11 +87,6 @@ impl Primary {
 
     pub(super) fn attend_by(&mut self, at: Timestamp) {
         self.next_at = self.next_at.min(at);
-    }
-
-    #[inline]
-    pub(super) fn has_trunks(&self) -> bool {
-        !self.trunks.is_empty()
     }
 
     /// The trunk on which a follower passes further clients on.
@@ -161,7 +156,7 @@ pub(super) struct KillReply {
 }
 
 /// A connection to the primary whose handshake is not answered yet.
-pub(super) struct Opening {
+pub(crate) struct Opening {
     pub(super) wire: Wire,
     pub(super) primary: PrimaryAddress,
     /// When it is given up.
@@ -178,7 +173,7 @@ pub(super) enum Sending {
 }
 
 /// A follower's way to the primary for one client.
-pub(super) struct Upstream {
+pub(crate) struct Upstream {
     pub(super) stream: Transport,
     pub(super) primary: PrimaryAddress,
     /// The unsent part of the encoded session, which precedes the client's bytes.

@@ -7,7 +7,7 @@
 
 use crate::execute::engine::Engine;
 use crate::execute::expired_fields::LocalRemovals;
-use crate::ring::RingWorker;
+use crate::layout::Layout;
 use crate::ring::upkeep::expired_fields::ProposedRemovals;
 use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::config::turn;
@@ -19,7 +19,7 @@ use annulus_store::expired_fields::Expiring;
 /// The sweep continues soon if it has examined fewer cells than this for each expired field.
 const CELLS_PER_FIELD_MAX: usize = 512;
 
-pub(super) struct FieldSweep {
+pub(crate) struct FieldSweep {
     expiring: Expiring,
     sweeper: Sweeper,
     /// When it next looks. Rounds of housekeeping that other work brings forward do not.
@@ -29,7 +29,7 @@ pub(super) struct FieldSweep {
 }
 
 impl FieldSweep {
-    pub(super) fn new(expiring: Expiring, index: usize, workers: usize) -> Self {
+    pub(crate) fn new(expiring: Expiring, index: usize, workers: usize) -> Self {
         Self {
             expiring,
             sweeper: Sweeper::new(index, workers),
@@ -48,11 +48,11 @@ impl FieldSweep {
     }
 
     /// Sweeps for a while, as a part of this job; returns `true` if it should continue soon.
-    pub(super) fn run(&mut self, engine: &mut Engine, mut ring: Option<&mut RingWorker>, job: Job) -> bool {
+    pub(crate) fn run(&mut self, engine: &mut Engine, layout: &mut Layout, job: Job) -> bool {
         let (store, classes) = (&engine.shared.store, engine.shared.store.announcements().classes());
         let (is_needed, is_announced) = match self.expiring {
             Expiring::Fields => (store.had_expiring_fields(), classes.include(KeyEvent::Hexpired)),
-            Expiring::Keys => (ring.is_some() && classes.include(KeyEvent::Expired), true),
+            Expiring::Keys => (!engine.has_all_keys && classes.include(KeyEvent::Expired), true),
         };
         if !is_needed || engine.now < self.next_at {
             return false;
@@ -60,9 +60,9 @@ impl FieldSweep {
         let (begun, mut fields, mut cells, mut is_unfinished) = (engine.time.now(), 0, 0, false);
         let awaits_removals = self.proposed.settle(&engine.shared.store, engine.now);
         loop {
-            let due = match &mut ring {
-                Some(replication) => {
-                    self.proposed.step(self.expiring, replication, &engine.shared.store, &mut self.sweeper)
+            let due = match layout.ring_mut() {
+                Some(ring) => {
+                    self.proposed.step(self.expiring, ring, &engine.shared.store, &mut self.sweeper)
                 }
                 None => Some(self.local.step(engine, &mut self.sweeper)),
             };

@@ -1,86 +1,28 @@
-//! Connects a worker's event loop with replication.
+//! Runs the ring's part of a turn, and gives the clients the replies that it has decided.
 //!
 //! Invariant: all replies that arrive in a turn are written to a client at once, and then its further requests
 //! continue.
 
-use std::time::Duration;
-
 use crate::execute::engine::Engine;
-use crate::machine::sockets::{Event, Registry};
-use crate::net::link::LINKS;
+use crate::execute::programs::publish;
+use crate::execute::refusals::log_refusals;
+use crate::machine::sockets::Registry;
 use crate::ring::{Finished, KeptReply, Owner, PartReply, Recipient, ReplyTo, RingWorker};
-use crate::session::ConnectionId;
+use crate::session::last_write::LastWrite;
 use crate::session::readiness::Readiness;
-use crate::shared::published_view::PublishedView;
+use crate::session::transaction::{Stage, Watched};
+use crate::session::{ConnectionId, Session};
 use crate::shared::slow_log::disk_note;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use crate::worker::dispatch::log_if_slow;
-use crate::worker::transactions::conclude;
+use crate::worker::transactions::prepare_reply;
+use annulus_command::CommandError;
 use annulus_command::counted::{is_write, operation_name};
+use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
 use annulus_core::metrics::{ErrorKind, Recorder, Timing};
 use annulus_core::types::{Level, Timestamp};
-
-/// The replication state of a worker; `None` on a node with all keys.
-pub(super) struct Peers(Option<Box<RingWorker>>);
-
-impl Peers {
-    pub(super) fn new(mut replication: Option<Box<RingWorker>>, engine: &Engine) -> Self {
-        replication.iter_mut().for_each(|replication| replication.attach(engine));
-        Self(replication)
-    }
-
-    /// The replication state, if there is a cluster.
-    #[inline]
-    pub(super) fn get_mut(&mut self) -> Option<&mut RingWorker> {
-        self.0.as_deref_mut()
-    }
-
-    /// Passes the cluster's time to the worker's clock.
-    #[inline]
-    pub(super) fn steer_clock(&mut self, engine: &mut Engine) {
-        if let Some(replication) = &mut self.0 {
-            let wall = replication.observe(engine.now);
-            engine.clock.observe(wall);
-        }
-    }
-
-    /// Records an I/O event of a link.
-    #[cold]
-    pub(super) fn note(&mut self, token: usize, event: &Event) {
-        if token >= LINKS
-            && let Some(replication) = &mut self.0
-        {
-            replication.note(event);
-        }
-    }
-
-    /// Runs the replication's part of a turn.
-    #[inline]
-    pub(super) fn attend(&mut self, engine: &mut Engine, connections: &mut Connections, registry: &Registry) {
-        if let Some(replication) = &mut self.0 {
-            attend_cluster(replication, engine, connections, registry);
-        }
-    }
-
-    /// Adopts another view of the cluster.
-    #[cold]
-    pub(super) fn adopt(&mut self, engine: &mut Engine, cluster_view: &PublishedView) {
-        engine.shared.settings.set_value_bytes_max(cluster_view.value_bytes_max);
-        engine.limits = engine.shared.limits.with_values_of(cluster_view.value_bytes_max);
-        if let Some(replication) = &mut self.0 {
-            replication.set_doubt(engine.shared.saving.doubt());
-            replication.adopt(engine.now, cluster_view, &engine.shared.store);
-            replication.bound_links(&engine.limits);
-        }
-    }
-
-    /// How long the worker may sleep, also considering replication.
-    #[inline]
-    pub(super) fn idle_for(&self, idle: Duration, now: Timestamp) -> Duration {
-        self.0.as_ref().map_or(idle, |replication| idle.min(replication.idle_for(now)))
-    }
-}
+use annulus_program::Outcome;
 
 /// Records how long these replies have taken. Times are taken per turn and batch, so many replies have the same.
 #[inline]
@@ -92,33 +34,33 @@ fn record_timings(engine: &mut Engine, finished: &[Finished], now: Timestamp) {
     }
 }
 
-/// Runs the replication's part of a turn, and passes replies to the clients.
+/// Runs the ring's part of a turn, and passes replies to the clients.
 #[inline(never)]
-fn attend_cluster(
-    replication: &mut RingWorker,
+pub(in crate::layout) fn run_turn(
+    ring: &mut RingWorker,
     engine: &mut Engine,
     connections: &mut Connections,
     registry: &Registry,
 ) {
     let (time, wall) = (engine.time, engine.clock.wall());
-    if replication.scans_in_progress() > 0 {
-        replication.look_at_scanners(engine.now, |client| connections.presence(client));
+    if ring.scans_in_progress() > 0 {
+        ring.look_at_scanners(engine.now, |client| connections.presence(client));
     }
-    replication.run_turn(engine.now, time, wall, registry, &engine.shared, &mut engine.budget);
-    if replication.scans_in_progress() > 0 {
-        let held = replication.held_by_scans();
+    ring.run_turn(engine.now, time, wall, registry, &engine.shared, &mut engine.budget);
+    if ring.scans_in_progress() > 0 {
+        let held = ring.held_by_scans();
         held.into_iter().for_each(|(client, bytes)| charge_walk(connections, client, bytes));
     }
-    if replication.has_relayed() {
+    if ring.has_relayed() {
         engine.publishing.set_due(true);
     }
-    engine.client_waits.note_other_work(std::mem::take(&mut replication.other_work));
-    let (mut finished, bytes) = replication.take_finished();
-    let searching = replication.take_unscanned();
+    engine.client_waits.note_other_work(std::mem::take(&mut ring.other_work));
+    let (mut finished, bytes) = ring.take_finished();
+    let searching = ring.take_unscanned();
     if finished.is_empty() && searching.is_empty() {
-        return replication.give_back(finished, bytes);
+        return ring.give_back(finished, bytes);
     }
-    replication.take_contended().into_iter().for_each(|(client, step)| connections.trace_step(client, step));
+    ring.take_contended().into_iter().for_each(|(client, step)| connections.trace_step(client, step));
     if connections.tracer.is_some() {
         connections.trace_replies(&finished);
     }
@@ -155,7 +97,7 @@ fn attend_cluster(
                 connection.broken = true;
             } else {
                 let owner = Owner { client, received, begun: engine.now };
-                replication.resume_multi_key(&engine.shared, &mut engine.budget, pending_replies, owner);
+                ring.resume_multi_key(&engine.shared, &mut engine.budget, pending_replies, owner);
             }
         }
         connections.append_invalidations(engine, slot);
@@ -168,7 +110,7 @@ fn attend_cluster(
     for reply in &finished {
         count(&mut engine.recorder, reply);
     }
-    replication.give_back(finished, bytes);
+    ring.give_back(finished, bytes);
 }
 
 /// Charges a connection for the memory of its scan.
@@ -225,7 +167,7 @@ fn count(recorder: &mut Recorder, reply: &Finished) {
     }
 }
 
-/// The same for the reply of a program: the strings that a read returns are hits, and its nils are misses.
+/// Counts the reply of a program: the strings that a read returns are hits, and its nils are misses.
 fn count_in_reply(recorder: &mut Recorder, operation: u16, mut reply: &[u8]) {
     if reply.first() == Some(&b'-') {
         return recorder.error_reply(ErrorKind::State, Some(operation), reply);
@@ -284,4 +226,57 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
     }
     connection.output = Some(output);
     first || resumes || goes_on
+}
+
+/// Does what follows a program in a ring, and leaves in `finished` what is to be written.
+fn conclude(engine: &mut Engine, connections: &mut Connections, finished: &mut Finished) {
+    let Some(KeptReply::Program(result)) =
+        finished.reply.take_if(|reply| matches!(reply, KeptReply::Program(_)))
+    else {
+        return;
+    };
+    let (reply_to, mut result) = (finished.reply_to, *result);
+    let connection = connections.slab.client_mut(reply_to.client);
+    let client = connection.as_ref().map(|connection| (&connection.session, connection.peer));
+    result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
+    let mut session = connection.map(|connection| &mut connection.session);
+    if let Some(session) = &mut session {
+        apply_outcome(session, entry(CommandId(reply_to.operation)).subject, &mut result);
+    }
+    finished.reply = Some(match (session.filter(|session| session.stage() == Stage::Running), result) {
+        (Some(session), result) => {
+            let kept =
+                result.as_ref().map_or_else(|error| error.clone().into(), |_| KeptReply::Resp(Vec::new()));
+            prepare_reply(session, result);
+            kept
+        }
+        (None, Ok(outcome)) => {
+            publish(engine, &outcome.effects);
+            KeptReply::Resp(outcome.reply)
+        }
+        (None, Err(error)) => error.into(),
+    });
+}
+
+fn apply_outcome(session: &mut Session, subject: Subject, result: &mut Result<Outcome, CommandError>) {
+    match (subject, result) {
+        (Subject::Program(ProgramCommand::Watch), result) => {
+            let transaction = session.transaction.get_or_insert_default();
+            transaction.misses_watch |= result.is_err();
+            for watch in result.iter_mut().flat_map(|outcome| outcome.watched.drain(..)) {
+                watch
+                    .seen
+                    .into_iter()
+                    .for_each(|seen| transaction.watch(watch.key.clone(), |_| Watched::Seen(seen)));
+            }
+        }
+        (_, result) => {
+            let kind = result.as_ref().map(drop).map_err(CommandError::kind);
+            session.last_write = LastWrite::after(session.last_write, Some(Level::Linearizable), kind);
+            result
+                .iter()
+                .filter_map(|outcome| outcome.selected)
+                .for_each(|selected| session.select(selected));
+        }
+    }
 }

@@ -3,40 +3,40 @@
 //! Invariant: a worker asks to be woken before it looks at what is committed, so it misses no commit.
 
 use crate::execute::engine::Engine;
+use crate::layout::confirming::ForAll;
+use crate::mirror::Mirroring;
 use crate::shared::messages::ToWorker;
-use crate::worker::confirming::{Confirming, ForAll};
+use crate::shared::mirror::MirrorHandle;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Level;
 
 impl Connections {
-    /// Has the groups sent that replies wait for, and asks to be woken when they are committed. `first` is the first of
-    /// those groups.
+    /// Has the groups sent that replies wait for, and asks to be woken when they are committed.
     #[inline(never)]
-    pub(in crate::worker) fn ask_to_commit(&mut self, engine: &mut Engine, first: Option<u64>) {
+    pub(in crate::layout) fn ask_to_commit(&mut self, engine: &mut Engine, mirroring: &Mirroring) {
+        let first = self.held.first_group();
         if first.is_none() && self.confirming.for_all.is_empty() {
             return;
         }
-        let Confirming { mirroring, sent, .. } = &mut self.confirming;
         let journal = engine.shared.store.journal();
         engine.shared.saving.note_waiting(self.index);
-        if std::mem::replace(sent, journal.last()) != *sent {
-            mirroring.iter().for_each(|mirroring| mirroring.send());
+        if std::mem::replace(&mut self.confirming.sent, journal.last()) != self.confirming.sent {
+            mirroring.send();
         }
         if first.is_some_and(|first| first <= journal.saved()) {
             // If the mailbox is full, the worker does not sleep either.
             let _ = engine.shared.mailboxes[self.index].send(ToWorker::Saved);
         }
-        self.release_for_all(engine);
+        self.release_for_all(engine, mirroring.handle());
         if !self.confirming.for_lease.is_empty() {
-            self.release_for_lease(engine);
+            self.release_for_lease(engine, mirroring.handle());
         }
     }
 
     #[cold]
-    fn release_for_lease(&mut self, engine: &mut Engine) {
-        let Some(mirror) = &engine.shared.mirror else { return };
+    fn release_for_lease(&mut self, engine: &mut Engine, mirror: &MirrorHandle) {
         let (has_lease, confirmed_at) =
             (mirror.has_lease(engine.time, engine.shared.store.time()), mirror.confirmed_at());
         seeded_bug!(EarlierHeartbeatProves => let has_lease = confirmed_at.0 > 0);
@@ -47,10 +47,8 @@ impl Connections {
         }
     }
 
-    fn release_for_all(&mut self, engine: &mut Engine) {
-        let is_held =
-            |group| engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.is_held_by_all(group));
-        let held = self.confirming.for_all.partition_point(|waiting| is_held(waiting.group));
+    fn release_for_all(&mut self, engine: &mut Engine, mirror: &MirrorHandle) {
+        let held = self.confirming.for_all.partition_point(|waiting| mirror.is_held_by_all(waiting.group));
         let overdue = self.confirming.for_all.partition_point(|waiting| waiting.until <= engine.now);
         // A large change may take any time, as long as no member is missing.
         let due = if overdue > held && engine.check_level(Level::All).is_err() { overdue } else { held };

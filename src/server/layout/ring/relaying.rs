@@ -7,15 +7,15 @@ use std::mem;
 
 use mio::Token;
 
-use super::{PASSAGES, tolerate_full_buffers};
 use crate::execute::engine::Engine;
+use crate::layout::mirror::{PASSAGES, tolerate_full_buffers};
+use crate::layout::passage::{Opening, Passage};
 use crate::machine::sockets::Registry;
 use crate::net::transport::Transport;
 use crate::session::ConnectionId;
 use crate::shared::mirror::PrimaryAddress;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
-use crate::worker::passage::{Opening, Passage};
 use annulus_command::Dialect;
 use annulus_command::saving_error::SavingError;
 use annulus_core::protocol::resp::{RespVersion, reply};
@@ -23,7 +23,7 @@ use annulus_core::protocol::resp::{RespVersion, reply};
 impl Connections {
     /// Begins to connect to another node, for a client that is paused.
     #[cold]
-    pub(in crate::worker) fn open_relay(
+    pub(crate) fn open_relay(
         &mut self,
         engine: &Engine,
         registry: &Registry,
@@ -35,11 +35,11 @@ impl Connections {
         };
         let opening = Opening::begin(engine.now, cluster, member, registry, Token(PASSAGES + client.slot));
         connection.passage = opening.ok().map(|opening| Box::new(Passage::Opening(Box::new(opening))));
-        self.primary.relays.push(client);
+        self.passing.relays.push(client);
     }
 
     /// Goes on with the handshake, and passes the client on when that is complete. A failure leaves no passage.
-    pub(super) fn greet_member(&mut self, engine: &mut Engine, slot: usize) {
+    pub(in crate::layout) fn greet_member(&mut self, engine: &mut Engine, slot: usize) {
         let connection = &mut self.slab[slot];
         let (Some(Passage::Opening(opening)), Some(cluster)) =
             (connection.passage.as_deref_mut(), &engine.shared.cluster)
@@ -57,7 +57,7 @@ impl Connections {
         let Opening { wire, primary: member, .. } = *opening;
         let Some(mut stream) = wire.into_stream() else { return };
         tolerate_full_buffers(&mut stream);
-        self.primary.relays.retain(|client| client.slot != slot);
+        self.passing.relays.retain(|client| client.slot != slot);
         self.pass_on(engine, slot, Transport::Socket(stream), member);
         let mut output = self.take_output(slot);
         reply::ok(output.bytes());
@@ -65,15 +65,12 @@ impl Connections {
     }
 
     /// Answers the clients whose relay has failed or is overdue, and ends the relays of a node that stops.
-    pub(in crate::worker) fn attend_relays(&mut self, engine: &mut Engine) {
-        if engine.shared.mirror.is_some() {
-            return;
-        }
-        for client in mem::take(&mut self.primary.relays) {
+    pub(in crate::layout) fn attend_relays(&mut self, engine: &mut Engine) {
+        for client in mem::take(&mut self.passing.relays) {
             let Some(connection) = self.slab.client_mut(client) else { continue };
             if matches!(connection.passage.as_deref(), Some(Passage::Opening(it)) if engine.now < it.deadline)
             {
-                self.primary.relays.push(client);
+                self.passing.relays.push(client);
             } else {
                 connection.passage = None;
                 self.answer(

@@ -13,24 +13,23 @@ mod arriving;
 mod committing;
 mod forwarding;
 mod gate;
-pub(super) mod kills;
+mod kills;
 mod opening;
-mod relaying;
 mod roles;
 mod trunks;
 mod waiting;
 
 use crate::execute::engine::Engine;
+use crate::layout::passage::Passage;
 use crate::machine::sockets::Event;
 use crate::net::stream::Stream;
 use crate::session::binding::Binding;
 use crate::session::readiness::Readiness;
 use crate::worker::connections::Connections;
-use crate::worker::passage::Passage;
 use annulus_core::types::Timestamp;
 
 /// The token of the connection to the primary for the client in slot 0. Those of links are far above.
-const PASSAGES: usize = 1 << 40;
+pub(super) const PASSAGES: usize = 1 << 40;
 
 /// The token of the first trunk, and that of the connection which becomes one.
 const TRUNKS: usize = 1 << 39;
@@ -39,12 +38,12 @@ const OPENING: usize = TRUNKS - 1;
 impl Connections {
     /// Records an I/O event, if it belongs to a connection between a follower and the primary.
     #[inline(never)]
-    pub(super) fn note_passage(&mut self, token: usize, event: &Event) {
-        if let Some(opening) = self.primary.opening.as_mut().filter(|_| token == OPENING) {
+    pub(super) fn handle_passage_event(&mut self, token: usize, event: &Event) {
+        if let Some(opening) = self.passing.opening.as_mut().filter(|_| token == OPENING) {
             opening.wire.note(event);
-            return self.primary.attend_by(Timestamp::default());
+            return self.passing.attend_by(Timestamp::default());
         }
-        if let Some(trunk) = token.checked_sub(TRUNKS).and_then(|key| self.primary.trunks.get_mut(key)) {
+        if let Some(trunk) = token.checked_sub(TRUNKS).and_then(|key| self.passing.trunks.get_mut(key)) {
             return trunk.end.note(event);
         }
         let Some(slot) = token.checked_sub(PASSAGES) else { return };
@@ -65,7 +64,7 @@ impl Connections {
     }
 
     /// Gives its turn to a connection that has a passage and runs no request. `space` is a buffer for one read.
-    pub(super) fn attend_passage(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+    pub(crate) fn attend_passage(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
         if engine.shared.mirror.is_some() {
             self.greet_primary(engine, slot);
         } else {
@@ -81,22 +80,16 @@ impl Connections {
     /// Keeps the replies of an unbound session from waiting for changes that this thread has made for others, such as
     /// the removal of expired keys. A primary without a majority would never commit those.
     #[inline]
-    pub(super) fn spare_unbound(&self, engine: &Engine, slot: usize) {
+    pub(crate) fn spare_unbound(&self, engine: &Engine, slot: usize) {
         if matches!(self.slab[slot].session.binding(), Binding::Unbound | Binding::Refused(_)) {
             let _ = engine.shared.store.journal().take_awaited();
         }
-    }
-
-    /// Ends all passages and waits, because the node stops.
-    pub(super) fn stop_passing(&mut self, now: Timestamp) {
-        self.end_passages(now, None);
-        self.primary.attend_by(now);
     }
 }
 
 /// Lets one client's connection between nodes stay full for any time, because the primary does not read while the
 /// client is blocked. Keepalive still detects a machine that has vanished.
-fn tolerate_full_buffers(stream: &mut Stream) {
+pub(super) fn tolerate_full_buffers(stream: &mut Stream) {
     #[cfg(target_os = "linux")]
     if let Some(socket) = crate::machine::sockets::real(stream.socket()) {
         let _ = socket2::SockRef::from(socket).set_tcp_user_timeout(None);

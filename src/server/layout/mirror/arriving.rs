@@ -11,10 +11,10 @@ use mio::Token;
 
 use super::tolerate_full_buffers;
 use crate::execute::engine::Engine;
+use crate::layout::passage::{Inbound, Passage, Side, Trunk};
 use crate::machine::sockets::Registry;
 use crate::net::stream::Stream;
 use crate::net::transport::Transport;
-use crate::session::Session;
 use crate::session::binding::Binding;
 use crate::session::passed::Credentials;
 use crate::session::readiness::Readiness;
@@ -22,7 +22,6 @@ use crate::shared::trunk_places::TrunkPlace;
 use crate::worker::accept::{BOTH_WAYS, FIRST_CONNECTION, connections_max_for, host_of};
 use crate::worker::connection::{Connection, Received};
 use crate::worker::connections::{Connections, refuse_connection};
-use crate::worker::passage::{Inbound, Passage, Side, Trunk};
 use annulus_cluster::link::{Breach, HeldLease};
 use annulus_command::CommandError;
 use annulus_command::users::DEFAULT_USER;
@@ -35,7 +34,7 @@ use annulus_core::types::Timestamp;
 impl Connections {
     /// Serves one client of a ring's node, or of a follower before protocol 24. It is counted for this worker.
     #[cold]
-    pub(in crate::worker) fn serve_passed(
+    pub(in crate::layout) fn serve_passed(
         &mut self,
         engine: &mut Engine,
         registry: &Registry,
@@ -49,13 +48,13 @@ impl Connections {
         }
         tolerate_full_buffers(&mut stream);
         let follower = stream.socket().peer_addr().ok();
-        self.await_session(engine, Transport::Socket(stream), follower, self.primary.last_kill);
+        self.await_session(engine, Transport::Socket(stream), follower, self.passing.last_kill);
         self.queue(slot);
     }
 
     /// Serves a trunk that was welcomed.
     #[cold]
-    pub(in crate::worker) fn serve_trunk(
+    pub(in crate::layout) fn serve_trunk(
         &mut self,
         registry: &Registry,
         (mut stream, follower): (Stream, Handshake),
@@ -79,8 +78,8 @@ impl Connections {
     /// cluster gets only the replies for the clients that it has.
     pub(super) fn attend_follower(&mut self, engine: &Engine, key: usize) {
         self.catch_up_on_kills(engine);
-        let serves = self.primary.serves() && !engine.shared.run.stopping.load(Ordering::Relaxed);
-        let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } = &mut self.primary.trunks[key]
+        let serves = self.passing.serves() && !engine.shared.run.stopping.load(Ordering::Relaxed);
+        let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } = &mut self.passing.trunks[key]
         else {
             return;
         };
@@ -108,7 +107,7 @@ impl Connections {
         key: usize,
         id: CircuitId,
     ) -> Result<(), Breach> {
-        let (Trunk { end, peer, side, .. }, slot) = (&self.primary.trunks[key], self.slab.vacant_key());
+        let (Trunk { end, peer, side, .. }, slot) = (&self.passing.trunks[key], self.slab.vacant_key());
         let circuit = end.accept(id, slot)?;
         if matches!(side, Side::Primary(inbound) if inbound.is_present) {
             engine.shared.clients.loads[self.index].fetch_add(1, Ordering::Relaxed);
@@ -125,9 +124,7 @@ impl Connections {
         last_kill: u64,
     ) {
         engine.recorder.totals.connections_accepted += 1;
-        let id = engine.shared.clients.next_id.fetch_add(1, Ordering::Relaxed);
-        let mut session = Session::new(id, engine.now, false, !engine.has_all_keys);
-        session.set_binding(if engine.shared.mirror.is_some() { Binding::Unbound } else { Binding::Relayed });
+        let mut session = engine.new_session(Binding::Relayed);
         session.readiness.wait(Readiness::AwaitsSession);
         let connection = Connection::new(transport, follower, session, engine.now);
         // These credentials give no user.

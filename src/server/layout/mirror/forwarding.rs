@@ -9,6 +9,7 @@ use std::mem;
 use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
+use crate::layout::passage::{Passage, Passing, Sending, Side, Trunk, Upstream};
 use crate::machine::sockets::Event;
 use crate::net::input::Input;
 use crate::net::transport::Transport;
@@ -16,7 +17,6 @@ use crate::session::readiness::Readiness;
 use crate::shared::mirror::{PrimaryAddress, WorkerRole};
 use crate::worker::connection::{BySession, Connection, Received};
 use crate::worker::connections::Connections;
-use crate::worker::passage::{Passage, Primary, Sending, Side, Trunk, Upstream};
 use annulus_core::config::passing::{
     ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX, TRUNK_SILENCE,
 };
@@ -122,10 +122,10 @@ impl Upstream {
 
     /// Whether this node ends the passage, and waits no longer for the primary to close. A node that stops waits as
     /// long as it can, because its primary is well and holds replies until they are committed.
-    fn is_given_up(&self, engine: &Engine, primary: &Primary) -> bool {
+    fn is_given_up(&self, engine: &Engine, passing: &Passing) -> bool {
         let Some(since) = self.silent_since else { return false };
         // A primary that is replaced commits nothing more, so its lease does not matter.
-        let is_replaced = || ![WorkerRole::Waits, WorkerRole::Passes(self.primary)].contains(&primary.role);
+        let is_replaced = || ![WorkerRole::Waits, WorkerRole::Passes(self.primary)].contains(&passing.role);
         let may_go_on = |trunk: &Trunk| match (&trunk.side, &self.stream) {
             (Side::Follower(outbound), Transport::Circuit(circuit)) if trunk.end.carries(circuit) => {
                 let is_heard =
@@ -138,7 +138,7 @@ impl Upstream {
         engine.now >= since.after(ENDING_SILENCE)
             && !self.readable
             && !engine.shared.run.stopping.load(Ordering::Relaxed)
-            && !primary.trunks.iter().any(|(_, trunk)| may_go_on(trunk))
+            && !passing.trunks.iter().any(|(_, trunk)| may_go_on(trunk))
     }
 }
 
@@ -151,7 +151,7 @@ impl Connections {
         };
         let has_requests = upstream.forward_requests(engine, &mut self.slab[slot], space);
         let is_open = self.forward_replies(engine, slot, upstream, space)
-            && !upstream.is_given_up(engine, &self.primary);
+            && !upstream.is_given_up(engine, &self.passing);
         let client = &mut self.slab[slot];
         client.working_bytes = upstream.stream.held_bytes();
         if !is_open {
@@ -197,9 +197,9 @@ impl Connections {
     }
 
     /// Begins to end all passages but those to the primary `kept`. The primary answers what it has got, and closes.
-    pub(super) fn end_passages(&mut self, now: Timestamp, kept: Option<PrimaryAddress>) {
-        self.primary.opening.take_if(|opening| Some(opening.primary) != kept);
-        if let Some((_, outbound)) = self.primary.outbound().filter(|(_, it)| Some(it.primary) != kept) {
+    pub(in crate::layout) fn end_passages(&mut self, now: Timestamp, kept: Option<PrimaryAddress>) {
+        self.passing.opening.take_if(|opening| Some(opening.primary) != kept);
+        if let Some((_, outbound)) = self.passing.outbound().filter(|(_, it)| Some(it.primary) != kept) {
             outbound.lease.withdraw();
         }
         for (slot, connection) in &mut self.slab {
@@ -210,7 +210,7 @@ impl Connections {
                 {
                     upstream.stop_sending();
                     upstream.silent_since = Some(now);
-                    self.primary.ending.push(connection.id(slot));
+                    self.passing.ending.push(connection.id(slot));
                 }
                 _ => {}
             }
@@ -218,12 +218,12 @@ impl Connections {
     }
 
     /// Gives a turn to the passages that this node ends, since a silent primary causes no event.
-    pub(super) fn attend_ending(&mut self, now: Timestamp) {
-        for client in mem::take(&mut self.primary.ending) {
+    pub(in crate::layout) fn attend_ending(&mut self, now: Timestamp) {
+        for client in mem::take(&mut self.passing.ending) {
             if self.slab.client(client).is_some_and(|connection| connection.passage.is_some()) {
                 self.queue(client.slot);
-                self.primary.ending.push(client);
-                self.primary.attend_by(now.after(ENDING_INTERVAL));
+                self.passing.ending.push(client);
+                self.passing.attend_by(now.after(ENDING_INTERVAL));
             }
         }
     }

@@ -4,65 +4,62 @@
 //! holds no reply. A role is adopted at the start of a turn, before any held reply is released.
 
 use crate::execute::engine::Engine;
+use crate::layout::passage::NEVER;
+use crate::machine::sockets::Registry;
 use crate::session::binding::Binding;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
-use crate::shared::mirror::WorkerRole;
-use crate::worker::Worker;
+use crate::shared::mirror::{MirrorHandle, WorkerRole};
 use crate::worker::connections::Connections;
-use crate::worker::passage::NEVER;
 use crate::worker::saving::HeldReplies;
 use annulus_core::config::passing::ADOPTION_INTERVAL;
 
-impl Worker {
-    /// Runs the part of a turn that only the member of a mirror has.
+impl Connections {
+    /// Whether the role has changed, a wait is over, or another worker has published a kill.
     #[inline]
-    pub(in crate::worker) fn attend_primary(&mut self) {
-        let (shared, primary) = (&self.engine.shared, &self.connections.primary);
-        if let Some(mirror) = &shared.mirror
-            && (mirror.role_changes() != primary.change
-                || self.engine.now >= primary.next_at
-                || shared.kills.last() != primary.last_kill)
-        {
-            self.follow_role(mirror.role());
-        }
+    pub(in crate::layout) fn is_role_due(&self, engine: &Engine, mirror: &MirrorHandle) -> bool {
+        mirror.role_changes() != self.passing.change
+            || engine.now >= self.passing.next_at
+            || engine.shared.kills.last() != self.passing.last_kill
     }
 
     #[cold]
-    fn follow_role(&mut self, (role, change): (WorkerRole, u64)) {
-        let Self { engine, connections, unfinished, poll, .. } = self;
-        connections.primary.next_at = NEVER;
-        if change != connections.primary.change {
-            connections.adopt_role(engine, role, change);
+    pub(in crate::layout) fn follow_role(
+        &mut self,
+        engine: &mut Engine,
+        registry: &Registry,
+        (role, change): (WorkerRole, u64),
+        has_unfinished: bool,
+    ) {
+        self.passing.next_at = NEVER;
+        if change != self.passing.change {
+            self.adopt_role(engine, role, change);
         }
-        if connections.primary.is_adopting {
-            let has_clients = role == WorkerRole::Drains && connections.drain_bound(engine);
-            let has_commands =
-                !unfinished.is_empty() || !connections.deferred.is_empty() || !connections.blocked.is_empty();
-            if role != WorkerRole::Serves && connections.primary.has_served && (has_clients || has_commands) {
+        if self.passing.is_adopting {
+            let has_clients = role == WorkerRole::Drains && self.drain_bound(engine);
+            let has_commands = has_unfinished || !self.deferred.is_empty() || !self.blocked.is_empty();
+            if role != WorkerRole::Serves && self.passing.has_served && (has_clients || has_commands) {
                 // The client of a script is gone by now, and SCRIPT KILL would go to the next primary.
                 if role != WorkerRole::Drains {
                     engine.shared.programs.kill_scripts();
                 }
-                connections.primary.attend_by(engine.now.after(ADOPTION_INTERVAL));
+                self.passing.attend_by(engine.now.after(ADOPTION_INTERVAL));
             } else {
-                connections.finish_adoption(engine);
+                self.finish_adoption(engine);
             }
         }
-        connections.catch_up_on_kills(engine);
-        connections.answer_kills(engine);
-        connections.keep_trunk(engine, poll.registry());
-        connections.attend_waiting(engine, poll.registry());
-        connections.attend_ending(engine.now);
+        self.catch_up_on_kills(engine);
+        self.answer_kills(engine);
+        self.keep_trunk(engine, registry);
+        self.attend_waiting(engine, registry);
+        self.attend_ending(engine.now);
     }
-}
 
-impl Connections {
     fn adopt_role(&mut self, engine: &Engine, role: WorkerRole, change: u64) {
-        let primary = &mut self.primary;
-        (primary.role, primary.change, primary.is_adopting) = (role, change, true);
-        primary.has_served |= role == WorkerRole::Serves;
-        primary.retry_at = engine.now;
+        let passing = &mut self.passing;
+        (passing.role, passing.change, passing.is_adopting) = (role, change, true);
+        passing.has_served |= role == WorkerRole::Serves;
+        passing.retry_at = engine.now;
         self.release_held_back(engine);
         self.end_passages(
             engine.now,
@@ -119,15 +116,15 @@ impl Connections {
     }
 
     fn finish_adoption(&mut self, engine: &Engine) {
-        self.primary.is_adopting = false;
-        if matches!(self.primary.role, WorkerRole::Waits | WorkerRole::Passes(_)) {
-            self.primary.has_served = false;
+        self.passing.is_adopting = false;
+        if matches!(self.passing.role, WorkerRole::Waits | WorkerRole::Passes(_)) {
+            self.passing.has_served = false;
             // The groups that closed connections have waited for may never be committed, and must delay no other reply.
             let _ = engine.shared.store.journal().take_awaited();
             if self.slab.iter().all(|(_, connection)| connection.unsaved == 0) {
                 self.held = HeldReplies::default();
             }
         }
-        engine.shared.mirror.iter().for_each(|mirror| mirror.note_adopted(self.index, self.primary.change));
+        engine.shared.mirror.iter().for_each(|mirror| mirror.note_adopted(self.index, self.passing.change));
     }
 }

@@ -36,7 +36,7 @@ enum Need {
 impl Ran<'_> {
     /// Judges a request of a session that [is gated](Session::is_gated); `None` if it passes.
     #[inline(never)]
-    pub(in crate::worker) fn stop_at_gate(
+    pub(crate) fn stop_at_gate(
         &self,
         engine: &mut Engine,
         session: &Session,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::opening::has_trunks;
 use crate::execute::engine::Engine;
+use crate::layout::passage::Passage;
 use crate::machine::sockets::Registry;
 use crate::session::binding::Binding;
 use crate::session::readiness::Readiness;
@@ -17,7 +18,6 @@ use crate::shared::Shared;
 use crate::shared::mirror::WorkerRole;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
-use crate::worker::passage::Passage;
 use annulus_core::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
 use annulus_core::types::Timestamp;
 
@@ -31,7 +31,7 @@ fn wait_max(shared: &Shared) -> Duration {
 impl Connections {
     /// Decides on a connection whose request has just stopped at the gate. Returns whether the request can run now.
     #[cold]
-    pub(in crate::worker) fn admit(&mut self, engine: &Engine, slot: usize) -> bool {
+    pub(crate) fn admit(&mut self, engine: &Engine, slot: usize) -> bool {
         let connection = &mut self.slab[slot];
         let session = &mut connection.session;
         session.readiness = Readiness::Ready;
@@ -39,45 +39,45 @@ impl Connections {
             session.closing = true;
             return false;
         }
-        if self.primary.serves() {
+        if self.passing.serves() {
             session.set_binding(Binding::Bound);
             return true;
         }
         let deadline = engine.now.after(wait_max(&engine.shared));
         session.readiness.wait(Readiness::AwaitsPrimary(deadline));
-        self.primary.waiting.push((connection.id(slot), engine.time.now()));
-        let passes = matches!(self.primary.role, WorkerRole::Passes(_));
+        self.passing.waiting.push((connection.id(slot), engine.time.now()));
+        let passes = matches!(self.passing.role, WorkerRole::Passes(_));
         let is_due = passes || engine.shared.run.stopping.load(Ordering::Relaxed);
-        self.primary.attend_by(if is_due { engine.now } else { deadline });
+        self.passing.attend_by(if is_due { engine.now } else { deadline });
         false
     }
 
     /// Ends the waits that can end, and opens the passages that are due.
     pub(super) fn attend_waiting(&mut self, engine: &Engine, registry: &Registry) {
         let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
-        let without_trunks = match self.primary.role {
+        let without_trunks = match self.passing.role {
             WorkerRole::Passes(primary) if !has_trunks(engine, primary) => Some(primary),
             _ => None,
         };
-        for (client, since) in mem::take(&mut self.primary.waiting) {
+        for (client, since) in mem::take(&mut self.passing.waiting) {
             let Some(connection) = self.slab.client_mut(client) else { continue };
             let Readiness::AwaitsPrimary(deadline) = connection.session.readiness else { continue };
             // A client is passed on only once. It reconnects, and its follower then knows the new primary.
             connection.session.closing |= matches!(
-                (self.primary.role, connection.passage.as_deref()),
+                (self.passing.role, connection.passage.as_deref()),
                 (WorkerRole::Passes(_), Some(Passage::Arrived { .. }))
             );
             // Libraries take an error for the command's result, but look for another node when a connection ends.
-            connection.session.closing |= is_stopping && !self.primary.serves();
-            if self.primary.serves() || connection.session.closing {
+            connection.session.closing |= is_stopping && !self.passing.serves();
+            if self.passing.serves() || connection.session.closing {
                 self.end_wait(engine.now, client.slot, Binding::Unbound);
             } else if self.pass_on_trunk(engine, client.slot, since, engine.now >= deadline) {
                 self.activate(client.slot);
             } else if engine.now >= deadline {
                 self.end_wait(engine.now, client.slot, Binding::Refused(engine.now.after(REFUSAL_PERIOD)));
             } else {
-                self.primary.waiting.push((client, since));
-                self.primary.attend_by(deadline);
+                self.passing.waiting.push((client, since));
+                self.passing.attend_by(deadline);
                 if let Some(primary) = without_trunks {
                     self.open_passage(engine, registry, client.slot, primary);
                 }

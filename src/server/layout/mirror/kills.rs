@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
+use crate::layout::Layout;
+use crate::layout::passage::{KillReply, SentKill, Side, Trunk};
 use crate::net::link::LinkError;
 use crate::session::ConnectionId;
 use crate::session::client_filter::ClientFilter;
@@ -15,7 +17,6 @@ use crate::shared::kills::Kill;
 use crate::shared::messages::ToWorker;
 use crate::worker::connections::Connections;
 use crate::worker::killing::answer_kill;
-use crate::worker::passage::{KillReply, SentKill, Side, Trunk};
 use annulus_core::config::passing::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
 use annulus_core::protocol::trunk::TrunkFrame;
 use annulus_core::seeded_bug::seeded_bug;
@@ -33,10 +34,12 @@ fn publish(engine: &Engine, id: u64, filter: ClientFilter, age_ns: Option<u64>) 
     kill
 }
 
-/// In a mirror, has the other members carry out a kill. This must precede the census on this node.
-pub(in crate::worker) fn spread_kill(engine: &Engine, filter: &ClientFilter) -> Option<Arc<Kill>> {
-    seeded_bug!(KillStaysOnPrimary => return None);
-    engine.shared.mirror.as_ref().map(|_| publish(engine, fastrand::u64(..), filter.clone(), None))
+impl Layout {
+    /// Has the other nodes carry out a kill, if they act as one server. This must precede the census on this node.
+    pub(crate) fn spread_kill(&self, engine: &Engine, filter: &ClientFilter) -> Option<Arc<Kill>> {
+        seeded_bug!(KillStaysOnPrimary => return None);
+        matches!(self, Self::Mirror(_)).then(|| publish(engine, fastrand::u64(..), filter.clone(), None))
+    }
 }
 
 impl SentKill {
@@ -61,24 +64,24 @@ impl Connections {
     /// Applies the kills that this worker has not seen, and sends them on.
     pub(super) fn catch_up_on_kills(&mut self, engine: &Engine) {
         let (kills, last) = (&engine.shared.kills, engine.shared.kills.last());
-        for (number, kill) in kills.between(mem::replace(&mut self.primary.last_kill, last), last) {
+        for (number, kill) in kills.between(mem::replace(&mut self.passing.last_kill, last), last) {
             if !kill.is_own {
                 let closed =
                     self.kill(engine, &kill.filter, |session| kill.concerns(session.details.connected_at));
                 kill.closed[self.index].fetch_add(closed, Ordering::Relaxed);
             }
-            self.primary.trunks.iter_mut().for_each(|(_, trunk)| trunk.send_kill(engine.now, number, &kill));
+            self.passing.trunks.iter_mut().for_each(|(_, trunk)| trunk.send_kill(engine.now, number, &kill));
             kill.outstanding.fetch_sub(1, Ordering::AcqRel);
         }
     }
 
     /// Sends all kept kills on a trunk, unless it has had them.
     pub(super) fn send_kept_kills(&mut self, engine: &Engine, key: usize) {
-        let trunk = &mut self.primary.trunks[key];
+        let trunk = &mut self.passing.trunks[key];
         if trunk.kills.is_none() {
             trunk.kills.get_or_insert_default();
             seeded_bug!(MissedKillForgotten => return);
-            for (number, kill) in engine.shared.kills.between(0, self.primary.last_kill) {
+            for (number, kill) in engine.shared.kills.between(0, self.passing.last_kill) {
                 trunk.send_kill(engine.now, number, &kill);
             }
         }
@@ -96,12 +99,12 @@ impl Connections {
         let kill = publish(engine, id, filter, Some(age_ns));
         self.catch_up_on_kills(engine);
         let closed = if kill.is_own { 0 } else { kill.closed[self.index].swap(0, Ordering::Relaxed) };
-        self.primary.trunks[key].end.send(&TrunkFrame::Killed(closed));
+        self.passing.trunks[key].end.send(&TrunkFrame::Killed(closed));
         Ok(())
     }
 
     pub(super) fn handle_killed(&mut self, key: usize, count: u64) -> Result<(), LinkError> {
-        let unanswered = self.primary.trunks[key].kills.as_mut().ok_or(LinkError::Misplaced)?;
+        let unanswered = self.passing.trunks[key].kills.as_mut().ok_or(LinkError::Misplaced)?;
         let sent = unanswered.pop_front().ok_or(LinkError::Misplaced)?;
         sent.kill.closed[self.index].fetch_add(count, Ordering::Relaxed);
         sent.end_wait();
@@ -110,8 +113,8 @@ impl Connections {
 
     /// The number of the last kill that the other end of a trunk has applied before its present frame.
     pub(super) fn last_answered_kill(&self, key: usize) -> u64 {
-        let first = self.primary.trunks[key].kills.iter().flatten().next();
-        first.map_or(self.primary.last_kill, |sent| sent.number - 1)
+        let first = self.passing.trunks[key].kills.iter().flatten().next();
+        first.map_or(self.passing.last_kill, |sent| sent.number - 1)
     }
 
     /// Whether a session that has just arrived has escaped one of the kills after this one.
@@ -123,7 +126,7 @@ impl Connections {
     }
 
     /// Has the reply to a kill wait for the other members. This node has `closed` so many connections.
-    pub(in crate::worker) fn await_kill(
+    pub(crate) fn await_kill(
         &mut self,
         now: Timestamp,
         client: ConnectionId,
@@ -132,20 +135,20 @@ impl Connections {
         is_counted: bool,
     ) {
         kill.closed[self.index].fetch_add(closed, Ordering::Relaxed);
-        self.primary.kill_replies.push(KillReply {
+        self.passing.kill_replies.push(KillReply {
             client,
             kill,
             is_counted,
             until: now.after(KILL_WAIT_MAX),
         });
-        self.primary.attend_by(now);
+        self.passing.attend_by(now);
     }
 
     pub(super) fn answer_kills(&mut self, engine: &mut Engine) {
-        for reply in mem::take(&mut self.primary.kill_replies) {
+        for reply in mem::take(&mut self.passing.kill_replies) {
             if reply.kill.outstanding.load(Ordering::Acquire) > 0 && engine.now < reply.until {
-                self.primary.kill_replies.push(reply);
-                self.primary.attend_by(engine.now.after(KILL_CHECK_INTERVAL));
+                self.passing.kill_replies.push(reply);
+                self.passing.attend_by(engine.now.after(KILL_CHECK_INTERVAL));
                 continue;
             }
             let closed = reply.kill.closed.iter().map(|count| count.load(Ordering::Relaxed));

@@ -9,11 +9,11 @@ use mio::Token;
 
 use super::TRUNKS;
 use crate::execute::engine::Engine;
+use crate::layout::passage::{Passage, SentKill, Side, Trunk};
 use crate::net::link::LinkError;
 use crate::net::stream::Stream;
 use crate::net::trunk::TrunkEnd;
 use crate::worker::connections::Connections;
-use crate::worker::passage::{Passage, SentKill, Side, Trunk};
 use annulus_cluster::link::{Breach, CircuitEvent};
 use annulus_core::protocol::trunk::{TrunkFrame, decode_trunk_frame};
 use annulus_core::types::Timestamp;
@@ -27,24 +27,24 @@ impl From<Breach> for LinkError {
 impl Connections {
     /// The token of the trunk that is added next.
     pub(super) fn next_trunk_token(&self) -> Token {
-        Token(TRUNKS + self.primary.trunks.vacant_key())
+        Token(TRUNKS + self.passing.trunks.vacant_key())
     }
 
     /// Adds a trunk whose socket has that token, and returns its key.
     pub(super) fn add_trunk(&mut self, mut stream: Stream, side: Side) -> usize {
         let peer = stream.socket().peer_addr().ok();
-        self.primary.trunks.insert(Trunk { end: TrunkEnd::new(stream), peer, side, kills: None })
+        self.passing.trunks.insert(Trunk { end: TrunkEnd::new(stream), peer, side, kills: None })
     }
 
     /// Handles the frames that have arrived, at the start of a turn.
     #[inline(never)]
-    pub(in crate::worker) fn receive_trunks(&mut self, engine: &mut Engine) {
-        for key in 0..self.primary.trunks.capacity() {
-            let Some(trunk) = self.primary.trunks.get(key) else { continue };
+    pub(in crate::layout) fn receive_trunks(&mut self, engine: &mut Engine) {
+        for key in 0..self.passing.trunks.capacity() {
+            let Some(trunk) = self.passing.trunks.get(key) else { continue };
             let is_done = matches!(&trunk.side, Side::Follower(it) if it.lease.is_withdrawn())
                 && trunk.end.multiplexer().is_empty();
             if is_done {
-                self.primary.trunks.remove(key).end.abandon();
+                self.passing.trunks.remove(key).end.abandon();
             } else if trunk.end.is_readable()
                 && let Err(error) = self.receive_trunk(engine, key)
             {
@@ -56,14 +56,14 @@ impl Connections {
     }
 
     fn receive_trunk(&mut self, engine: &mut Engine, key: usize) -> Result<(), LinkError> {
-        let end = &mut self.primary.trunks[key].end;
+        let end = &mut self.passing.trunks[key].end;
         let (ended, mut input, mut used) = (end.receive(engine.now), mem::take(&mut end.input), 0);
         while let Some((frame, length)) = decode_trunk_frame(&input[used..])? {
             self.handle_frame(engine, key, frame)?;
             used += length;
         }
         input.drain(..used);
-        self.primary.trunks[key].end.input = input;
+        self.passing.trunks[key].end.input = input;
         Ok(ended?)
     }
 
@@ -73,7 +73,7 @@ impl Connections {
         key: usize,
         frame: TrunkFrame<'_>,
     ) -> Result<(), LinkError> {
-        let Trunk { end, side, .. } = &mut self.primary.trunks[key];
+        let Trunk { end, side, .. } = &mut self.passing.trunks[key];
         match (frame, side) {
             (TrunkFrame::Circuit(id, frame), _) => {
                 let event = end.multiplexer().handle(id, frame)?;
@@ -86,7 +86,7 @@ impl Connections {
             }
             (TrunkFrame::Admit(at), Side::Follower(outbound)) => {
                 outbound.admitted = Some(at);
-                self.primary.attend_by(engine.now);
+                self.passing.attend_by(engine.now);
             }
             (TrunkFrame::Probe(at), Side::Follower(outbound)) => {
                 if outbound.lease.handle_probe(engine.time.now()) {
@@ -120,7 +120,7 @@ impl Connections {
 
     #[cold]
     fn lose_trunk(&mut self, now: Timestamp, key: usize, error: &LinkError) {
-        let Trunk { end, side, peer, kills } = self.primary.trunks.remove(key);
+        let Trunk { end, side, peer, kills } = self.passing.trunks.remove(key);
         kills.into_iter().flatten().for_each(SentKill::end_wait);
         if !error.is_goodbye() {
             self.limited_log.log(now, "another node", peer, error);
@@ -136,15 +136,15 @@ impl Connections {
             self.stir_circuit(event);
         }
         if let Side::Follower(_) = side {
-            self.primary.pause_opening(now);
+            self.passing.pause_opening(now);
         }
     }
 
     /// Sends what a turn has queued. Returns whether a trunk has more to read.
     #[inline(never)]
-    pub(in crate::worker) fn flush_trunks(&mut self) -> bool {
-        let (Self { primary, slab, queued, .. }, mut has_more) = (self, false);
-        for (_, Trunk { end, .. }) in &mut primary.trunks {
+    pub(in crate::layout) fn flush_trunks(&mut self) -> bool {
+        let (Self { passing, slab, queued, .. }, mut has_more) = (self, false);
+        for (_, Trunk { end, .. }) in &mut passing.trunks {
             end.flush();
             end.multiplexer().poll_turns(|slot| {
                 if !mem::replace(&mut slab[slot].queued, true) {
@@ -158,10 +158,10 @@ impl Connections {
 
     /// On a node that stops and has no client left, returns whether the followers have read all replies. If the process
     /// ended before, their next frame would reset the trunk, and destroy the replies that are on their way.
-    pub(in crate::worker) fn has_finished_trunks(&mut self, now: Timestamp) -> bool {
+    pub(in crate::layout) fn has_finished_trunks(&mut self, now: Timestamp) -> bool {
         self.flush_trunks();
         let mut are_finished = true;
-        for (_, Trunk { end, side, .. }) in &self.primary.trunks {
+        for (_, Trunk { end, side, .. }) in &self.passing.trunks {
             if matches!(side, Side::Primary(inbound) if now < inbound.used_until) {
                 end.finish();
                 are_finished = false;

@@ -11,6 +11,7 @@ use mio::Token;
 
 use super::{OPENING, PASSAGES, tolerate_full_buffers};
 use crate::execute::engine::Engine;
+use crate::layout::passage::{Opening, Outbound, Passage, Side, Upstream};
 use crate::machine::process::spares_files_and_links;
 use crate::machine::sockets::{Registry, TcpStream};
 use crate::net::link::{LinkError, Wire};
@@ -21,7 +22,6 @@ use crate::shared::cluster::ClusterHandle;
 use crate::shared::mirror::{PrimaryAddress, WorkerRole};
 use crate::worker::accept::BOTH_WAYS;
 use crate::worker::connections::Connections;
-use crate::worker::passage::{Opening, Outbound, Passage, Side, Upstream};
 use annulus_cluster::link::GrantedLease;
 use annulus_core::config::link::HANDSHAKE_TIMEOUT;
 use annulus_core::message::topology::ProtocolVersions;
@@ -46,7 +46,7 @@ pub(super) fn has_trunks(engine: &Engine, primary: PrimaryAddress) -> bool {
 }
 
 impl Opening {
-    pub(super) fn begin(
+    pub(in crate::layout) fn begin(
         now: Timestamp,
         cluster: &ClusterHandle,
         primary: PrimaryAddress,
@@ -67,7 +67,7 @@ impl Opening {
     }
 
     /// Goes on with the handshake, and returns whether it is complete.
-    pub(super) fn is_welcomed(&mut self, cluster: &ClusterHandle) -> Result<bool, LinkError> {
+    pub(in crate::layout) fn is_welcomed(&mut self, cluster: &ClusterHandle) -> Result<bool, LinkError> {
         let wire = &mut self.wire;
         if let Some(error) = wire.socket().take_error()? {
             return Err(error.into());
@@ -97,15 +97,15 @@ impl Opening {
 impl Connections {
     /// Sees to it that a follower's worker has a trunk. It needs one without clients too, to learn of kills.
     pub(super) fn keep_trunk(&mut self, engine: &Engine, registry: &Registry) {
-        let (WorkerRole::Passes(primary), Some(cluster)) = (self.primary.role, &engine.shared.cluster) else {
+        let (WorkerRole::Passes(primary), Some(cluster)) = (self.passing.role, &engine.shared.cluster) else {
             return;
         };
         let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
-        if self.primary.outbound().is_some() || is_stopping || !has_trunks(engine, primary) {
+        if self.passing.outbound().is_some() || is_stopping || !has_trunks(engine, primary) {
             return;
         }
-        if engine.now < self.primary.retry_at {
-            self.primary.attend_by(self.primary.retry_at);
+        if engine.now < self.passing.retry_at {
+            self.passing.attend_by(self.passing.retry_at);
         } else if let Err(error) = self.open_trunk(engine, cluster, registry, primary) {
             self.pause_after(engine.now, &error);
         }
@@ -118,7 +118,7 @@ impl Connections {
         registry: &Registry,
         primary: PrimaryAddress,
     ) -> Result<(), LinkError> {
-        let mut opening = match self.primary.opening.take() {
+        let mut opening = match self.passing.opening.take() {
             Some(opening) => opening,
             None => Box::new(Opening::begin(engine.now, cluster, primary, registry, Token(OPENING))?),
         };
@@ -126,8 +126,8 @@ impl Connections {
             if engine.now >= opening.deadline {
                 return Err(LinkError::Kernel(ErrorKind::TimedOut.into()));
             }
-            self.primary.attend_by(opening.deadline);
-            self.primary.opening = Some(opening);
+            self.passing.attend_by(opening.deadline);
+            self.passing.opening = Some(opening);
             return Ok(());
         }
         let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, engine.now);
@@ -135,7 +135,7 @@ impl Connections {
         registry.register(stream.socket(), self.next_trunk_token(), BOTH_WAYS)?;
         let outbound = Outbound { primary, knocked: now, admitted: None, lease: GrantedLease::default() };
         let key = self.add_trunk(stream, Side::Follower(outbound));
-        self.primary.trunks[key].end.send(&TrunkFrame::Knock(now));
+        self.passing.trunks[key].end.send(&TrunkFrame::Knock(now));
         self.send_kept_kills(engine, key);
         Ok(())
     }
@@ -148,7 +148,7 @@ impl Connections {
         since: Timestamp,
         is_overdue: bool,
     ) -> bool {
-        let Some((end, outbound)) = self.primary.outbound() else { return false };
+        let Some((end, outbound)) = self.passing.outbound() else { return false };
         // If the heartbeats go on, the primary's worker is only busy, and the client waits for it as a direct one does.
         let is_heard = || engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.status().is_ready);
         let is_admitted = outbound.admitted.is_some_and(|knock| since <= knock || is_overdue && is_heard());
@@ -174,13 +174,13 @@ impl Connections {
         let Some(cluster) = &engine.shared.cluster else { return };
         match self.slab[slot].passage.as_deref() {
             Some(Passage::Opening(opening)) if engine.now < opening.deadline => {
-                self.primary.attend_by(opening.deadline);
+                self.passing.attend_by(opening.deadline);
             }
             Some(_) => self.fail_opening(engine.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into())),
-            None if engine.now < self.primary.retry_at => self.primary.attend_by(self.primary.retry_at),
+            None if engine.now < self.passing.retry_at => self.passing.attend_by(self.passing.retry_at),
             None => match Opening::begin(engine.now, cluster, primary, registry, Token(PASSAGES + slot)) {
                 Ok(opening) => {
-                    self.primary.attend_by(opening.deadline);
+                    self.passing.attend_by(opening.deadline);
                     self.slab[slot].passage = Some(Box::new(Passage::Opening(Box::new(opening))));
                 }
                 Err(error) => self.fail_opening(engine.now, slot, &error.into()),
@@ -197,7 +197,7 @@ impl Connections {
             return;
         };
         if connection.session.closing || shared.run.stopping.load(Ordering::Relaxed) {
-            return self.primary.attend_by(engine.now);
+            return self.passing.attend_by(engine.now);
         }
         match opening.is_welcomed(cluster) {
             Ok(true) => {}
@@ -215,7 +215,7 @@ impl Connections {
         self.pass_on(engine, slot, Transport::Socket(stream), primary);
     }
 
-    pub(super) fn pass_on(
+    pub(in crate::layout) fn pass_on(
         &mut self,
         engine: &Engine,
         slot: usize,
@@ -236,12 +236,12 @@ impl Connections {
     }
 
     fn pause_after(&mut self, now: Timestamp, error: &LinkError) {
-        self.primary.pause_opening(now);
+        self.passing.pause_opening(now);
         let is_usual_in_failover = match error {
             LinkError::Kernel(kernel) => error.is_goodbye() || kernel.kind() == ErrorKind::ConnectionRefused,
             other => matches!(other, LinkError::Refused(LinkRefusal::OtherProcess)),
         };
-        if !is_usual_in_failover && let WorkerRole::Passes(primary) = self.primary.role {
+        if !is_usual_in_failover && let WorkerRole::Passes(primary) = self.passing.role {
             self.limited_log.log(now, "the primary", Some(primary.peers), error);
         }
     }

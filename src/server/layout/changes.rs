@@ -35,7 +35,7 @@ struct PendingSurvey {
 
 /// What the clients of this worker wait for.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(crate) struct Changes {
     surveys: Vec<PendingSurvey>,
     /// The changes whose outcome is not known yet, each with the id of its client's session.
     open: Vec<(u64, AuditedChange)>,
@@ -46,7 +46,7 @@ pub(super) struct Changes {
 
 impl Changes {
     /// A change of users, as the line with its outcome names it.
-    pub(super) fn of_users(command: &UserCommand, Actor { user, peer }: Actor) -> AuditedChange {
+    pub(crate) fn of_users(command: &UserCommand, Actor { user, peer }: Actor) -> AuditedChange {
         let (category, what) = match command {
             UserCommand::Set { name, .. } => ("setuser", name.clone()),
             UserCommand::Delete { names } => ("deluser", names.join(" ")),
@@ -55,12 +55,12 @@ impl Changes {
     }
 
     /// Remembers a change until its outcome comes.
-    pub(super) fn expect(&mut self, requester: Requester, change: AuditedChange) {
+    pub(crate) fn expect(&mut self, requester: Requester, change: AuditedChange) {
         self.open.push((requester.client.session, change));
     }
 
     /// Begins a change of the topology. With `force` the nodes are not asked for their room.
-    pub(super) fn request(
+    pub(crate) fn request(
         &mut self,
         engine: &mut Engine,
         connections: &mut Connections,
@@ -86,7 +86,7 @@ impl Changes {
     }
 
     /// Asks all nodes for their states.
-    pub(super) fn survey(
+    pub(crate) fn survey(
         &mut self,
         engine: &mut Engine,
         connections: &mut Connections,
@@ -103,13 +103,13 @@ impl Changes {
     }
 
     #[inline]
-    pub(super) const fn has_surveys(&self) -> bool {
+    pub(crate) const fn has_surveys(&self) -> bool {
         !self.surveys.is_empty()
     }
 
     /// Goes on with the surveys that are over.
     #[cold]
-    pub(super) fn attend(&mut self, engine: &mut Engine, connections: &mut Connections) {
+    pub(crate) fn attend(&mut self, engine: &mut Engine, connections: &mut Connections) {
         let now = engine.now;
         let over: Vec<_> = self.surveys.extract_if(.., |pending| pending.surveying.is_over(now)).collect();
         for PendingSurvey { surveying, requester, change, is_confirmation } in over {
@@ -147,7 +147,7 @@ impl Changes {
     }
 
     /// Logs the outcome of a change, and tells its client.
-    pub(super) fn finish(
+    pub(crate) fn finish(
         &mut self,
         engine: &mut Engine,
         connections: &mut Connections,

@@ -1,0 +1,95 @@
+//! Where the requests of a session run: on this node's store, at the replicas of their keys, or on a primary.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use crate::execute::engine::Engine;
+use crate::layout::Layout;
+use crate::layout::ring::outlook::outlook;
+use crate::net::output::Output;
+use crate::ring::{Client, Dispatch, begin_native};
+use crate::session::binding::Binding;
+use crate::session::{Replies, Session};
+use crate::shared::mirror::WorkerRole;
+use crate::worker::batch::{Kind, Ran, Request};
+use crate::worker::connection::Connection;
+use annulus_core::types::KeyHash;
+
+impl Engine {
+    /// The session of a new connection. It has this binding unless the node is a member of a mirror.
+    pub(crate) fn new_session(&self, binding: Binding) -> Session {
+        let id = self.shared.clients.next_id.fetch_add(1, Ordering::Relaxed);
+        let mut session = Session::new(id, self.now, false, !self.has_all_keys);
+        session.set_binding(if self.shared.mirror.is_some() { Binding::Unbound } else { binding });
+        session
+    }
+}
+
+impl Layout {
+    /// Reads the clock, if the following requests will wait for their replicas.
+    #[inline]
+    pub(crate) fn begin_batch(&self, engine: &mut Engine) {
+        if let Self::Ring(_) = self {
+            engine.batch_at = engine.time.now();
+        }
+    }
+
+    /// Lets the requests that run next share the long values in `input`.
+    #[cold]
+    pub(crate) fn share_input(&mut self, engine: &mut Engine, input: Option<&Bytes>) {
+        engine.long_input = input.cloned();
+        self.ring_mut().into_iter().for_each(|ring| ring.share_input(input));
+    }
+
+    #[inline]
+    pub(crate) fn apply_default_level(&self, session: &mut Session) {
+        self.ring().into_iter().for_each(|ring| session.follow_default(ring.default_level));
+    }
+
+    /// Whether this node runs the session's next requests itself.
+    #[cold]
+    pub(crate) fn serves_here(&self, session: &Session) -> bool {
+        match (self, session.binding()) {
+            (Self::Mirror(mirror), Binding::Unbound | Binding::Refused(_)) => {
+                mirror.handle().role().0 == WorkerRole::Serves
+            }
+            (_, binding) => binding != Binding::Draining,
+        }
+    }
+
+    /// Starts an admitted request at the replicas of its keys, unless it runs on this worker.
+    #[inline]
+    pub(crate) fn dispatch(
+        &mut self,
+        engine: &mut Engine,
+        ran: &Ran<'_>,
+        connection: &mut Connection,
+        output: &mut Output,
+        request: &Request,
+    ) -> Dispatch {
+        let Some(ring) = self.ring_mut().filter(|_| connection.session.is_authenticated()) else {
+            return Dispatch::Local;
+        };
+        let silent = connection.session.replies() != Replies::All;
+        let hash = request.hash.unwrap_or(KeyHash(0));
+        let input = &ran.input[request.start..];
+        let Connection { session, pending_replies, received_at, .. } = connection;
+        let received = *received_at;
+        let outlook = &|| {
+            let requests = &ran.batch.requests[ran.requests.clone()];
+            outlook(&requests[requests.partition_point(|it| it.start < request.start)..])
+        };
+        let mut client =
+            Client { slot: ran.slot, session, pending_replies, received, out: output, silent, outlook };
+        let mut dispatcher = ring.dispatcher(engine, &mut client);
+        let begun = match request.kind {
+            Kind::Command(id) => dispatcher.begin(id, &ran.arguments(request), hash),
+            Kind::Frame => begin_native(&mut dispatcher, input, &ran.batch.frame_limits, hash),
+            Kind::UnknownCommand | Kind::Preamble => dispatcher.begin_other(),
+        };
+        // Work on a long value may have been done at once.
+        engine.ends_turn |= ring.charge(&mut engine.budget);
+        begun
+    }
+}

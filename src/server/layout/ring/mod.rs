@@ -1,0 +1,5 @@
+//! The clients of a ring's node: what connects them with their worker's coordinator, or with another node.
+
+pub(super) mod outlook;
+mod relaying;
+pub(super) mod replies;

@@ -1,0 +1,189 @@
+//! What each layout does at the steps of a turn, in their order.
+
+use std::io;
+use std::time::Duration;
+
+use crate::execute::engine::Engine;
+use crate::layout::field_sweep::FieldSweep;
+use crate::layout::ring::replies;
+use crate::layout::{Frees, Layout};
+use crate::machine::sockets::{Event, Registry};
+use crate::net::link::LINKS;
+use crate::shared::messages::ToLayout;
+use crate::shared::published_view::PublishedView;
+use crate::worker::connections::Connections;
+use annulus_core::types::Timestamp;
+
+impl Layout {
+    /// Begins to listen for other nodes, before the first turn.
+    pub(crate) fn start(&mut self, engine: &Engine, registry: &Registry) -> io::Result<()> {
+        self.ring_mut().map_or(Ok(()), |ring| ring.start(engine, registry))
+    }
+
+    /// Sends the bytes of the clients that are passed on. Returns whether more can be read without an event.
+    #[inline]
+    pub(crate) fn flush_passed(&self, connections: &mut Connections) -> bool {
+        matches!(self, Self::Mirror(_)) && connections.flush_trunks()
+    }
+
+    /// How long a worker may sleep whose own work is due at this time.
+    #[inline]
+    pub(crate) fn idle_for(&self, connections: &Connections, now: Timestamp, due_at: Timestamp) -> Duration {
+        let idle = Duration::from_nanos(due_at.min(connections.passing.next_at).nanos_since(now));
+        self.ring().map_or(idle, |ring| idle.min(ring.idle_for(now)))
+    }
+
+    /// Passes the cluster's time to the worker's clock.
+    #[inline]
+    pub(crate) fn steer_clock(&mut self, engine: &mut Engine) {
+        if let Self::Ring(ring) = self {
+            engine.clock.observe(ring.observe(engine.now));
+        }
+    }
+
+    /// Decides which clients this node serves, passes on or closes. Unfinished commands delay the end of a role.
+    #[inline]
+    pub(crate) fn follow_role(
+        &self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+        has_unfinished: bool,
+    ) {
+        if let Self::Mirror(mirror) = self
+            && connections.is_role_due(engine, mirror.handle())
+        {
+            connections.follow_role(engine, registry, mirror.handle().role(), has_unfinished);
+        }
+    }
+
+    /// Records an I/O event, if it belongs to a connection between nodes.
+    #[inline(never)]
+    pub(crate) fn handle_event(&mut self, connections: &mut Connections, event: &Event) {
+        match self {
+            Self::Ring(ring) if event.token().0 >= LINKS => ring.handle_event(event),
+            _ => connections.handle_passage_event(event.token().0, event),
+        }
+    }
+
+    /// Reads the bytes of the clients that are passed on, and gives those clients a part in this turn.
+    #[inline]
+    pub(crate) fn receive_passed(&self, engine: &mut Engine, connections: &mut Connections) {
+        if let Self::Mirror(_) = self {
+            connections.receive_trunks(engine);
+        }
+    }
+
+    /// Exchanges requests and answers with other nodes, and writes the replies that they have decided.
+    #[inline]
+    pub(crate) fn exchange(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+    ) {
+        if let Self::Ring(ring) = self {
+            replies::run_turn(ring, engine, connections, registry);
+        }
+    }
+
+    pub(crate) fn handle_message(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+        message: ToLayout,
+    ) {
+        match (message, self) {
+            (ToLayout::ServePassed(stream), _) => connections.serve_passed(engine, registry, *stream),
+            (ToLayout::ServeTrunk(trunk, place), _) => connections.serve_trunk(registry, *trunk, place),
+            (ToLayout::Forwarded(forwarded), Self::Ring(ring)) => {
+                ring.handle_forwarded(engine.now, &forwarded, &engine.shared.store);
+            }
+            (ToLayout::Forwarded(_), _) => {}
+        }
+    }
+
+    /// Adopts another view of the cluster.
+    #[cold]
+    pub(crate) fn adopt(&mut self, engine: &mut Engine, cluster_view: &PublishedView) {
+        engine.shared.settings.set_value_bytes_max(cluster_view.value_bytes_max);
+        engine.limits = engine.shared.limits.with_values_of(cluster_view.value_bytes_max);
+        if let Self::Ring(ring) = self {
+            ring.set_doubt(engine.shared.saving.doubt());
+            ring.adopt(engine.now, cluster_view, &engine.shared.store);
+            ring.bound_links(&engine.limits);
+        }
+    }
+
+    /// Goes on with the programs that wait for a helper or for held keys.
+    pub(crate) fn resume_aside(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        fields: &mut FieldSweep,
+    ) {
+        if let Self::Ring(ring) = self {
+            return ring.take_from_helpers();
+        }
+        connections.resume_deferred(engine, self);
+        fields.resume(engine, self.frees(engine, connections) == Frees::Cells);
+    }
+
+    /// Has the changes committed that replies wait for, and asks to be woken then.
+    #[inline]
+    pub(crate) fn ask_to_commit(&self, engine: &mut Engine, connections: &mut Connections) {
+        if let Self::Mirror(mirror) = self {
+            connections.ask_to_commit(engine, mirror);
+        } else if connections.held.first_group().is_some()
+            || matches!(self, Self::Ring(ring) if ring.awaits_saving())
+        {
+            engine.shared.saving.ask(connections.index);
+        }
+    }
+
+    /// Shows that the worker is not stuck, on which a primary's heartbeats depend.
+    pub(crate) fn report_progress(&self, worker: usize, now: Timestamp) {
+        if let Self::Mirror(mirror) = self {
+            mirror.handle().note_turn(worker, now);
+        }
+    }
+
+    /// What the worker may free of expired cells.
+    pub(crate) fn frees(&self, engine: &Engine, connections: &Connections) -> Frees {
+        match self {
+            Self::Mirror(_) if !connections.passing.serves() => Frees::Nothing,
+            Self::Standalone | Self::Mirror(_) => Frees::Cells,
+            Self::Ring(ring) => ring
+                .frees_expired_at(engine.now, engine.clock.wall())
+                .map_or(Frees::Nothing, |until| Frees::Values { until }),
+        }
+    }
+
+    /// Ends the waits for other nodes that have no timer of their own.
+    pub(crate) fn meet_deadlines(&self, engine: &mut Engine, connections: &mut Connections) {
+        if let Self::Ring(_) = self {
+            connections.attend_relays(engine);
+        }
+    }
+
+    /// Ends all passages and waits, because the node stops.
+    pub(crate) fn begin_stop(connections: &mut Connections, now: Timestamp) {
+        connections.end_passages(now, None);
+        connections.passing.attend_by(now);
+    }
+
+    /// Takes leave of the other nodes, when no client is left. Returns whether the worker may end.
+    pub(crate) fn has_departed(
+        &mut self,
+        connections: &mut Connections,
+        now: Timestamp,
+        is_late: bool,
+    ) -> bool {
+        match self {
+            Self::Standalone => true,
+            Self::Ring(ring) => ring.has_departed(now),
+            Self::Mirror(_) => connections.has_finished_trunks(now) || is_late,
+        }
+    }
+}
