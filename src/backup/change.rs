@@ -15,10 +15,13 @@ use annulus_core::types::Stamp;
 /// The state of a stored key, or of whole databases.
 #[derive(Clone, Copy)]
 pub enum Change<'a> {
+    /// The key has this cell.
     Value(&'a [u8], Cell<'a>),
+    /// The key does not exist.
     Absent(&'a [u8]),
     /// It is as in the backup that is continued, so its value may not have been read.
     AsBefore(&'a [u8]),
+    /// These databases were emptied.
     Flushed(Spaces),
 }
 
@@ -34,6 +37,7 @@ impl<'a> Change<'a> {
         })
     }
 
+    /// The record from which [`of`](Self::of) makes this change again.
     pub const fn record(self) -> Record<'a> {
         let until = Stamp(0);
         match self {

@@ -205,6 +205,7 @@ impl<F: DiskFile + Read> KeyFile<F> {
         Ok(Self::backup(Layers::new(vec![file]), Vec::new(), description))
     }
 
+    /// Reads the parts of a backup as one file.
     pub fn backup(layers: Layers<F>, names: Vec<String>, description: Option<BackupDescription>) -> Self {
         Self::Backup { layers, names, description: description.map(Box::new), keys: Vec::new().into_iter() }
     }

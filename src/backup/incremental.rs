@@ -80,6 +80,7 @@ pub fn open_incremental(directory: &Path) -> Result<KeyFile<File>, KeyFileError>
 pub struct Earlier {
     directory: PathBuf,
     parts: Vec<Part>,
+    /// Its keys that the next backup has not met yet.
     pub keys: Unmet,
 }
 

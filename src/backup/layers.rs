@@ -96,6 +96,7 @@ impl Unmet {
         self.0.get_mut().insert(id_of(&saved.key), state(saved.cell()));
     }
 
+    /// Whether every key of the earlier backup was met.
     pub fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }

@@ -21,10 +21,13 @@ use annulus_core::types::WallTime;
 
 /// The keys of a backup, which can be read once.
 pub enum AllKeys {
+    /// A node sends them as they were at one moment.
     Captured(Box<CaptureReader>),
+    /// They wait in a spool, as they were at this time.
     Spooled(Spool, WallTime),
     /// They are read one after another, while they change.
     Scanned(Torn),
+    /// They were merged from the files of nodes, and are in memory.
     Merged(Vec<SavedKey>),
 }
 
@@ -132,6 +135,7 @@ pub enum FollowedKeys<'r> {
 }
 
 impl<'r> FollowedKeys<'r> {
+    /// Begins to follow the keys of a node or a cluster. `none` must be empty.
     pub fn begin(client: &'r mut ClusterClient, none: &'r Unmet) -> Result<Self, BackupError> {
         Ok(match ring_of(client)? {
             Some(ring) => Self::Ring(Box::new(RingCopy::begin(KeyReader::new(client, none), ring)?), false),

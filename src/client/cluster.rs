@@ -90,6 +90,7 @@ impl ClusterClient {
         Self::connect_to(vec![unix_address(path.as_ref())?], options)
     }
 
+    #[doc(hidden)]
     pub fn connect_to(seeds: Vec<Address>, options: ClientOptions) -> Result<Self, Error> {
         let (clients, silent, asked) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
         let mut client = Self {
@@ -176,6 +177,7 @@ impl ClusterClient {
     }
 
     /// All known addresses, the most promising first, and the options of connections to them.
+    #[doc(hidden)]
     #[cfg(feature = "cli")]
     pub fn addresses_and_options(&self) -> (Vec<Address>, ClientOptions) {
         (self.others(&[]), self.options.clone())

@@ -116,6 +116,7 @@ impl Error {
     }
 
     /// Converts an error of an open connection.
+    #[doc(hidden)]
     pub fn of_socket(source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::TimedOut,

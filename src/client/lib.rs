@@ -135,6 +135,7 @@ impl Default for ClientOptions {
 }
 
 impl ClientOptions {
+    #[doc(hidden)]
     pub const fn uses_tls(&self) -> bool {
         #[cfg(feature = "tls")]
         return self.tls.is_some();

@@ -31,7 +31,7 @@ impl fmt::Debug for Pipeline<'_> {
 }
 
 impl<'c> Pipeline<'c> {
-    pub const fn new(client: &'c mut Client) -> Self {
+    pub(crate) const fn new(client: &'c mut Client) -> Self {
         let first_id = RequestId(client.next_id);
         Self { client, sent: Vec::new(), first_id, count: 0 }
     }
@@ -90,7 +90,7 @@ impl fmt::Debug for Batch<'_> {
 }
 
 impl<'c> Batch<'c> {
-    pub fn new(client: &'c mut Client) -> Self {
+    pub(crate) fn new(client: &'c mut Client) -> Self {
         let mut sent = Vec::new();
         let id = client.next_id();
         let writer = RequestBatchWriter::begin(id, client.level, client.options.durable, &mut sent);

@@ -19,7 +19,7 @@ pub struct Scan<'c, C> {
 }
 
 impl<'c, C: Operations> Scan<'c, C> {
-    pub fn new(client: &'c mut C) -> Self {
+    pub(crate) fn new(client: &'c mut C) -> Self {
         Self { client, database: Space::DEFAULT, cursor: Some(0), page: Vec::new().into_iter() }
     }
 

@@ -187,7 +187,9 @@ impl<'a> Request<'a> {
 /// The requests of a batch. Their framing is valid; each request is decoded separately and may be malformed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestBatch<'a> {
+    #[doc(hidden)]
     pub count: u32,
+    #[doc(hidden)]
     pub frames: &'a [u8],
 }
 
@@ -222,6 +224,7 @@ pub enum ExpiryChange {
 impl ExpiryChange {
     /// Expiry at `at`. A time that has passed becomes 0, so that the key is dead at once on every node, also where the
     /// clock is behind `now`. The times that mark locks become the end of time.
+    #[doc(hidden)]
     pub fn until(at: WallTime, now: WallTime) -> Self {
         let at = if at.marks_lock() { WallTime(u64::MAX) } else { at };
         Self::At(if at <= now { WallTime(0) } else { at })
@@ -310,14 +313,15 @@ pub enum Reply<'a> {
 /// The outcomes of a batch, still encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Outcomes<'a> {
-    pub count: u32,
+    pub(crate) count: u32,
+    #[doc(hidden)]
     pub frames: &'a [u8],
 }
 
 /// The keys of a page, still encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Keys<'a> {
-    pub count: u32,
+    pub(crate) count: u32,
     pub(crate) encoded: &'a [u8],
 }
 

@@ -91,11 +91,14 @@ impl WallTime {
 
     /// An import that follows a server adds this to expiry times, so that they do not pass. Such *held* times lie about
     /// 233,000 years ahead, away from the round numbers that programs use for "never", and Lua counts exactly there.
+    #[doc(hidden)]
     pub const HELD_MS: u64 = 7_371_000_000_000_000;
     /// The number of held times.
+    #[doc(hidden)]
     pub const HELD_SPAN_MS: u64 = 1 << 44;
 
     /// The time that a held expiry time stands for. Any other stays as it is.
+    #[doc(hidden)]
     #[inline]
     pub const fn unheld(self) -> Self {
         let earlier = self.0.wrapping_sub(Self::HELD_MS);

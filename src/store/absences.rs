@@ -13,7 +13,7 @@ use annulus_core::types::KeyHash;
 
 /// The absent keys that are watched.
 #[derive(Default)]
-pub struct Absences {
+pub(crate) struct Absences {
     watchers: AtomicUsize,
     by_hash: DashMap<KeyHash, Watched>,
 }
@@ -26,7 +26,7 @@ struct Watched {
 
 impl Absences {
     /// Begins to watch the absence of a key, whose shard is locked.
-    pub fn watch(self: &Arc<Self>, hash: KeyHash) -> Absence {
+    pub(crate) fn watch(self: &Arc<Self>, hash: KeyHash) -> Absence {
         self.watchers.fetch_add(1, Ordering::Relaxed);
         let mut watched = self.by_hash.entry(hash).or_default();
         watched.watchers += 1;

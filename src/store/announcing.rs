@@ -11,6 +11,7 @@ use annulus_core::types::{KeyHash, WallTime};
 use annulus_value::mutation::Mutation;
 
 impl Store {
+    /// The setting of keyspace notifications, and the events that wait.
     #[inline]
     pub fn announcements(&self) -> &Announcements {
         &self.table.announcements

@@ -48,23 +48,23 @@ impl Default for Owed {
 }
 
 #[derive(Default)]
-pub struct ShardState {
+pub(crate) struct ShardState {
     pub(crate) owed: Owed,
-    pub changed: Names,
+    pub(crate) changed: Names,
 }
 
 /// A capture. It ends soon after its reader has dropped it.
 pub struct Capture {
-    pub kind: CaptureKind,
-    pub shards: Box<[Mutex<ShardState>]>,
+    pub(crate) kind: CaptureKind,
+    pub(crate) shards: Box<[Mutex<ShardState>]>,
     /// The first shard that the pass has not read.
-    pub next_shard: AtomicUsize,
+    pub(crate) next_shard: AtomicUsize,
     /// The bits of the databases that were flushed since the pass began. It owes none of their keys any more.
-    pub flushed: AtomicU32,
+    pub(crate) flushed: AtomicU32,
     /// What writers have saved for the pass.
-    pub saved: Mutex<Records>,
+    pub(crate) saved: Mutex<Records>,
     /// The memory of names and of saved records, without long values, which are shared.
-    pub held_bytes: AtomicUsize,
+    pub(crate) held_bytes: AtomicUsize,
     pub(crate) held_bytes_max: usize,
     pub(crate) is_overrun: AtomicBool,
 }
@@ -96,13 +96,13 @@ impl Capture {
         self.kind
     }
 
-    pub fn charge(&self, bytes: usize) {
+    pub(crate) fn charge(&self, bytes: usize) {
         if self.held_bytes.fetch_add(bytes, Ordering::Relaxed) > self.held_bytes_max {
             self.is_overrun.store(true, Ordering::SeqCst);
         }
     }
 
-    pub fn release(&self, bytes: usize) {
+    pub(crate) fn release(&self, bytes: usize) {
         self.held_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
@@ -115,7 +115,7 @@ impl Capture {
         is_new
     }
 
-    pub fn save(&self, key: &[u8], cell: Option<&Cell>) {
+    pub(crate) fn save(&self, key: &[u8], cell: Option<&Cell>) {
         let mut saved = lock(&self.saved);
         let before = saved.copied_bytes();
         put(&mut saved, key, cell);
@@ -128,7 +128,7 @@ impl Capture {
     }
 
     /// Saves the cell of a key that is about to change, if the pass owes it.
-    pub fn keep(&self, shard: usize, key: &[u8], cell: Option<&Cell>) {
+    pub(crate) fn keep(&self, shard: usize, key: &[u8], cell: Option<&Cell>) {
         if self.kind == CaptureKind::Names || !self.unflushed().contains(Space::of(key).0) {
             return;
         }

@@ -61,7 +61,7 @@ const BELOW_USES: usize = (1 << USES_SHIFT) - 1;
 
 /// Why a cell has no value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DeadCellKind {
+pub(crate) enum DeadCellKind {
     /// The key was removed.
     Tombstone,
     /// Expiry mark: the value of this version has expired.
@@ -131,7 +131,7 @@ fn space_tag(key: &[u8]) -> usize {
 }
 
 /// One entry.
-pub struct Cell {
+pub(crate) struct Cell {
     tagged: NonNull<u8>,
 }
 
@@ -142,7 +142,7 @@ unsafe impl Sync for Cell {}
 
 impl Cell {
     /// Creates a cell whose value is `kept` followed by `added`.
-    pub fn new(
+    pub(crate) fn new(
         version: Version,
         expires_at: Option<WallTime>,
         key: &[u8],
@@ -186,7 +186,7 @@ impl Cell {
 
     /// Creates a cell with a shared value.
     #[cold]
-    pub fn holding(version: Version, expires_at: Option<WallTime>, key: &[u8], value: Bytes) -> Self {
+    pub(crate) fn holding(version: Version, expires_at: Option<WallTime>, key: &[u8], value: Bytes) -> Self {
         assert!(value.len() > INLINE_VALUE_BYTES_MAX, "only long values are held");
         let shape = Shape { held: true, ..Shape::new(key.len(), value.len(), expires_at.is_some()) };
         let base = allocate(shape.allocated_bytes());
@@ -225,18 +225,18 @@ impl Cell {
     }
 
     #[inline]
-    pub fn value_type(&self) -> ValueType {
+    pub(crate) fn value_type(&self) -> ValueType {
         ValueType::of(self.header().flags >> TYPE_SHIFT).unwrap_or(ValueType::Stream)
     }
 
     /// Returns `part` of its value; a large part of a long value is not copied.
-    pub fn share_value(&self, part: &[u8]) -> Bytes {
+    pub(crate) fn share_value(&self, part: &[u8]) -> Bytes {
         self.shareable().share(part)
     }
 
     /// The shared bytes of the value, if it is outside the cell.
     #[inline]
-    pub fn shareable(&self) -> Shareable<'_> {
+    pub(crate) fn shareable(&self) -> Shareable<'_> {
         let shape = self.shape();
         // SAFETY: the shape says that a handle was written there, and nothing writes it again before the cell is
         // dropped.
@@ -244,7 +244,7 @@ impl Cell {
     }
 
     /// Creates a cell without a value.
-    pub fn dead(version: Version, dead_kind: DeadCellKind, key: &[u8]) -> Self {
+    pub(crate) fn dead(version: Version, dead_kind: DeadCellKind, key: &[u8]) -> Self {
         let (flag, expires_at) = match dead_kind {
             DeadCellKind::Tombstone => (REMOVED, None),
             DeadCellKind::Expired => (EXPIRED, None),
@@ -291,7 +291,7 @@ impl Cell {
 
     /// The space of its key. Reads only the pointer if that is database 0.
     #[inline]
-    pub fn space(&self) -> Space {
+    pub(crate) fn space(&self) -> Space {
         if self.is_prefixed() { Space::of(self.key()).0 } else { Space::DEFAULT }
     }
 
@@ -320,7 +320,7 @@ impl Cell {
 
     /// The address of the cell, to prefetch it.
     #[inline]
-    pub fn address(&self) -> usize {
+    pub(crate) fn address(&self) -> usize {
         self.base().addr().get()
     }
 
@@ -361,13 +361,13 @@ impl Cell {
     }
 
     #[inline]
-    pub fn version(&self) -> Version {
+    pub(crate) fn version(&self) -> Version {
         let header = self.header();
         Version { stamp: Stamp(header.stamp), writer: WriterId(header.writer) }
     }
 
     #[inline]
-    pub fn key(&self) -> &[u8] {
+    pub(crate) fn key(&self) -> &[u8] {
         let shape = self.shape();
         self.bytes(shape.key_offset(), shape.key_bytes)
     }
@@ -392,7 +392,7 @@ impl Cell {
     }
 
     #[inline(always)]
-    pub fn value(&self) -> &[u8] {
+    pub(crate) fn value(&self) -> &[u8] {
         let shape = self.shape();
         if shape.held {
             return self.shareable().0.map_or(&[], |value| value);
@@ -407,7 +407,7 @@ impl Cell {
     }
 
     #[inline]
-    pub fn expires_at(&self) -> Option<WallTime> {
+    pub(crate) fn expires_at(&self) -> Option<WallTime> {
         if !self.expires() {
             return None;
         }
@@ -431,7 +431,7 @@ impl Cell {
 
     /// A handle that keeps a long value alive after the lock is released; `None` if the value should be copied.
     #[inline]
-    pub fn share(&self) -> Option<SharedCell> {
+    pub(crate) fn share(&self) -> Option<SharedCell> {
         let shape = self.shape();
         if !shape.wide || shape.value_bytes <= INLINE_VALUE_BYTES_MAX {
             return None;

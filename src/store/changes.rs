@@ -84,7 +84,7 @@ impl Changes {
 
 /// The changes that were not taken yet.
 #[derive(Default)]
-pub struct Feed {
+pub(crate) struct PendingChanges {
     domains: [CachePadded<Mutex<Changes>>; DOMAINS],
     /// A bit for each domain that has changes.
     filled: AtomicU32,
@@ -96,14 +96,14 @@ const _: () = assert!(DOMAINS <= u32::BITS as usize);
 
 impl Feed {
     #[inline(never)]
-    pub fn add(&self, key: &[u8], version: Option<Version>, author: Option<u64>) {
+    pub(crate) fn add(&self, key: &[u8], version: Option<Version>, author: Option<u64>) {
         let (space, name) = Space::of(key);
         if space.is_database() {
             self.fill(|changes| changes.push(KeyChange { name, version, author }));
         }
     }
 
-    pub fn fill(&self, add: impl FnOnce(&mut Changes)) {
+    pub(crate) fn fill(&self, add: impl FnOnce(&mut Changes)) {
         let domain = own_domain();
         let mut changes = self.domains[domain].lock().unwrap_or_else(PoisonError::into_inner);
         if changes.is_empty() {
@@ -113,11 +113,11 @@ impl Feed {
         add(&mut changes);
     }
 
-    pub fn mark(&self) -> u64 {
+    pub(crate) fn mark(&self) -> u64 {
         self.fillings.load(Ordering::SeqCst)
     }
 
-    pub fn take(&self, mut take: impl FnMut(&Changes)) {
+    pub(crate) fn take(&self, mut take: impl FnMut(&Changes)) {
         let Self { domains, filled, .. } = self;
         let filled = filled.swap(0, Ordering::SeqCst);
         for domain in (0..DOMAINS).filter(|domain| filled >> domain & 1 == 1) {

@@ -29,6 +29,7 @@ struct Scanned {
 
 /// The keys on which one program depends.
 pub struct Claim {
+    /// The name by which other commands wait for its end.
     pub id: ClaimId,
     /// In parts, so that no writer waits long while one of them grows.
     hashes: [Mutex<HashTable<u64>>; CLAIM_PARTS],
@@ -39,7 +40,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    pub fn new(id: ClaimId) -> Self {
+    pub(crate) fn new(id: ClaimId) -> Self {
         Self {
             id,
             hashes: std::array::from_fn(|_| Mutex::default()),
@@ -92,7 +93,7 @@ impl Claim {
             || scanned.patterns.iter().any(|(of, _, pattern)| *of == space && matches(pattern) != Some(false))
     }
 
-    pub fn covers(&self, hash: KeyHash, key: &[u8]) -> bool {
+    pub(crate) fn covers(&self, hash: KeyHash, key: &[u8]) -> bool {
         let is_added = self.part(hash).find(hash.0, |known| *known == hash.0).is_some();
         is_added || self.has_scanned(key)
     }

@@ -20,7 +20,7 @@ use annulus_core::types::{KeyHash, Stamp, ValueType, Version};
 use annulus_value::hash::times;
 
 /// The slot of a key in its shard, occupied or not. It holds the shard's lock, or borrows from the holder.
-pub struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
+pub(crate) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
     table: &'t Table,
     shard: G,
     index: usize,

@@ -100,7 +100,7 @@ impl Evictor {
         self.evicted.store(0, Ordering::Relaxed);
     }
 
-    pub fn note_refused(&self, bytes: usize) {
+    pub(crate) fn note_refused(&self, bytes: usize) {
         self.refused_bytes.fetch_max(bytes, Ordering::Relaxed);
     }
 
@@ -115,7 +115,7 @@ impl Evictor {
     /// Charges the change of a client's write, which was refused with `error`, after making room for it. The caller may
     /// hold locks of shards: those are left out.
     #[cold]
-    pub fn make_room(
+    pub(crate) fn make_room(
         &self,
         table: &Table,
         memory: &Memory,

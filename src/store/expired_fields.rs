@@ -16,6 +16,7 @@ use annulus_value::hash::REMOVED_AT_ONCE_MAX;
 /// What a sweep looks for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Expiring {
+    /// Fields of hashes.
     Fields,
     /// Keys of a replica, each of which counts as a hash with one field.
     Keys,
@@ -23,8 +24,11 @@ pub enum Expiring {
 
 /// A hash with fields that have expired.
 pub struct DueHash {
+    /// The hash of its key.
     pub hash: KeyHash,
+    /// Its stored key, with the prefix of its space.
     pub key: Vec<u8>,
+    /// The version in which the fields were found.
     pub version: Version,
     /// Number of those that its next change removes.
     pub fields: usize,
@@ -33,6 +37,7 @@ pub struct DueHash {
 /// The result of a step.
 #[derive(Default)]
 pub struct DueHashes {
+    /// The hashes, in the order of their shards.
     pub found: Vec<DueHash>,
     /// Number of cells that were examined.
     pub cells: usize,

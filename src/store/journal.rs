@@ -284,7 +284,7 @@ impl Journal {
         self.records_expiry.load(Ordering::Relaxed)
     }
 
-    pub fn had_expiring_fields(&self) -> bool {
+    pub(crate) fn had_expiring_fields(&self) -> bool {
         self.had_expiring_fields.load(Ordering::Relaxed)
     }
 
@@ -327,7 +327,7 @@ impl Journal {
 
     /// Whether changes are added to the store's feed.
     #[inline]
-    pub fn is_followed(&self) -> bool {
+    pub(crate) fn is_followed(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) & FEED != 0
     }
 
@@ -382,7 +382,7 @@ impl Journal {
         self.listeners.load(Ordering::Relaxed) != 0
     }
 
-    pub fn set_followed(&self, is_followed: bool) {
+    pub(crate) fn set_followed(&self, is_followed: bool) {
         match is_followed {
             true => self.listeners.fetch_or(FEED, Ordering::SeqCst),
             false => self.listeners.fetch_and(!FEED, Ordering::SeqCst),

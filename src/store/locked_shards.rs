@@ -15,8 +15,8 @@ use annulus_value::mutation::{Edited, Mutation};
 
 /// The locked shards of several keys.
 pub struct LockedShards<'s> {
-    pub store: &'s Store,
-    pub locked: Locked<'s>,
+    pub(crate) store: &'s Store,
+    pub(crate) locked: Locked<'s>,
 }
 
 /// What writes may take beyond the memory that is free.
@@ -40,6 +40,7 @@ impl Store {
         LockedShards { store: self, locked }
     }
 
+    /// Number of shards, a power of two.
     #[inline]
     pub fn shard_count(&self) -> usize {
         self.table.shards()

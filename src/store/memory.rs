@@ -31,7 +31,7 @@ const FOLLOWS: i64 = -1;
 
 /// The accounts and their limits. Counters that all workers write are on separate cache lines.
 #[derive(Debug)]
-pub struct Memory {
+pub(crate) struct Memory {
     /// Cells with values, tables, and unused parts of lumps.
     used: CachePadded<AtomicI64>,
     /// What each domain has charged to `used` and not used yet. Never negative.
@@ -69,7 +69,7 @@ pub(crate) fn reserve_bytes(limit_bytes: i64) -> i64 {
 
 /// Whose limits apply to a cell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Allowance {
+pub(crate) enum Allowance {
     Client,
     /// A cell whose ballot this replica has promised. Other writes may have taken the room that it reported then, and
     /// a change that only some replicas accept ends with an unknown outcome. So it may pass the limits by a margin.
@@ -101,7 +101,7 @@ impl From<Source> for Allowance {
 
 /// The change of the accounts when one cell replaces another.
 #[derive(Clone, Copy, Debug)]
-pub struct Exchange {
+pub(crate) struct Exchange {
     /// Growth of values and tables in bytes.
     values: i64,
     /// Growth of dead cells in bytes.
@@ -122,7 +122,7 @@ pub(crate) const fn hollow_bytes(key_bytes: usize) -> i64 {
 impl Exchange {
     /// Returns the change when a cell of `bytes` replaces `present`, and the table grows by `growth`.
     #[inline]
-    pub fn new(present: Option<&Cell>, bytes: usize, is_dead: bool, growth: i64) -> Self {
+    pub(crate) fn new(present: Option<&Cell>, bytes: usize, is_dead: bool, growth: i64) -> Self {
         let mut exchange =
             Self { values: growth, dead: 0, reserved: 0, leaves: 0, makes_key: present.is_none() };
         *exchange.account(is_dead) += bytes as i64;
@@ -158,7 +158,7 @@ impl Exchange {
 }
 
 impl Memory {
-    pub fn new(bytes_max: Option<u64>, dead_bytes_max: Option<u64>) -> Self {
+    pub(crate) fn new(bytes_max: Option<u64>, dead_bytes_max: Option<u64>) -> Self {
         let dead_max = dead_bytes_max.map_or(FOLLOWS, |bytes| signed(Some(bytes)));
         Self {
             used: CachePadded::new(AtomicI64::new(0)),
@@ -176,17 +176,17 @@ impl Memory {
     }
 
     /// The configured limit; `None` means no limit.
-    pub fn bytes_max(&self) -> Option<u64> {
+    pub(crate) fn bytes_max(&self) -> Option<u64> {
         limit(self.max_set.load(Ordering::Relaxed))
     }
 
     /// The limits of values and of dead cells to which a replica evicts keys.
-    pub fn limits(&self) -> (i64, i64) {
+    pub(crate) fn limits(&self) -> (i64, i64) {
         (self.max_wanted.load(Ordering::Relaxed), self.dead_max())
     }
 
     /// Sets the limit. Memory in use beyond it stays, and nothing is added.
-    pub fn set_bytes_max(&self, bytes_max: Option<u64>) {
+    pub(crate) fn set_bytes_max(&self, bytes_max: Option<u64>) {
         self.max_set.store(signed(bytes_max), Ordering::Relaxed);
         self.max_wanted.store(self.max_in_force(), Ordering::Relaxed);
         self.set_max(self.max_in_force());
@@ -214,7 +214,7 @@ impl Memory {
         }
     }
 
-    pub fn set_disk_full(&self, is_full: bool) {
+    pub(crate) fn set_disk_full(&self, is_full: bool) {
         self.used_when_disk_filled.store(if is_full { self.in_use() } else { i64::MAX }, Ordering::Relaxed);
     }
 
@@ -234,7 +234,7 @@ impl Memory {
     }
 
     #[inline]
-    pub fn eighths_in_use(&self) -> u8 {
+    pub(crate) fn eighths_in_use(&self) -> u8 {
         let eighth = (self.max.load(Ordering::Relaxed) / 8).max(1);
         (self.used.load(Ordering::Relaxed) / eighth).clamp(0, 7) as u8
     }
@@ -242,7 +242,7 @@ impl Memory {
     /// Lowers the limit of values if the allocator holds more unused memory than is allowed for; returns how much it
     /// holds. At least half of the limit stays: memory that will be returned to the system later can be reused by
     /// writes until then.
-    pub fn note_resident_bytes(&self, bytes: u64, evicts_early: bool) -> u64 {
+    pub(crate) fn note_resident_bytes(&self, bytes: u64, evicts_early: bool) -> u64 {
         let unused = bytes.saturating_sub(self.used_bytes()).saturating_sub(self.dead_bytes());
         let max = self.max_in_force();
         if max < i64::MAX {
@@ -256,12 +256,12 @@ impl Memory {
     }
 
     /// The limit of dead cells; `None` means no limit.
-    pub fn dead_bytes_max(&self) -> Option<u64> {
+    pub(crate) fn dead_bytes_max(&self) -> Option<u64> {
         limit(self.dead_max())
     }
 
     /// Sets the limit of dead cells; with `None` it follows the limit of values.
-    pub fn set_dead_bytes_max(&self, bytes_max: Option<u64>) {
+    pub(crate) fn set_dead_bytes_max(&self, bytes_max: Option<u64>) {
         self.dead_max.store(bytes_max.map_or(FOLLOWS, |bytes| signed(Some(bytes))), Ordering::Relaxed);
     }
 
@@ -276,7 +276,7 @@ impl Memory {
 
     /// Charges a change, or refuses it.
     #[inline]
-    pub fn exchange(&self, exchange: &Exchange, of: impl Into<Allowance>) -> Result<(), OutOfMemory> {
+    pub(crate) fn exchange(&self, exchange: &Exchange, of: impl Into<Allowance>) -> Result<(), OutOfMemory> {
         let allowance = of.into();
         if exchange.makes_key && self.dead_or_reserved() > 0 {
             self.admit_key(exchange, allowance)?;
@@ -331,7 +331,7 @@ impl Memory {
     }
 
     /// The largest cell that may replace `present`, if the table grows by `growth` and the key has this length.
-    pub fn room(&self, present: Option<&Cell>, growth: i64, key_bytes: usize) -> Room {
+    pub(crate) fn room(&self, present: Option<&Cell>, growth: i64, key_bytes: usize) -> Room {
         let (dead, max) = (self.dead_or_reserved(), self.max.load(Ordering::Relaxed));
         if present.is_none() && dead > 0 && dead.saturating_add(hollow_bytes(key_bytes)) > self.dead_max() {
             return Room::NoNewKeys;
@@ -369,7 +369,7 @@ impl Memory {
 
     /// Charges `bytes`, or refuses. Negative amounts are never refused, and 0 costs nothing.
     #[inline]
-    pub fn charge(&self, bytes: i64) -> Result<(), OutOfMemory> {
+    pub(crate) fn charge(&self, bytes: i64) -> Result<(), OutOfMemory> {
         self.charge_within(bytes, self.max.load(Ordering::Relaxed))
     }
 
@@ -424,7 +424,7 @@ impl Memory {
 
     /// Releases `bytes` of values or tables.
     #[inline]
-    pub fn release(&self, bytes: i64) {
+    pub(crate) fn release(&self, bytes: i64) {
         if bytes > 0 {
             let spare = self.own_spare();
             if spare.fetch_add(bytes, Ordering::Relaxed) + bytes > SPARE_LUMPS_MAX * LUMP_BYTES
@@ -463,20 +463,20 @@ impl Memory {
     }
 
     /// Bytes that clients may still add; negative above a lowered limit.
-    pub fn free_bytes(&self) -> i64 {
+    pub(crate) fn free_bytes(&self) -> i64 {
         self.max.load(Ordering::Relaxed).saturating_sub(self.in_use())
     }
 
-    pub fn used_bytes(&self) -> u64 {
+    pub(crate) fn used_bytes(&self) -> u64 {
         u64::try_from(self.in_use()).unwrap_or(0)
     }
 
-    pub fn dead_bytes(&self) -> u64 {
+    pub(crate) fn dead_bytes(&self) -> u64 {
         u64::try_from(self.dead.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
     /// Bytes reserved for dead cells.
-    pub fn reserved_bytes(&self) -> i64 {
+    pub(crate) fn reserved_bytes(&self) -> i64 {
         self.reserved.load(Ordering::Relaxed)
     }
 }

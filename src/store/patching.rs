@@ -52,7 +52,7 @@ impl Store {
 
     /// Applies a difference from the value in `entry`, and returns how many bytes of that were copied. The type stays.
     /// The caller has charged the memory of the new cell.
-    pub fn patch<G: DerefMut<Target = Shard>>(
+    pub(crate) fn patch<G: DerefMut<Target = Shard>>(
         mut entry: Entry<'_, G>,
         version: Version,
         expires_at: Option<WallTime>,

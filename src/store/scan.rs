@@ -57,8 +57,8 @@ impl Around {
 /// A way to scan a store: shard by shard, or under the locks of all shards.
 #[derive(Clone, Copy)]
 pub struct Scanner<'s> {
-    pub store: &'s Store,
-    pub held: Option<&'s dyn HeldShards>,
+    pub(crate) store: &'s Store,
+    pub(crate) held: Option<&'s dyn HeldShards>,
 }
 
 impl Store {

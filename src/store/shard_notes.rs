@@ -36,9 +36,9 @@ impl Hint {
 }
 
 /// The notes of all shards, each kind in an array of its own, so that what is only read stays in every core's cache.
-pub struct ShardNotes {
+pub(crate) struct ShardNotes {
     pub(crate) hints: Box<[Hint]>,
-    pub spaces: SpaceCounts,
+    pub(crate) spaces: SpaceCounts,
     pub(crate) timed: CachePadded<TimedHashes>,
     /// Number of fields that were removed because they had expired.
     pub(crate) expired_fields: CachePadded<AtomicU64>,
@@ -65,7 +65,7 @@ pub struct ShardNotes {
 }
 
 impl ShardNotes {
-    pub fn new(shards: usize) -> Self {
+    pub(crate) fn new(shards: usize) -> Self {
         let numbers = || (0..shards).map(|_| AtomicU64::new(0)).collect();
         let counts = || (0..shards).map(|_| AtomicU32::new(0)).collect();
         let flags = || (0..shards).map(|_| AtomicBool::new(false)).collect();
@@ -127,18 +127,18 @@ impl ShardNotes {
     }
 
     /// Whether any value has ever had an expiry time.
-    pub fn had_expiring(&self) -> bool {
+    pub(crate) fn had_expiring(&self) -> bool {
         self.had_expiring.load(Ordering::Relaxed)
     }
 
     /// Number of dead cells.
-    pub fn dead(&self, shard: usize) -> u32 {
+    pub(crate) fn dead(&self, shard: usize) -> u32 {
         self.dead[shard].load(Ordering::Relaxed)
     }
 
     /// Adds to the number of expiring values and to that of dead cells; negative amounts are subtracted.
     #[inline]
-    pub fn count(&self, shard: usize, expiring: i32, dead: i32) {
+    pub(crate) fn count(&self, shard: usize, expiring: i32, dead: i32) {
         // Subtracts by wrapping. The counts never become negative, because each cell was counted when it was stored.
         if expiring != 0 {
             self.expiring[shard].fetch_add(expiring as u32, Ordering::Relaxed);
@@ -221,7 +221,7 @@ impl ShardNotes {
     }
 
     /// Whether the shard has no cell above `stamp`, as far as that is known without a walk. The caller holds its lock.
-    pub fn is_quiet(&self, shard: usize, stamp: Stamp) -> bool {
+    pub(crate) fn is_quiet(&self, shard: usize, stamp: Stamp) -> bool {
         !self.written[shard].load(Ordering::Relaxed) && self.highest[shard].load(Ordering::Relaxed) <= stamp.0
     }
 

@@ -24,6 +24,7 @@ pub struct SharingCells<'s> {
 }
 
 impl<'s> SharingCells<'s> {
+    /// The cells for the request that lies in these bytes.
     #[inline]
     pub const fn new(store: &'s Store, request: Shareable<'s>) -> Self {
         Self { store, request, found: OnceCell::new() }

@@ -58,7 +58,7 @@ type Counters = [AtomicU32; 3];
 type Totals = [AtomicU32; 3];
 
 /// The counts of a store.
-pub struct SpaceCounts {
+pub(crate) struct SpaceCounts {
     shards: usize,
     /// The bits of the spaces that have counters.
     used: AtomicU32,
@@ -67,7 +67,7 @@ pub struct SpaceCounts {
 }
 
 impl SpaceCounts {
-    pub fn new(shards: usize) -> Self {
+    pub(crate) fn new(shards: usize) -> Self {
         let totals = Box::new(std::array::from_fn(|_| CachePadded::default()));
         Self {
             shards,
@@ -84,7 +84,7 @@ impl SpaceCounts {
 
     /// Counts a cell that enters a shard, in the place of the `present` one of its key.
     #[inline]
-    pub fn exchange(&self, shard: usize, present: Option<&Cell>, cell: &Cell) {
+    pub(crate) fn exchange(&self, shard: usize, present: Option<&Cell>, cell: &Cell) {
         if cell.is_prefixed() {
             // In this order, a scan that reads the counts without the lock never misses the key.
             self.change(shard, cell, 1);
@@ -114,7 +114,7 @@ impl SpaceCounts {
     }
 
     /// The cells of these spaces in all shards.
-    pub fn total(&self, spaces: Spaces) -> CellCounts {
+    pub(crate) fn total(&self, spaces: Spaces) -> CellCounts {
         let read = |totals: &Totals| {
             let [values, expiring, dead] = totals.each_ref().map(|it| it.load(Ordering::Relaxed) as usize);
             CellCounts { cells: values + dead, expiring, dead }
@@ -144,7 +144,7 @@ impl SpaceCounts {
     }
 
     /// The cells of these spaces in a shard, without those of database 0.
-    pub fn of(&self, shard: usize, spaces: Spaces) -> CellCounts {
+    pub(crate) fn of(&self, shard: usize, spaces: Spaces) -> CellCounts {
         let read = |counters: &Counters| {
             let [cells, expiring, dead] = counters.each_ref().map(|it| it.load(Ordering::Relaxed) as usize);
             CellCounts { cells, expiring, dead }
@@ -153,7 +153,7 @@ impl SpaceCounts {
     }
 
     /// Records that a shard has lost all its cells of these spaces: `gone` together.
-    pub fn forget(&self, shard: usize, spaces: Spaces, mut gone: CellCounts) {
+    pub(crate) fn forget(&self, shard: usize, spaces: Spaces, mut gone: CellCounts) {
         let subtract = |space, counts: CellCounts| {
             let before = [counts.keys(), counts.expiring, counts.dead].map(|count| count as u32);
             self.change_totals(shard, space, before, [0; 3]);

@@ -65,28 +65,28 @@ impl Hasher for NoHasher {
     }
 }
 
-pub struct Table {
+pub(crate) struct Table {
     map: DashMap<Cell, (), BuildHasherDefault<NoHasher>>,
     pub(crate) leases: Leases,
-    pub notes: ShardNotes,
-    pub journal: Journal,
-    pub feed: Feed,
+    pub(crate) notes: ShardNotes,
+    pub(crate) journal: Journal,
+    pub(crate) feed: Feed,
     pub(crate) announcements: Announcements,
     pub(crate) claims: Claims,
-    pub captures: Captures,
+    pub(crate) captures: Captures,
     pub(crate) uses: CachePadded<Uses>,
-    pub absences: Arc<Absences>,
+    pub(crate) absences: Arc<Absences>,
     /// An upper bound of all stamps issued for cells. It is up to a millisecond ahead, so that it is rarely written.
     issued: CachePadded<AtomicU64>,
     /// How often each space was flushed.
-    pub flushes: [AtomicU64; Spaces::PLACES],
-    pub seed: u64,
+    pub(crate) flushes: [AtomicU64; Spaces::PLACES],
+    pub(crate) seed: u64,
     arcs: Arcs,
 }
 
 impl Table {
     /// Creates a table with `shards` shards, a power of two above 1.
-    pub fn new(shards: usize, seed: u64) -> Self {
+    pub(crate) fn new(shards: usize, seed: u64) -> Self {
         assert!(shards.is_power_of_two() && shards > 1, "the number of shards is a power of two above 1");
         let hasher = BuildHasherDefault::default();
         Self {
@@ -108,7 +108,7 @@ impl Table {
     }
 
     #[inline]
-    pub fn shards(&self) -> usize {
+    pub(crate) fn shards(&self) -> usize {
         self.notes.hints.len()
     }
 
@@ -147,7 +147,7 @@ impl Table {
 
     /// The first step of a batch: prefetches the shard and the probable slot. Takes no lock.
     #[inline]
-    pub fn prefetch_slot(&self, hash: KeyHash) {
+    pub(crate) fn prefetch_slot(&self, hash: KeyHash) {
         let shard = self.shard_of(hash.token());
         prefetch(std::ptr::from_ref(self.lock(shard)).addr());
         let (control, mask) = self.notes.hints[shard].guess();
@@ -159,7 +159,7 @@ impl Table {
 
     /// The second step, when the slots are in the cache: prefetches the cell.
     #[inline(always)]
-    pub fn prefetch_cell(&self, hash: KeyHash) {
+    pub(crate) fn prefetch_cell(&self, hash: KeyHash) {
         let index = self.shard_of(hash.token());
         // What is read so often is in the cache.
         if self.leases.has(index) {
@@ -176,7 +176,7 @@ impl Table {
 
     /// Passes the key's cell to `read` under the shard's shared lock.
     #[inline]
-    pub fn read<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<&Cell>) -> R) -> R {
+    pub(crate) fn read<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<&Cell>) -> R) -> R {
         self.let_others_run();
         let shard = self.lock(self.shard_of(hash.token())).read();
         self.journal.note_seen(hash);
@@ -223,7 +223,7 @@ impl Table {
 
     /// The slot of the key. The shard is locked exclusively until the entry is dropped.
     #[inline]
-    pub fn entry(&self, hash: KeyHash, key: &[u8]) -> Entry<'_> {
+    pub(crate) fn entry(&self, hash: KeyHash, key: &[u8]) -> Entry<'_> {
         self.prefetch_slot(hash);
         let index = self.shard_of(hash.token());
         Entry::find(self, self.write(index), index, hash, key)
@@ -268,7 +268,7 @@ impl Table {
     }
 
     /// Passes each cell of a shard, with its token, to `visit` under the shared lock.
-    pub fn for_each<'t>(
+    pub(crate) fn for_each<'t>(
         &'t self,
         index: usize,
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>) + 't,
@@ -278,7 +278,7 @@ impl Table {
     }
 
     /// The same, unless the shard is being written; returns whether it was visited.
-    pub fn try_for_each(
+    pub(crate) fn try_for_each(
         &self,
         index: usize,
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>),
@@ -331,7 +331,7 @@ impl Table {
 
     /// Removes the dead cells of a shard for which `gone` returns `true`. Also returns the change of the table in
     /// bytes.
-    pub fn collect(&self, index: usize, gone: impl Fn(Token, &Cell) -> bool) -> (Swept, i64) {
+    pub(crate) fn collect(&self, index: usize, gone: impl Fn(Token, &Cell) -> bool) -> (Swept, i64) {
         if self.notes.dead(index) == 0 {
             return (Swept { slots: 0, cells: 0, bytes: 0 }, 0);
         }
@@ -356,7 +356,7 @@ impl Table {
 
     /// Removes the cells of a shard that have expired `by` this time, and shows each to `gone`. Returns the number of
     /// visited slots, the removed cells and the change in bytes.
-    pub fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell)) -> Swept {
+    pub(crate) fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell)) -> Swept {
         if !self.notes.may_have_expired(index, by) {
             return Swept { slots: 0, cells: 0, bytes: 0 };
         }
@@ -432,12 +432,12 @@ impl Table {
     }
 
     /// Bytes of the slots of all shards.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.notes.hints.iter().map(|hint| bytes_of_buckets(hint.guess().1 + 1)).sum()
     }
 
     /// The shard with the most cells, and their number.
-    pub fn greatest(&self) -> (usize, usize) {
+    pub(crate) fn greatest(&self) -> (usize, usize) {
         let lengths = self.map.shards().iter().map(|shard| shard.read().len());
         lengths.enumerate().max_by_key(|(_, length)| *length).unwrap_or((0, 0))
     }
@@ -456,7 +456,7 @@ impl Table {
         self.notes.note_all_removed(latest);
     }
 
-    pub fn publish(&self, index: usize, shard: &Shard) {
+    pub(crate) fn publish(&self, index: usize, shard: &Shard) {
         self.notes.hints[index].publish(shard.data_end().addr().get() as u64, shard.buckets());
     }
 
@@ -522,10 +522,10 @@ fn take_at(table: &mut Shard, slot: usize) -> Option<Cell> {
 }
 
 /// The result of sweeping one shard.
-pub struct Swept {
-    pub slots: usize,
-    pub cells: u32,
-    pub bytes: i64,
+pub(crate) struct Swept {
+    pub(crate) slots: usize,
+    pub(crate) cells: u32,
+    pub(crate) bytes: i64,
 }
 
 /// The result of replacing cells of one shard.
@@ -538,7 +538,7 @@ pub(crate) struct Replaced {
 }
 
 /// Several locked shards.
-pub struct Locked<'t, G = RwLockWriteGuard<'t, Shard>> {
+pub(crate) struct Locked<'t, G = RwLockWriteGuard<'t, Shard>> {
     table: &'t Table,
     /// The shard and its index, if there is exactly one. Otherwise they are in `several`, by ascending indexes.
     only: Option<(usize, G)>,
@@ -548,7 +548,7 @@ pub struct Locked<'t, G = RwLockWriteGuard<'t, Shard>> {
 pub(crate) type LockedForReading<'t> = Locked<'t, RwLockReadGuard<'t, Shard>>;
 
 /// The shards that a thread has locked.
-pub trait HeldShards {
+pub(crate) trait HeldShards {
     /// The shard with this index, which must be locked.
     fn shard(&self, index: usize) -> &Shard;
 }
@@ -613,7 +613,7 @@ impl Locked<'_> {
     }
 
     /// The slot of the key, whose shard must be locked.
-    pub fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, &mut Shard> {
+    pub(crate) fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, &mut Shard> {
         let place = self.place(hash).expect("locked by the caller");
         let (index, shard) = self.only.as_mut().unwrap_or_else(|| &mut self.several[place]);
         Entry::find(self.table, &mut **shard, *index, hash, key)

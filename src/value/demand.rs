@@ -50,6 +50,7 @@ pub struct Demand {
 }
 
 impl Demand {
+    /// Adds the purpose of a command.
     #[inline]
     pub fn note(&mut self, purpose: Purpose) {
         self.adds |= purpose == Purpose::Adds;
@@ -63,6 +64,7 @@ impl Demand {
         *self = Self { has_only_added, has_added, ..Self::default() };
     }
 
+    /// How much of the reserve the commands so far may take.
     #[inline]
     pub const fn share(self) -> Portion {
         match (self.adds, self.consumes) {

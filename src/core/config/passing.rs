@@ -58,6 +58,7 @@ pub const TRUNK_READ_BYTES: usize = 256 << 10;
 
 /// How long the reply to CLIENT KILL waits for the other members, and how often it looks for their answers.
 pub const KILL_WAIT_MAX: Duration = Duration::from_secs(2);
+/// See [`KILL_WAIT_MAX`].
 pub const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// How long a member keeps a CLIENT KILL for those who have missed it. One that names a user has no such limit.

@@ -10,22 +10,30 @@ use crate::message::settings::row::{MICROSECONDS, MILLISECONDS, Number, SECONDS,
 
 /// A row of the table.
 pub struct NodeRow {
+    /// The name, the values and the flag.
     pub row: SettingRow,
     /// The name under which CONFIG changes the setting at run time, and on which nodes; `None` if it is fixed.
     pub redis: Option<(&'static str, Nodes)>,
+    /// Stores a value, in the row's unit, in the limits with which a node starts.
     pub set_at_start: fn(&mut Limits, i64),
+    /// Reads the value of a running node, in the row's unit.
     pub get: fn(&NodeSettings) -> i64,
+    /// Changes the value of a running node.
     pub set: fn(&NodeSettings, i64),
 }
 
 /// The nodes on which a setting has an effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Nodes {
+    /// Every node.
     All,
+    /// Nodes that save their values.
     Durable,
+    /// Nodes of a ring or a mirror.
     InCluster,
     /// Nodes of a cluster whose layout is the ring.
     InRing,
+    /// Members of a mirror.
     InMirror,
 }
 
@@ -83,6 +91,7 @@ macro_rules! node_settings {
         }
 
         impl NodeSettings {
+            /// The settings with which a node starts.
             pub fn new(limits: &Limits) -> Self {
                 Self {
                     value_bytes_max: limits.value_bytes_max.into(),
@@ -91,12 +100,14 @@ macro_rules! node_settings {
                 }
             }
 
-            $(#[inline]
+            $($(#[doc = $help])+
+            #[inline]
             pub fn $field(&self) -> $type {
                 Number::of(self.$field.load(Ordering::Relaxed), MICROSECONDS)
             })+
         }
 
+        /// The table of a node's settings.
         pub const NODE_ROWS: &[NodeRow] = &[$(NodeRow {
             row: SettingRow {
                 name: $name, unit: $unit, bounds: $bounds, default: $default, flag_before: $before,

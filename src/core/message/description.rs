@@ -84,6 +84,7 @@ impl Cluster {
 
     /// Whether the node that sends the description takes `node` for alive and not for recovering, and in a ring has a
     /// link to it.
+    #[doc(hidden)]
     #[cfg(feature = "node")]
     pub fn can_use(&self, node: &ClusterNode) -> bool {
         let is_linked = node.links > 0 || self.mirror.is_some();

@@ -86,6 +86,7 @@ pub struct EventClasses(u16);
 
 impl EventClasses {
     /// The highest value of [`bits`](Self::bits).
+    #[doc(hidden)]
     pub const BITS_MAX: u16 = (1 << LETTERS.len()) - 1;
 
     /// Parses the letters of the setting; `None` if one of them is unknown.
@@ -95,42 +96,50 @@ impl EventClasses {
         letters.iter().try_fold(0, |all, letter| (bits(*letter) != 0).then(|| all | bits(*letter))).map(Self)
     }
 
+    #[doc(hidden)]
     #[inline]
     pub const fn of_bits(bits: u16) -> Self {
         Self(bits)
     }
 
+    #[doc(hidden)]
     pub const fn bits(self) -> u16 {
         self.0
     }
 
     /// The same if it has a class and a kind of channel. Otherwise nothing is published, and the result is empty.
+    #[doc(hidden)]
     pub const fn in_effect(self) -> Self {
         let channels = KEY_CHANNELS | EVENT_CHANNELS;
         if self.0 & channels != 0 && self.0 & !channels != 0 { self } else { Self(0) }
     }
 
+    #[doc(hidden)]
     #[inline]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
+    #[doc(hidden)]
     #[inline]
     pub const fn include(self, event: KeyEvent) -> bool {
         self.0 & event.class() != 0
     }
 
     /// Whether an event goes to the channel of its key.
+    #[doc(hidden)]
     pub const fn has_key_channels(self) -> bool {
         self.0 & KEY_CHANNELS != 0
     }
 
     /// Whether an event goes to the channel of its name.
+    #[doc(hidden)]
     pub const fn has_event_channels(self) -> bool {
         self.0 & EVENT_CHANNELS != 0
     }
 
     /// The text that Valkey reads back, which omits `n` beside `A`.
+    #[doc(hidden)]
     pub fn text_of_valkey(self) -> String {
         Self(if self.0 & USUAL == USUAL { self.0 & !bit(b'n') } else { self.0 }).to_string()
     }
@@ -170,11 +179,13 @@ impl EventList {
     /// Buffers for more events than this are not kept.
     const KEPT_MAX: usize = 4096;
 
+    /// Appends an event of a stored key.
     pub fn push(&mut self, key: &[u8], event: KeyEvent, version: Option<Version>) {
         self.keys.extend_from_slice(key);
         self.entries.push((key.len(), event, version));
     }
 
+    /// Whether the list has no event.
     #[inline]
     pub const fn is_empty(&self) -> bool {
         self.entries.is_empty()

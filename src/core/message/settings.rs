@@ -34,14 +34,19 @@ const LEVELS: &[&str] = &["one", "quorum", "all", "linearizable"];
 
 /// A row of the table.
 pub struct ClusterRow {
+    /// The name, the values and the help.
     pub row: SettingRow,
     /// The version of the protocol that adds the setting; 0 if all versions have it.
     pub since: u8,
     /// What the denial of a value calls the setting.
     pub subject: &'static str,
+    /// The flag, with its dashes.
     pub flag: &'static str,
+    /// The name in CONFIG.
     pub redis_name: &'static str,
+    /// Reads the value, in the row's unit.
     pub get: fn(&Settings) -> i64,
+    /// Makes the change to a value.
     pub set: fn(i64) -> Setting,
 }
 
@@ -59,6 +64,7 @@ macro_rules! cluster_settings {
             $($(#[$doc])+ pub $field: $type,)+
         }
 
+        /// The table of a cluster's settings.
         pub const CLUSTER_ROWS: &[ClusterRow] = &[$(ClusterRow {
             row: SettingRow {
                 name: $name, unit: $unit, bounds: $bounds, default: $default, flag_before: $before, help: $help,
@@ -199,6 +205,7 @@ impl ClusterRow {
         self.row.name == "primary-timeout-ms"
     }
 
+    /// The row whose flag has this name.
     pub fn named(name: &str) -> Option<&'static Self> {
         CLUSTER_ROWS.iter().find(|it| it.row.name == name)
     }

@@ -113,7 +113,9 @@ pub struct Operation {
 /// Requests of one operation whose replies wait for the disk together.
 #[derive(Clone, Copy, Debug)]
 pub struct HeldRequests {
+    /// The index under which the operation is counted.
     pub operation: u16,
+    /// Number of requests.
     pub count: u32,
     /// Those of them at level `one`.
     pub at_one: u32,

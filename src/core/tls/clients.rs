@@ -22,8 +22,11 @@ use super::{IdentityError, cheap_cryptography, cryptography};
 pub enum ClientCertificates {
     /// A certificate is optional, and logs in the user that it names.
     LogIn,
+    /// The node asks for no certificate.
     Unasked,
+    /// A client may show a certificate, which must then be valid.
     Optional,
+    /// Every client must show a valid certificate.
     Required,
 }
 

@@ -295,10 +295,12 @@ pub(super) fn server(
 pub struct CurrentIdentity(Option<Identity>);
 
 impl CurrentIdentity {
+    /// Holds the identity with which the node starts.
     pub const fn new(identity: Option<Identity>) -> Self {
         Self(identity)
     }
 
+    /// A handle of the identity.
     pub fn get(&self) -> Option<Identity> {
         self.0.clone()
     }

@@ -216,6 +216,7 @@ impl PastValues {
         Ok(flushes)
     }
 
+    /// The earliest time that the kept logs reach back to, if any.
     pub fn earliest(&self) -> Result<Option<WallTime>, ValuesError> {
         let earliest = self.logs.iter().find_map(|log| log.earliest().transpose());
         earliest.transpose().map_err(|error| unreadable(&self.path, &error))

@@ -73,7 +73,7 @@ impl Cell {
     }
 
     /// Cuts a value, or fills it with zeros. Some spare memory keeps a value that grows from being moved each time.
-    pub fn resize(value: &mut Vec<u8>, bytes: usize) {
+    pub(crate) fn resize(value: &mut Vec<u8>, bytes: usize) {
         let spare_bytes = bytes / SPARE_SHARE;
         if bytes > value.capacity() {
             value.reserve_exact(bytes - value.len() + spare_bytes);

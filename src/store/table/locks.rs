@@ -60,7 +60,7 @@ pub struct RecentShards([Option<usize>; RECENT_SAMPLES]);
 
 impl Table {
     /// Grants a lease to the shard of a sampled request, if that is among the `recent` ones.
-    pub fn note_sample(&self, index: usize, RecentShards(recent): &mut RecentShards) {
+    pub(crate) fn note_sample(&self, index: usize, RecentShards(recent): &mut RecentShards) {
         if recent.contains(&Some(index))
             && !self.leases.has(index)
             && let Some(guard) = self.lock(index).try_read()

@@ -15,7 +15,7 @@ use annulus_core::types::{KeyHash, Token};
 
 /// Which cells may be evicted.
 #[derive(Clone, Copy)]
-pub struct Evictable {
+pub(crate) struct Evictable {
     pub(crate) must_expire: bool,
 }
 
@@ -32,14 +32,14 @@ impl Evictable {
 }
 
 /// A cell that was chosen for eviction, with the lock of its shard.
-pub struct Chosen<'t> {
+pub(crate) struct Chosen<'t> {
     index: usize,
     shard: RwLockWriteGuard<'t, Shard>,
     slot: usize,
 }
 
 impl Chosen<'_> {
-    pub fn cell(&self) -> &Cell {
+    pub(crate) fn cell(&self) -> &Cell {
         cell_at(&self.shard, self.slot).expect("it was found under this lock")
     }
 }
@@ -84,7 +84,7 @@ impl Table {
 
     /// Chooses an evictable cell that `may_go`, among neighbours in as many shards as it takes to have a choice. Adds
     /// the number of those to `shards`.
-    pub fn choose(
+    pub(crate) fn choose(
         &self,
         evictable: Evictable,
         random: u64,
@@ -117,7 +117,7 @@ impl Table {
     }
 
     /// Removes a cell; returns it with the change in the table's size.
-    pub fn evict(&self, Chosen { index, mut shard, slot }: Chosen<'_>) -> (Cell, i64) {
+    pub(crate) fn evict(&self, Chosen { index, mut shard, slot }: Chosen<'_>) -> (Cell, i64) {
         let cell = take_at(&mut shard, slot).expect("it was found under this lock");
         self.notes.note_removed(index, cell.version().stamp);
         self.notes.count(index, -i32::from(cell.expires()), 0);

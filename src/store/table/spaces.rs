@@ -84,7 +84,7 @@ impl Table {
 
     /// Detaches all cells of these spaces atomically; the caller drops them after the locks are released. Only shards
     /// that have cells of other spaces too are walked, and each is unlocked as soon as it is done.
-    pub fn take(&self, spaces: Spaces) -> Vec<Taken> {
+    pub(crate) fn take(&self, spaces: Spaces) -> Vec<Taken> {
         let shards: Vec<_> = (0..self.shards()).map(|index| (index, self.write(index))).collect();
         let until = Stamp(self.issued.load(Ordering::Relaxed));
         let has =
@@ -142,7 +142,7 @@ impl Table {
 }
 
 /// Cells that were detached from a shard.
-pub struct Taken {
+pub(crate) struct Taken {
     table: Shard,
     loose: Vec<Cell>,
     /// Bytes by which the shard's table has shrunk.
@@ -150,21 +150,21 @@ pub struct Taken {
 }
 
 /// Bytes that detached cells are charged for.
-pub struct TakenBytes {
+pub(crate) struct TakenBytes {
     /// Of values and the table.
-    pub values: i64,
-    pub dead: i64,
+    pub(crate) values: i64,
+    pub(crate) dead: i64,
     /// What a replica has reserved for the dead cells that the values would leave when they expire.
-    pub reserved: i64,
+    pub(crate) reserved: i64,
 }
 
 impl Taken {
-    pub fn cells(&self) -> usize {
+    pub(crate) fn cells(&self) -> usize {
         self.table.len() + self.loose.len()
     }
 
     /// Bytes that are freed when it is dropped.
-    pub fn bytes(&self) -> TakenBytes {
+    pub(crate) fn bytes(&self) -> TakenBytes {
         let mut bytes = TakenBytes { values: self.table_bytes, dead: 0, reserved: 0 };
         for cell in cells_of(&self.table).chain(&self.loose) {
             *(if cell.is_dead() { &mut bytes.dead } else { &mut bytes.values }) +=

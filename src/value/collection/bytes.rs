@@ -8,6 +8,7 @@ use super::Damaged;
 /// The most bytes of a variable-length number.
 pub(super) const VARIABLE_BYTES_MAX: usize = 5;
 
+/// Reports a collection as damaged unless a condition `holds`.
 #[inline]
 pub const fn require(holds: bool) -> Result<(), Damaged> {
     if holds { Ok(()) } else { Err(Damaged) }

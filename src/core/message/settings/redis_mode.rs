@@ -23,6 +23,7 @@ impl RedisMode {
     const ALL: [Self; 3] = [Self::Cluster, Self::Standalone, Self::Sharded];
 
     /// The names of the modes, by number.
+    #[doc(hidden)]
     pub const NAMES: &[&str] = &["cluster", "standalone", "sharded"];
 }
 

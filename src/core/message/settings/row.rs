@@ -13,8 +13,11 @@ use crate::types::{Durability, Level};
 pub struct SettingRow {
     /// Its name as a flag, in the environment and in the configuration file.
     pub name: &'static str,
+    /// What the bounds and the default count.
     pub unit: Unit,
+    /// The values that are accepted.
     pub bounds: RangeInclusive<i64>,
+    /// The value if none is given.
     pub default: i64,
     /// The option that `--help` shows after this one; `None` if the row makes no flag.
     pub flag_before: Option<&'static str>,
@@ -25,7 +28,9 @@ pub struct SettingRow {
 /// What the number of a setting counts.
 #[derive(Clone, Copy)]
 pub enum Unit {
+    /// Things without a unit, such as connections.
     Count,
+    /// Bytes of memory or of a file.
     Bytes,
     /// Spans of this many microseconds.
     Time(i64),
