@@ -35,7 +35,7 @@ impl Absences {
 
     /// Counts the creation of a key.
     #[inline]
-    pub(crate) fn note_created(&self, hash: KeyHash) {
+    pub(crate) fn count_creation(&self, hash: KeyHash) {
         if self.watchers.load(Ordering::Relaxed) > 0 {
             self.count(hash);
         }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use crate::capture::{Capture, CaptureKind, Names, Overrun, Owed, ShardState, lock, put};
 use crate::cell::Cell;
 use crate::claims::{read, write};
+use crate::observers::Observers;
 use crate::table::{Shard, Table, cells_of};
 use crate::{Records, Store};
 use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST, HELD_SHARE, NAME_BYTES};
@@ -48,20 +49,16 @@ impl Table {
         self.each_capture(|capture| capture.keep(index, key, cell));
     }
 
-    /// Tells them that it has changed, under the same lock.
+    /// Tells the captures of a change, under the same lock. A cell that `is_lost` to expiry or eviction was not kept
+    /// before, and in a ring its loss is no change of its key.
     #[cold]
-    pub(crate) fn tell_captures_of_change(&self, key: &[u8]) {
-        let index = self.shard_of(KeyHash::of(key, self.seed).token());
-        self.each_capture(|capture| capture.note_changed(index, key));
-    }
-
-    /// Both for a cell that has expired or is evicted. In a ring that is no change of its key.
-    #[cold]
-    pub(crate) fn tell_captures_of_loss(&self, cell: &Cell) {
+    pub(crate) fn tell_captures_of_change(&self, cell: &Cell, is_lost: bool) {
         let index = self.shard_of(KeyHash::of(cell.key(), self.seed).token());
         self.each_capture(|capture| {
-            if capture.kind != CaptureKind::Names {
+            if is_lost {
                 capture.keep(index, cell.key(), Some(cell));
+            }
+            if !is_lost || capture.kind != CaptureKind::Names {
                 capture.note_changed(index, cell.key());
             }
         });
@@ -107,7 +104,7 @@ impl Store {
         let mut all = write(&self.table.captures);
         (all.len() < CAPTURES_MAX).then(|| {
             all.push(Arc::clone(&capture));
-            self.journal().set_has_captures(true);
+            self.journal().observers.set(Observers::CAPTURES, true);
             capture
         })
     }
@@ -116,12 +113,12 @@ impl Store {
     pub fn end_dropped_captures(&self) {
         let has_ended =
             |it: &Arc<Capture>| Arc::strong_count(it) == 1 || it.is_overrun.load(Ordering::SeqCst);
-        if !self.journal().has_captures() || !read(&self.table.captures).iter().any(has_ended) {
+        if !self.table.has(Observers::CAPTURES) || !read(&self.table.captures).iter().any(has_ended) {
             return;
         }
         let mut all = write(&self.table.captures);
         let ended: Vec<_> = all.extract_if(.., |it| has_ended(it)).collect();
-        self.journal().set_has_captures(!all.is_empty());
+        self.journal().observers.set(Observers::CAPTURES, !all.is_empty());
         drop(all);
         for capture in ended {
             capture.shards.iter().for_each(|state| *lock(state) = ShardState::default());

@@ -84,7 +84,7 @@ impl Changes {
 
 /// The changes that were not taken yet.
 #[derive(Default)]
-pub(crate) struct PendingChanges {
+pub struct PendingChanges {
     domains: [CachePadded<Mutex<Changes>>; DOMAINS],
     /// A bit for each domain that has changes.
     filled: AtomicU32,
@@ -94,7 +94,7 @@ pub(crate) struct PendingChanges {
 
 const _: () = assert!(DOMAINS <= u32::BITS as usize);
 
-impl Feed {
+impl PendingChanges {
     #[inline(never)]
     pub(crate) fn add(&self, key: &[u8], version: Option<Version>, author: Option<u64>) {
         let (space, name) = Space::of(key);

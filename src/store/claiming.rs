@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::claims::{Claim, ClaimId, read, write};
+use crate::observers::Observers;
 use crate::table::Table;
 use crate::{LiveCell, Store, live};
 use annulus_core::seeded_bug::seeded_bug;
@@ -31,19 +32,17 @@ impl Table {
     /// Whether any claim covers a key.
     #[inline]
     pub(crate) fn is_claimed(&self, key: &[u8]) -> bool {
-        self.journal.has_claims()
+        self.has(Observers::CLAIMS)
             && self.find_claim((KeyHash::of(key, self.seed), key), false, |_| true).is_some()
     }
 
     /// Tells the claims of a change, under the lock of the key's shard.
-    #[inline]
+    #[cold]
     pub(crate) fn tell_claims_of_change(&self, key: &[u8]) {
-        if self.journal.has_claims() {
-            self.find_claim((KeyHash::of(key, self.seed), key), false, |claim| {
-                claim.is_changed.store(true, Ordering::SeqCst);
-                false
-            });
-        }
+        self.find_claim((KeyHash::of(key, self.seed), key), false, |claim| {
+            claim.is_changed.store(true, Ordering::SeqCst);
+            false
+        });
     }
 
     /// Tells the claims of a flush.
@@ -54,7 +53,7 @@ impl Table {
     /// Tells the claims of a read, apart from the reader's `own` one.
     #[inline]
     pub(crate) fn tell_claims_of_read(&self, hash: KeyHash, key: &[u8], own: Option<ClaimId>) {
-        if self.journal.has_claims() {
+        if self.has(Observers::CLAIMS) {
             self.find_claim((hash, key), true, |claim| {
                 claim.is_seen.fetch_or(Some(claim.id) != own, Ordering::SeqCst);
                 false
@@ -70,7 +69,7 @@ impl Store {
         let claim = Arc::new(Claim::new(ClaimId(self.table.claims.last_id.fetch_add(1, Ordering::Relaxed))));
         let mut all = write(&self.table.claims.all);
         all.push(Arc::clone(&claim));
-        self.journal().set_has_claims(true);
+        self.journal().observers.set(Observers::CLAIMS, true);
         claim
     }
 
@@ -85,7 +84,7 @@ impl Store {
     pub fn end_claim(&self, claim: &Claim) {
         let mut all = write(&self.table.claims.all);
         all.retain(|other| other.id != claim.id);
-        self.journal().set_has_claims(!all.is_empty());
+        self.journal().observers.set(Observers::CLAIMS, !all.is_empty());
         if claim.is_exclusive.swap(false, Ordering::SeqCst) {
             self.table.claims.exclusive.fetch_sub(1, Ordering::SeqCst);
         }
@@ -101,7 +100,10 @@ impl Store {
     #[inline]
     #[must_use]
     pub fn claim_against(&self, hash: KeyHash, key: &[u8], writes: bool) -> Option<ClaimId> {
-        self.journal().has_claims().then(|| self.table.find_claim((hash, key), !writes, |_| true)).flatten()
+        self.table
+            .has(Observers::CLAIMS)
+            .then(|| self.table.find_claim((hash, key), !writes, |_| true))
+            .flatten()
     }
 
     /// A claim whose evaluation would be in vain if a command listed or counted keys.
@@ -121,7 +123,7 @@ impl Store {
     #[inline]
     pub fn note_watched(&self, key: &[u8], own: Option<&Claim>) {
         seeded_bug!(CheckOfWatchIsNoRead => return);
-        if self.journal().has_claims() {
+        if self.table.has(Observers::CLAIMS) {
             self.table.tell_claims_of_read(self.hash(key), key, own.map(|own| own.id));
         }
     }

@@ -11,6 +11,8 @@ use dashmap::{RwLockWriteGuard, SharedValue};
 use hashbrown::raw::Bucket;
 
 use crate::cell::Cell;
+use crate::observers::Observers;
+use crate::observing::Fate;
 use crate::peer_cell::describe;
 use crate::table::{Element, Shard, Table, signed, table_bytes};
 use annulus_core::cell_size::SLOT_BYTES;
@@ -18,6 +20,9 @@ use annulus_core::patch::{Difference, PATCHED_BYTES_ABOVE};
 use annulus_core::protocol::record::Record;
 use annulus_core::types::{KeyHash, Stamp, ValueType, Version};
 use annulus_value::hash::times;
+
+/// The version from which a cell was made and the difference, if it was patched.
+type Patched<'p> = Option<&'p (Version, Difference<'p>)>;
 
 /// The slot of a key in its shard, occupied or not. It holds the shard's lock, or borrows from the holder.
 pub(crate) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
@@ -31,8 +36,8 @@ pub(crate) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
 impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[inline]
     pub(crate) fn find(table: &'t Table, shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
-        if table.journal.minds_reads() {
-            table.note_entry(&shard, hash, key);
+        if table.has(Observers::OF_LOOKUPS) {
+            table.tell_of_entry(&shard, hash, key);
         }
         let bucket = shard.find(hash.0, |(cell, _)| cell.has_key(key));
         Self { table, shard, index, hash, bucket }
@@ -70,11 +75,9 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     /// Stores `cell`; returns the cell that it replaces, and the growth of the table in bytes.
     #[inline]
     pub(crate) fn put(self, mut cell: Cell) -> (Option<Cell>, i64) {
-        if self.table.journal.has_listeners() {
-            cell = self.counted(cell);
-            self.announce(&cell);
+        if self.table.has(Observers::ALL) {
+            cell = self.tell_of_new_cell(cell, None);
         }
-        self.uncount();
         self.replace(cell)
     }
 
@@ -85,29 +88,12 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     }
 
     /// Stores a `cell` that `patch` has made of the present one, which has the version `base`, and returns that.
-    pub(crate) fn put_patched(self, cell: Cell, base: Version, patch: Difference<'_>) -> Option<Cell> {
+    pub(crate) fn put_patched(self, mut cell: Cell, base: Version, patch: Difference<'_>) -> Option<Cell> {
         self.note_fields(cell.value_type(), cell.value());
-        self.record_patched(&cell, base, patch);
-        let cell = self.counted(cell);
+        if self.table.has(Observers::ALL) {
+            cell = self.tell_of_new_cell(cell, Some(&(base, patch)));
+        }
         self.replace(cell).0
-    }
-
-    /// In cache mode, counts that `cell` is stored here.
-    #[cold]
-    fn counted(&self, mut cell: Cell) -> Cell {
-        if self.table.journal.counts_uses() {
-            self.table.uses.count_stored(self.hash, self.cell(), &mut cell);
-        }
-        cell
-    }
-
-    /// In cache mode, counts a use of the present cell.
-    #[cold]
-    fn count_use(&mut self) {
-        let (table, hash) = (self.table, self.hash);
-        if table.journal.counts_uses() {
-            self.cell_mut().into_iter().for_each(|cell| table.uses.count(hash, cell));
-        }
     }
 
     #[inline]
@@ -118,12 +104,10 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         self.table.notes.count(self.index, expiring, dead);
         self.note_expiry(&cell);
         self.table.notes.spaces.exchange(self.index, present, &cell);
-        self.table.count_if_timed(&cell, 1);
         self.table.notes.note_size(self.index, cell.charged_bytes());
         if let Some(present) = self.cell_mut() {
             return (Some(mem::replace(present, cell)), 0);
         }
-        self.table.absences.note_created(self.hash);
         let before = table_bytes(&self.shard);
         let seed = self.table.seed;
         let element = (cell, SharedValue::new(()));
@@ -153,9 +137,8 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[inline]
     pub(crate) fn record_change(&mut self) {
         self.cell().into_iter().for_each(|cell| self.note_expiry(cell));
-        if self.table.journal.has_listeners() {
-            self.count_use();
-            self.cell().into_iter().for_each(|cell| self.announce(cell));
+        if self.table.has(Observers::OF_OVERWRITES) {
+            self.tell_of_change_in_place(None);
         }
     }
 
@@ -164,43 +147,58 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         if let Some(cell) = self.cell() {
             self.note_expiry(cell);
             self.note_fields(cell.value_type(), cell.value());
-            self.table.count_if_timed(cell, 1);
             self.table.notes.note_size(self.index, cell.charged_bytes());
         }
-        self.count_use();
-        self.cell().into_iter().for_each(|cell| self.record_patched(cell, base, patch));
+        if self.table.has(Observers::ALL) {
+            self.cell().into_iter().for_each(|cell| self.table.count_if_timed(cell, 1));
+            self.tell_of_change_in_place(Some(&(base, patch)));
+        }
     }
 
-    fn record_patched(&self, cell: &Cell, base: Version, patch: Difference<'_>) {
-        self.table.feed_stored(cell);
-        let (journal, bytes) = (&self.table.journal, cell.value().len());
+    /// Tells the observers of a `cell` that is about to be stored here, and returns it with its count of uses.
+    #[cold]
+    fn tell_of_new_cell(&self, mut cell: Cell, patched: Patched<'_>) -> Cell {
+        if self.table.has(Observers::USES) {
+            self.table.uses.count_stored(self.hash, self.cell(), &mut cell);
+        }
+        self.tell_of_stored(&cell, patched);
+        if self.bucket.is_none() {
+            self.table.absences.count_creation(self.hash);
+        } else if patched.is_none() {
+            self.uncount();
+        }
+        self.table.count_if_timed(&cell, 1);
+        cell
+    }
+
+    #[cold]
+    fn tell_of_change_in_place(&mut self, patched: Patched<'_>) {
+        let (table, hash) = (self.table, self.hash);
+        if table.has(Observers::USES) {
+            self.cell_mut().into_iter().for_each(|cell| table.uses.count(hash, cell));
+        }
+        self.cell().into_iter().for_each(|cell| self.tell_of_stored(cell, patched));
+    }
+
+    #[inline(always)]
+    fn tell_of_stored(&self, cell: &Cell, patched: Patched<'_>) {
+        self.table.tell_observers(cell, Fate::Stored);
+        let journal = &self.table.journal;
         if !journal.is_on() {
             return;
         }
-        // Edits mean that the journal has begun just now.
-        let Difference::Patch(patch) = patch else { return self.record(cell) };
-        if bytes <= PATCHED_BYTES_ABOVE || patch.bytes().len() > bytes / 2 || !journal.takes_patch(self.hash)
+        self.table.notes.note_changed(self.index);
+        // Edits in the place of a patch mean that the journal has begun just now.
+        if let Some(&(base, Difference::Patch(patch))) = patched
+            && cell.value().len() > PATCHED_BYTES_ABOVE
+            && patch.bytes().len() <= cell.value().len() / 2
+            && journal.takes_patch(self.hash)
         {
-            return self.record(cell);
+            let (key, version, expires_at) = (cell.key(), cell.version(), cell.expires_at());
+            journal.record_patched(self.hash, &Record::Patched { key, base, version, expires_at, patch });
+        } else {
+            journal.record_stored(self.hash, cell.key(), describe(cell), cell.shareable());
         }
-        let (key, version, expires_at) = (cell.key(), cell.version(), cell.expires_at());
-        self.table.notes.note_changed(self.index);
-        journal.record_patched(self.hash, &Record::Patched { key, base, version, expires_at, patch });
-    }
-
-    /// Tells the feed and the commit log of a stored cell.
-    #[cold]
-    fn announce(&self, cell: &Cell) {
-        self.table.feed_stored(cell);
-        if self.table.journal.is_on() {
-            self.record(cell);
-        }
-    }
-
-    #[cold]
-    fn record(&self, cell: &Cell) {
-        self.table.notes.note_changed(self.index);
-        self.table.journal.record_stored(self.hash, cell.key(), describe(cell), cell.shareable());
     }
 
     /// Records that a replica changes the cell.
@@ -226,13 +224,14 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         let Some(bucket) = self.bucket.take() else { return (None, 0) };
         // SAFETY: the bucket was found under the lock still held.
         let ((cell, _), _) = unsafe { self.shard.remove(bucket) };
-        self.table.feed_removed(&cell);
-        if self.table.journal.is_on() {
-            self.table.journal.record_dropped(self.hash, cell.key(), stamp);
+        if self.table.has(Observers::ALL) {
+            self.table.tell_observers(&cell, Fate::Removed);
+            if self.table.journal.is_on() {
+                self.table.journal.record_dropped(self.hash, cell.key(), stamp);
+            }
         }
         self.table.notes.count(self.index, -i32::from(cell.expires()), -i32::from(cell.is_dead()));
         self.table.notes.spaces.subtract(self.index, &cell);
-        self.table.count_if_timed(&cell, -1);
         let change = self.table.shrink_if_sparse(self.index, &mut self.shard);
         (Some(cell), change)
     }

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cell::Cell;
+use crate::observers::Observers;
 use crate::sweep::Step;
 use crate::{Store, Sweeper};
 use annulus_core::space::Space;
@@ -49,7 +50,7 @@ const CELLS_PER_FIELD: usize = 32;
 impl Store {
     /// Whether any field has ever had an expiry time; if not, there is nothing to find.
     pub fn had_expiring_fields(&self) -> bool {
-        self.journal().had_expiring_fields()
+        self.table.has(Observers::TIMED_HASHES)
     }
 
     /// Counts fields that a program has removed because they had expired.

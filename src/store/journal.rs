@@ -21,6 +21,7 @@ use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
 use crate::memory::{OutOfMemory, own_domain};
+use crate::observers::{ActiveObservers, Observers};
 use crate::sharing::{Shareable, is_long};
 use annulus_core::config::durability::{CROWDED_BYTES, KEY_BUCKETS, UNSAVED_BYTES_MAX};
 use annulus_core::config::store::DOMAINS;
@@ -190,14 +191,6 @@ struct Domain {
     records: Records,
 }
 
-/// The commit log, the feed of changes for clients that cache, the counts of uses in cache mode, the claims of large
-/// programs, and the captures of backups.
-const LOG: u8 = 1;
-const FEED: u8 = 2;
-const USES: u8 = 4;
-const CLAIMS: u8 = 8;
-const CAPTURES: u8 = 16;
-
 /// The disk of this node, and those of followers without which a mirror's primary has no majority.
 const OWN_DISK: u8 = 1;
 const NEEDED_DISKS: u8 = 2;
@@ -205,9 +198,8 @@ const NEEDED_DISKS: u8 = 2;
 /// The journal of a store.
 #[derive(Default)]
 pub struct Journal {
-    /// Who is told of changes: any of [`LOG`], [`FEED`], [`USES`], [`CLAIMS`] and [`CAPTURES`]. One test tells a write
-    /// that nobody is.
-    listeners: AtomicU8,
+    /// The journal is one of them, and holds the set so that it can tell by itself whether it is on.
+    pub(crate) observers: ActiveObservers,
     /// The files lack what was stored before it began to record.
     is_partial: AtomicBool,
     /// Meanwhile, the keys that were recorded whole in the place of a patch, so that their next patches have a base.
@@ -231,8 +223,6 @@ pub struct Journal {
     syncs_later: AtomicBool,
     /// Whether every expiry is recorded, because other stores must remove the same cells.
     records_expiry: AtomicBool,
-    /// Whether a hash with expiring fields was ever stored. Any later patch may be one of such a hash.
-    had_expiring_fields: AtomicBool,
     /// Up to this group, a change counts as saved only when it survives a loss of power.
     synced_until: AtomicU64,
 }
@@ -248,20 +238,17 @@ impl Journal {
         }
         self.saved.store(saved, Ordering::Relaxed);
         self.last.store(saved, Ordering::Relaxed);
-        self.listeners.fetch_or(LOG, Ordering::Release);
+        self.set_recording(true);
     }
 
     /// Stops recording, or goes on with the next group. This is for a mirror, whose groups keep their numbers.
     pub fn set_recording(&self, is_recording: bool) {
-        match is_recording {
-            true => self.listeners.fetch_or(LOG, Ordering::SeqCst),
-            false => self.listeners.fetch_and(!LOG, Ordering::SeqCst),
-        };
+        self.observers.set(Observers::JOURNAL, is_recording);
     }
 
     /// Stops recording. What is recorded meanwhile must still be taken, and count as saved.
     pub fn end(&self) {
-        self.listeners.fetch_and(!LOG, Ordering::SeqCst);
+        self.set_recording(false);
         self.forget_disk();
     }
 
@@ -284,17 +271,6 @@ impl Journal {
         self.records_expiry.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn had_expiring_fields(&self) -> bool {
-        self.had_expiring_fields.load(Ordering::Relaxed)
-    }
-
-    /// Notes a hash with expiring fields, before its change is recorded. The flag is written once.
-    pub(crate) fn note_expiring_fields(&self) {
-        if !self.had_expiring_fields() {
-            self.had_expiring_fields.store(true, Ordering::Relaxed);
-        }
-    }
-
     /// Records whether the files lack what was stored before [`begin`](Self::begin).
     pub fn set_partial(&self, is_partial: bool) {
         self.is_partial.store(is_partial, Ordering::SeqCst);
@@ -315,78 +291,14 @@ impl Journal {
     /// Whether the next process finds everything that is saved.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.listeners.load(Ordering::Acquire) & LOG != 0 && !self.is_partial.load(Ordering::SeqCst)
+        self.observers.any(Observers::JOURNAL, Ordering::Acquire) && !self.is_partial.load(Ordering::SeqCst)
     }
 
     /// Whether changes are recorded.
     #[inline]
     #[must_use]
     pub fn is_on(&self) -> bool {
-        self.listeners.load(Ordering::Relaxed) & LOG != 0
-    }
-
-    /// Whether changes are added to the store's feed.
-    #[inline]
-    pub(crate) fn is_followed(&self) -> bool {
-        self.listeners.load(Ordering::Relaxed) & FEED != 0
-    }
-
-    /// Whether the uses of keys are counted.
-    #[inline]
-    pub(crate) fn counts_uses(&self) -> bool {
-        self.listeners.load(Ordering::Relaxed) & USES != 0
-    }
-
-    /// Whether a read must be counted, or told to claims or captures, or may have to wait until a change is saved.
-    #[inline]
-    pub(crate) fn minds_reads(&self) -> bool {
-        self.listeners.load(Ordering::Relaxed) & (LOG | USES | CLAIMS | CAPTURES) != 0
-    }
-
-    /// Whether any program has a claim.
-    #[inline]
-    pub(crate) fn has_claims(&self) -> bool {
-        self.listeners.load(Ordering::Relaxed) & CLAIMS != 0
-    }
-
-    pub(crate) fn set_has_claims(&self, has_claims: bool) {
-        match has_claims {
-            true => self.listeners.fetch_or(CLAIMS, Ordering::SeqCst),
-            false => self.listeners.fetch_and(!CLAIMS, Ordering::SeqCst),
-        };
-    }
-
-    /// Whether a backup has a capture.
-    #[inline]
-    pub(crate) fn has_captures(&self) -> bool {
-        self.listeners.load(Ordering::Relaxed) & CAPTURES != 0
-    }
-
-    pub(crate) fn set_has_captures(&self, has_captures: bool) {
-        match has_captures {
-            true => self.listeners.fetch_or(CAPTURES, Ordering::SeqCst),
-            false => self.listeners.fetch_and(!CAPTURES, Ordering::SeqCst),
-        };
-    }
-
-    pub(crate) fn set_counts_uses(&self, counts_uses: bool) {
-        match counts_uses {
-            true => self.listeners.fetch_or(USES, Ordering::Relaxed),
-            false => self.listeners.fetch_and(!USES, Ordering::Relaxed),
-        };
-    }
-
-    /// Whether changes are recorded, followed, counted, claimed or captured.
-    #[inline]
-    pub(crate) fn has_listeners(&self) -> bool {
-        self.listeners.load(Ordering::Relaxed) != 0
-    }
-
-    pub(crate) fn set_followed(&self, is_followed: bool) {
-        match is_followed {
-            true => self.listeners.fetch_or(FEED, Ordering::SeqCst),
-            false => self.listeners.fetch_and(!FEED, Ordering::SeqCst),
-        };
+        self.observers.any(Observers::JOURNAL, Ordering::Relaxed)
     }
 
     /// Records whether the disk is full; returns whether it was.
@@ -632,7 +544,8 @@ impl Journal {
         }
         self.is_behind.store(false, Ordering::Relaxed);
         self.is_crowded.store(false, Ordering::Relaxed);
-        if self.had_expiring_fields() {
+        // Once a hash has had expiring fields, any patch may be one of such a hash.
+        if self.observers.any(Observers::TIMED_HASHES, Ordering::Relaxed) {
             domains[0].records.generation = Generation::ExpiringFields;
         }
         let group = domains[0].group;

@@ -26,7 +26,6 @@ pub mod durability;
 mod entry;
 mod evict;
 pub mod expired_fields;
-mod feeding;
 mod floors;
 mod journal;
 mod largest;
@@ -35,6 +34,8 @@ pub mod leases;
 mod load;
 mod locked_shards;
 mod memory;
+mod observers;
+mod observing;
 mod patching;
 mod peer_cell;
 mod pressure;
@@ -101,6 +102,7 @@ use cell::Cell;
 use entry::Entry;
 use floors::Floors;
 use memory::{Exchange, Memory};
+use observers::Observers;
 use promises::Promises;
 use table::{Shard, Table};
 use unresolved::Unresolved;
@@ -392,7 +394,7 @@ impl Store {
     /// Sets which keys may be removed to make room.
     pub fn set_eviction(&self, policy: Eviction) {
         self.evictor.set_policy(policy);
-        self.table.journal.set_counts_uses(policy != Eviction::Never);
+        self.table.journal.observers.set(Observers::USES, policy != Eviction::Never);
     }
 
     /// The memory limit in bytes; `None`: no limit.

@@ -5,6 +5,7 @@
 
 use crate::cell::Cell;
 use crate::memory::Exchange;
+use crate::observers::Observers;
 use crate::table::Locked;
 use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
 use annulus_core::cell_size::cell_bytes;
@@ -33,7 +34,7 @@ impl Store {
     /// Locks the shards of these hashes. A cache counts that as a use of their keys.
     pub fn lock_shards(&self, hashes: impl Iterator<Item = KeyHash> + Clone) -> LockedShards<'_> {
         let mut locked = self.table.lock_all(hashes.clone());
-        if self.table.journal.counts_uses() {
+        if self.table.has(Observers::USES) {
             hashes.for_each(|hash| locked.count_use(hash));
         }
         self.table.journal.begin_together();
@@ -103,10 +104,8 @@ impl LockedShards<'_> {
             let mut entry = locked.entry(hash, key);
             let version = clock.issue_above(entry.last_stamp());
             let Some(new @ &Edited { ref edits, expires_at, value_type, .. }) = new else {
-                // The program may have created the key too. That is a change for those who watch or cache its absence.
-                store.table.absences.note_created(hash);
-                if entry.cell().is_none() {
-                    store.table.feed_fleeting(key);
+                if store.table.has(Observers::ALL) {
+                    store.table.tell_of_fleeting_key(hash, key, entry.cell().is_some());
                 }
                 store.remove(entry, version.stamp);
                 continue;

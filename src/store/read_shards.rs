@@ -3,6 +3,7 @@
 //! Invariant: the shards are locked in ascending order, and the time is read after that. A caller that holds them takes
 //! no other lock of the store.
 
+use crate::observers::Observers;
 use crate::table::LockedForReading;
 use crate::{CellCounts, LiveCell, Scanner, Store, live};
 use annulus_core::space::Spaces;
@@ -30,7 +31,7 @@ impl Store {
     /// Prefetches the cell of a key that is about to be read among others. A cache counts that as a use.
     #[inline]
     pub fn prepare_read(&self, hash: KeyHash, key: &[u8]) {
-        if self.journal().counts_uses() {
+        if self.table.has(Observers::USES) {
             self.table.read_counted(hash, key, |_| ());
         } else {
             self.prefetch_cell(hash);

@@ -26,11 +26,13 @@ use crate::announcements::Announcements;
 use crate::arcs::Arcs;
 use crate::capture::Captures;
 use crate::cell::Cell;
-use crate::changes::Feed;
+use crate::changes::PendingChanges;
 use crate::claims::Claims;
 use crate::entry::Entry;
 use crate::journal::Journal;
 use crate::leases::Leases;
+use crate::observers::Observers;
+use crate::observing::Fate;
 use crate::shard_notes::ShardNotes;
 use crate::uses::Uses;
 use annulus_core::cell_size::SLOT_BYTES;
@@ -70,7 +72,7 @@ pub(crate) struct Table {
     pub(crate) leases: Leases,
     pub(crate) notes: ShardNotes,
     pub(crate) journal: Journal,
-    pub(crate) feed: Feed,
+    pub(crate) changes: PendingChanges,
     pub(crate) announcements: Announcements,
     pub(crate) claims: Claims,
     pub(crate) captures: Captures,
@@ -94,7 +96,7 @@ impl Table {
             leases: Leases::new(LEASE_READERS),
             notes: ShardNotes::new(shards),
             journal: Journal::default(),
-            feed: Feed::default(),
+            changes: PendingChanges::default(),
             announcements: Announcements::default(),
             claims: Claims::default(),
             captures: Captures::default(),
@@ -184,7 +186,7 @@ impl Table {
         read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell))
     }
 
-    /// The same for a read of a client, which a cache counts. `read` must not lock a shard.
+    /// Reads a cell for a client, which a cache counts as a use. `read` must not lock a shard.
     #[inline(always)]
     pub(crate) fn read_counted<R>(
         &self,
@@ -193,11 +195,11 @@ impl Table {
         read: impl FnOnce(Option<&Cell>) -> R,
     ) -> R {
         let mut shard = self.reading(self.shard_of(hash.token()));
-        if self.journal.minds_reads() {
-            if self.journal.counts_uses() {
+        if self.has(Observers::OF_LOOKUPS) {
+            if self.has(Observers::USES) {
                 shard = self.count_read(shard, hash, key);
             }
-            self.note_access(hash, key);
+            self.tell_of_read(hash, key);
         }
         seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
         read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell))
@@ -205,17 +207,17 @@ impl Table {
 
     /// Tells the journal and the claims that a command looks at a key, under the lock of its shard.
     #[inline(never)]
-    fn note_access(&self, hash: KeyHash, key: &[u8]) {
+    fn tell_of_read(&self, hash: KeyHash, key: &[u8]) {
         self.journal.note_seen(hash);
         self.tell_claims_of_read(hash, key, None);
     }
 
-    /// The same for a command that may change the key, whose cell the captures may need first.
+    /// Tells of a lookup by a command that may change the key, whose cell the captures may need first.
     #[inline(never)]
-    pub(crate) fn note_entry(&self, shard: &Shard, hash: KeyHash, key: &[u8]) {
+    pub(crate) fn tell_of_entry(&self, shard: &Shard, hash: KeyHash, key: &[u8]) {
         self.journal.note_seen(hash);
         self.tell_claims_of_read(hash, key, None);
-        if self.journal.has_captures() {
+        if self.has(Observers::CAPTURES) {
             let cell = shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell);
             self.keep_for_captures(self.shard_of(hash.token()), key, cell);
         }
@@ -277,7 +279,7 @@ impl Table {
         self.visit_locked(&self.lock(index).read(), visit);
     }
 
-    /// The same, unless the shard is being written; returns whether it was visited.
+    /// Visits the cells of a shard unless it is being written; returns whether it was visited.
     pub(crate) fn try_for_each(
         &self,
         index: usize,
@@ -373,11 +375,10 @@ impl Table {
                     soonest = soonest.min(at);
                 } else {
                     gone(cell);
-                    self.feed_lost(cell);
+                    self.tell_observers(cell, Fate::Lost);
                     swept.cells += 1;
                     self.notes.note_removed(index, cell.version().stamp);
                     self.notes.spaces.subtract(index, cell);
-                    self.count_if_timed(cell, -1);
                     swept.bytes -= signed(cell.charged_bytes());
                     shard.erase(bucket);
                 }
@@ -422,8 +423,7 @@ impl Table {
             swept.bytes_before += signed(cell.charged_bytes());
             swept.bytes_after += signed(new.charged_bytes());
             self.notes.spaces.exchange(index, Some(cell), &new);
-            self.count_if_timed(cell, -1);
-            self.feed_lost(cell);
+            self.tell_observers(cell, Fate::Lost);
             *cell = new;
         }
         self.notes.set_soonest(index, soonest);

@@ -1,6 +1,7 @@
 //! What WATCH notes of a key on a standalone node: its version, or its absence.
 
 use crate::absences::Absence;
+use crate::observers::Observers;
 use crate::{Store, is_live};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{KeyHash, Version};
@@ -17,6 +18,7 @@ impl Store {
         if let Some(cell) = entry.cell().filter(|cell| is_live(cell, now)) {
             return Ok(cell.version());
         }
+        self.journal().observers.keep_on(Observers::ABSENCES);
         let absence = self.table.absences.watch(hash);
         // An expired cell could be overwritten in place, which would not count as a creation. A removal needs no
         // memory.

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use super::{Table, cells_of};
 use crate::cell::{Cell, DeadCellKind};
 use crate::is_live;
+use crate::observers::Observers;
 use crate::unresolved::is_locked;
 use annulus_core::types::{ValueType, WallTime};
 use annulus_value::hash::REMOVED_AT_ONCE_MAX;
@@ -18,7 +19,7 @@ impl Table {
     /// Notes the bytes of a hash with expiring fields.
     #[inline(never)]
     pub(crate) fn note_fields(&self, index: usize, value: &[u8]) {
-        self.journal.note_expiring_fields();
+        self.journal.observers.keep_on(Observers::TIMED_HASHES);
         if let Some(at) = times::soonest(value).filter(|at| *at < self.notes.soonest_field(index)) {
             self.notes.set_soonest_field(index, at);
         }

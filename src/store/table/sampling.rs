@@ -8,6 +8,7 @@ use dashmap::RwLockWriteGuard;
 use super::locks::Reading;
 use super::{Shard, Table, cell_at, cells_from, cells_of, signed, take_at};
 use crate::cell::Cell;
+use crate::observing::Fate;
 use crate::unresolved::is_locked;
 use crate::uses::Uses;
 use annulus_core::message::notification::KeyEvent;
@@ -122,8 +123,7 @@ impl Table {
         self.notes.note_removed(index, cell.version().stamp);
         self.notes.count(index, -i32::from(cell.expires()), 0);
         self.notes.spaces.subtract(index, &cell);
-        self.count_if_timed(&cell, -1);
-        self.feed_lost(&cell);
+        self.tell_observers(&cell, Fate::Lost);
         if self.journal.is_on() {
             let hash = KeyHash::of(cell.key(), self.seed);
             self.journal.record_dropped(hash, cell.key(), cell.version().stamp);

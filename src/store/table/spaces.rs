@@ -98,9 +98,7 @@ impl Table {
             }
         }
         spaces.iter().for_each(|space| _ = self.flushes[space.place()].fetch_add(1, Ordering::Release));
-        self.feed_flush(spaces);
-        self.keep_flushed(&shards.iter().map(|(_, shard)| &**shard), spaces);
-        self.notes.timed.forget(spaces);
+        self.tell_of_flush(&shards.iter().map(|(_, shard)| &**shard), spaces);
         let is_all = !has(spaces.others());
         let mut taken = Vec::new();
         for (index, mut shard) in shards {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::observers::Observers;
 use crate::{Capture, CaptureKind, Overrun};
 use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST};
 use annulus_core::protocol::record::Record;
@@ -96,5 +97,5 @@ fn a_capture_that_is_not_read_is_given_up_and_makes_room_for_another() {
     assert_eq!(all.len(), CAPTURES_MAX + 1);
     drop((all, store.flush(Spaces::ALL)));
     store.end_dropped_captures();
-    assert!(!store.journal().has_captures(), "writes are cheap again");
+    assert!(!store.table.has(Observers::CAPTURES), "writes are cheap again");
 }
