@@ -148,7 +148,7 @@ pub struct Asked<'a> {
 /// Why an evaluation has no result. Its writes must be dropped.
 #[derive(Debug)]
 pub enum Unfinished {
-    /// The program needs the reply to this scan, in RESP2, among its listings under this name.
+    /// The program needs the result of this scan among its listings under this name.
     Listing(Vec<u8>, Box<Scan>),
     /// The program has exceeded a limit.
     Failed(ProgramError),

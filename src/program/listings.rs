@@ -5,11 +5,12 @@
 //! program commits, and may miss a key that another client creates meanwhile. Each such *listing* costs a pass, so a
 //! loop over SCAN is served from pages that grow.
 
+use std::sync::Arc;
+
 use crate::evaluate::{Run, Unfinished};
 use annulus_command::cells::Cells;
-use annulus_command::keyspace::scan::{KeyFilter, Listing, Needs};
-use annulus_command::parse::integer;
-use annulus_command::{CommandError, Dialect, Scan};
+use annulus_command::keyspace::scan::{FoundKeys, KeyFilter, Listing, Needs};
+use annulus_command::{CommandError, Scan};
 use annulus_core::config::program::PAGE_GROWTH;
 use annulus_core::config::work::{self, DRAWN_FROM};
 use annulus_core::config::{KEY_BYTES_MAX, turn};
@@ -21,47 +22,33 @@ use annulus_value::budget::Budget;
 use annulus_value::glob::Pattern;
 use annulus_value::mutation::Mutation;
 
-/// The replies to the scans that a program has asked for in a cluster, in RESP2.
+/// The result of a scan: the next cursor and the keys, or for DBSIZE only their number.
+pub(crate) type Listed = (u64, FoundKeys);
+
+/// The results of the scans that a program has asked for in a cluster.
 #[derive(Default, Debug)]
-pub struct Listings(Vec<(Vec<u8>, Vec<u8>)>);
+pub struct Listings(Vec<(Vec<u8>, Arc<Listed>)>);
 
 impl Listings {
-    /// Adds the reply to the scan that [`Unfinished::Listing`] has named.
-    pub fn add(&mut self, name: Vec<u8>, reply: Vec<u8>) {
-        self.0.push((name, reply));
+    /// Adds the result of the scan that [`Unfinished::Listing`] has named.
+    pub(crate) fn add(&mut self, name: Vec<u8>, listed: Listed) {
+        self.0.push((name, Arc::new(listed)));
     }
 
     #[inline]
-    pub const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub fn bytes(&self) -> usize {
-        self.0.iter().map(|(name, reply)| name.len() + reply.len()).sum()
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.iter().map(|(name, listed)| name.len() + listed.1.reply_bytes()).sum()
     }
-}
-
-/// The strings in a reply, at any depth.
-fn strings(mut reply: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        loop {
-            let (line, rest) = reply.split_at(reply.iter().position(|byte| *byte == b'\n')? + 1);
-            reply = rest;
-            let digits = line.strip_prefix(b"$").and_then(|digits| str::from_utf8(digits).ok());
-            if let Some(length) = digits.and_then(|digits| digits.trim_end().parse().ok()) {
-                reply = rest.get(length + reply::END.len()..)?;
-                return rest.get(..length);
-            }
-        }
-    })
 }
 
 /// Why a command has no keys.
 enum Unlisted {
     /// The program has ended, perhaps to ask for a listing.
     Ended,
-    /// The command fails with this reply of the cluster.
-    Refused(Vec<u8>),
     Failed(CommandError),
 }
 
@@ -107,34 +94,29 @@ impl Run<'_> {
             Scan::Flush(spaces) => self.flush(spaces).map(|()| reply::ok(out)),
         };
         match result {
-            Ok(()) | Err(Unlisted::Ended) => {}
-            Err(Unlisted::Refused(reply)) => out.extend_from_slice(&reply),
-            Err(Unlisted::Failed(error)) => return Err(error),
+            Ok(()) | Err(Unlisted::Ended) => Ok(()),
+            Err(Unlisted::Failed(error)) => Err(error),
         }
-        Ok(())
     }
 
-    /// The reply of the cluster to a scan. If it is not at hand, the program ends and asks for it.
-    fn listing(&mut self, scan: Scan) -> Result<Vec<u8>, Unlisted> {
+    /// The result of a scan of the cluster. If it is not at hand, the program ends and asks for it.
+    fn listing(&mut self, scan: Scan) -> Result<Arc<Listed>, Unlisted> {
         let name = scan.name();
-        match self.program.listings.0.iter().find(|(known, _)| *known == name) {
-            Some((_, reply)) if reply.starts_with(b"-") => Err(Unlisted::Refused(reply.clone())),
-            Some((_, reply)) => Ok(reply.clone()),
-            None => {
-                self.unfinished = Some(Unfinished::Listing(name, Box::new(scan)));
-                Err(Unlisted::Ended)
-            }
+        if let Some((_, listed)) = self.program.listings.0.iter().find(|(known, _)| *known == name) {
+            return Ok(Arc::clone(listed));
         }
+        self.unfinished = Some(Unfinished::Listing(name, Box::new(scan)));
+        Err(Unlisted::Ended)
     }
 
-    /// The reply to KEYS, or with a cursor and a count to SCAN, in RESP2 and without the program's writes.
+    /// The result of KEYS, or with a cursor and a count of SCAN, without the program's writes.
     fn list_below(
         &mut self,
         space: Space,
         filter: &KeyFilter,
         page: Option<(u64, usize)>,
-    ) -> Result<Vec<u8>, Unlisted> {
-        let (dialect, pattern, filter) = (Dialect::Resp(RespVersion::Two), filter.pattern(), filter.unused());
+    ) -> Result<Arc<Listed>, Unlisted> {
+        let (pattern, filter) = (filter.pattern(), filter.unused());
         if self.cells.source.keyspace(space, pattern).is_none() {
             return self.listing(match page {
                 Some((cursor, count)) => Scan::Page { space, filter, count, cursor },
@@ -142,8 +124,8 @@ impl Run<'_> {
             });
         }
         let mut listing = match page {
-            Some((cursor, count)) => Listing::of_page(dialect, filter, cursor, count),
-            None => Listing::of_all(dialect, filter, self.limits.memory_bytes_max),
+            Some((cursor, count)) => Listing::of_page(None, filter, cursor, count),
+            None => Listing::of_all(None, filter, self.limits.memory_bytes_max),
         };
         loop {
             let mut budget = Budget::new(work::STEPS);
@@ -159,7 +141,7 @@ impl Run<'_> {
             }
             self.spend(steps)?;
             if needs == Needs::Nothing {
-                return Ok(<[_; 2]>::from(listing.into_answer()).concat());
+                return Ok(Arc::new(listing.into_found()));
             }
         }
     }
@@ -179,9 +161,8 @@ impl Run<'_> {
         filter: &KeyFilter,
         page: Option<(u64, usize)>,
     ) -> Result<Page, Unlisted> {
-        let reply = self.list_below(space, filter, page)?;
-        let mut names = strings(&reply);
-        let next = page.and_then(|_| str::from_utf8(names.next()?).ok()?.parse().ok()).unwrap_or(0);
+        let below = self.list_below(space, filter, page)?;
+        let (next, names) = (below.0, below.1.names());
         let position = |hash: KeyHash| hash.token().0 >> CURSOR_SHIFT;
         let is_unchanged = |key: &Vec<u8>| {
             seeded_bug!(RemovedKeysListed => return true);
@@ -254,7 +235,7 @@ impl Run<'_> {
                 let replaced_expired = created.filter(|it| keyspace.is_counted(it.hash(), &it.key)).count();
                 keyspace.count(space) as i64 - replaced_expired as i64
             }
-            None => integer(self.listing(Scan::Count(space))?[1..].trim_ascii_end())?,
+            None => self.listing(Scan::Count(space))?.0 as i64,
         };
         self.spend(self.cells.writes.as_slice().len())?;
         let here = self.cells.writes.as_slice().iter().filter(|it| Space::of(&it.key).0 == space);
@@ -284,7 +265,7 @@ impl Run<'_> {
     pub(crate) fn all_keys(&mut self, space: Space) -> Result<Vec<Vec<u8>>, CommandError> {
         match self.list(space, &KeyFilter::default(), None) {
             Ok(page) => Ok(page.keys.into_iter().map(|(_, key)| key).collect()),
-            Err(Unlisted::Ended | Unlisted::Refused(_)) => Ok(Vec::new()),
+            Err(Unlisted::Ended) => Ok(Vec::new()),
             Err(Unlisted::Failed(error)) => Err(error),
         }
     }

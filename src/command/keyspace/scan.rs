@@ -126,13 +126,13 @@ fn flush<'a>(arguments: &Arguments<'a>, spaces: Spaces) -> Parsed<'a> {
     about_all(Scan::Flush(spaces))
 }
 
-/// Keys that were not matched yet.
+/// Names of keys in one buffer.
 #[derive(Default, Debug)]
 struct KeyPage {
     bytes: Vec<u8>,
     /// The end of each key in the buffer.
     ends: Vec<usize>,
-    /// Index of the next key.
+    /// Index of the next key to match.
     next: usize,
 }
 
@@ -147,9 +147,9 @@ impl KeyPage {
         self.bytes.len() + self.ends.len() * size_of::<usize>() >= work::PAGE_BYTES
     }
 
-    fn current(&self) -> Option<&[u8]> {
-        let end = *self.ends.get(self.next)?;
-        let start = self.next.checked_sub(1).map_or(0, |before| self.ends[before]);
+    fn get(&self, index: usize) -> Option<&[u8]> {
+        let end = *self.ends.get(index)?;
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
         Some(&self.bytes[start..end])
     }
 
@@ -164,11 +164,14 @@ impl KeyPage {
     }
 }
 
-/// Matching keys, encoded for the reply.
-#[derive(Debug)]
-struct FoundKeys {
-    dialect: Dialect,
-    bytes: Vec<u8>,
+/// Matching keys: encoded in the dialect of a client, or plain for a program.
+#[derive(Default, Debug)]
+pub struct FoundKeys {
+    dialect: Option<Dialect>,
+    /// Only plain names have their ends in it.
+    names: KeyPage,
+    /// What RESP would add to plain names. The limits count it, so that they are the same for programs and clients.
+    framing_bytes: usize,
     count: usize,
 }
 
@@ -176,9 +179,21 @@ impl FoundKeys {
     fn push(&mut self, key: &[u8]) {
         self.count += 1;
         match self.dialect {
-            Dialect::Resp(_) => reply::bulk(&mut self.bytes, key),
-            Dialect::Native(_) => encode_page_key(key, &mut self.bytes),
+            Some(Dialect::Resp(_)) => reply::bulk(&mut self.names.bytes, key),
+            Some(Dialect::Native(_)) => encode_page_key(key, &mut self.names.bytes),
+            None => {
+                self.names.push(key);
+                self.framing_bytes += b"$0\r\n\r\n".len() + key.len().max(1).ilog10() as usize;
+            }
         }
+    }
+
+    pub const fn reply_bytes(&self) -> usize {
+        self.names.bytes.len() + self.framing_bytes
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.count).map_while(|index| self.names.get(index))
     }
 }
 
@@ -232,7 +247,7 @@ impl KeyFilter {
 
     /// Moves matching keys from `page` to `found`, until all were matched or the budget is spent.
     fn sift(&mut self, page: &mut KeyPage, budget: &mut Budget, found: &mut FoundKeys) -> Progress {
-        while let Some(key) = page.current() {
+        while let Some(key) = page.get(page.next) {
             if budget.is_spent() {
                 return Progress::Unfinished;
             }
@@ -264,7 +279,7 @@ impl KeyFilter {
     }
 }
 
-/// A list of keys in progress.
+/// A list of keys in progress. One without a dialect is for a program.
 #[derive(Debug)]
 pub struct Listing {
     filter: KeyFilter,
@@ -291,23 +306,23 @@ pub enum Needs {
 
 impl Listing {
     /// Begins a page: about `count` keys from `cursor` on are matched.
-    pub fn of_page(dialect: Dialect, filter: KeyFilter, cursor: u64, count: usize) -> Self {
+    pub fn of_page(dialect: Option<Dialect>, filter: KeyFilter, cursor: u64, count: usize) -> Self {
         Self::new(dialect, filter, cursor, Some(count), turn::PAGE_KEY_BYTES)
     }
 
     /// Begins a list of all keys, with at most `bytes_max` bytes.
-    pub fn of_all(dialect: Dialect, filter: KeyFilter, bytes_max: usize) -> Self {
+    pub fn of_all(dialect: Option<Dialect>, filter: KeyFilter, bytes_max: usize) -> Self {
         Self::new(dialect, filter, 0, None, bytes_max)
     }
 
     fn new(
-        dialect: Dialect,
+        dialect: Option<Dialect>,
         filter: KeyFilter,
         cursor: u64,
         missing: Option<usize>,
         bytes_max: usize,
     ) -> Self {
-        let found = FoundKeys { dialect, bytes: Vec::new(), count: 0 };
+        let found = FoundKeys { dialect, ..FoundKeys::default() };
         Self { filter, page: KeyPage::default(), found, next: Some(cursor), missing, bytes_max }
     }
 
@@ -345,7 +360,7 @@ impl Listing {
         if self.filter.sift(&mut self.page, budget, &mut self.found) == Progress::Unfinished {
             return Ok(Needs::Turn);
         }
-        let is_full = self.found.bytes.len() > self.bytes_max;
+        let is_full = self.found.reply_bytes() > self.bytes_max;
         if is_full && self.missing.is_none() {
             return Err(CommandError::AnswerTooLarge(self.bytes_max));
         }
@@ -356,11 +371,16 @@ impl Listing {
         })
     }
 
+    /// Returns the next cursor, which is 0 at the end, and the keys for a program.
+    pub fn into_found(self) -> (u64, FoundKeys) {
+        (self.next.unwrap_or(0), self.found)
+    }
+
     /// Returns the reply in two parts: the header and the keys.
     pub fn into_answer(self) -> (Vec<u8>, Vec<u8>) {
-        let FoundKeys { dialect, bytes, count } = self.found;
+        let FoundKeys { dialect, names: KeyPage { bytes, .. }, count, .. } = self.found;
         let (mut head, cursor) = (Vec::new(), self.next.unwrap_or(0));
-        match dialect {
+        match dialect.expect("a program takes the names") {
             Dialect::Native(id) => encode_page_head(id, cursor, count, bytes.len(), &mut head),
             Dialect::Resp(_) => {
                 if self.missing.is_some() {
@@ -375,7 +395,7 @@ impl Listing {
 
     /// Bytes of allocated memory.
     pub fn held_bytes(&self) -> usize {
-        self.found.bytes.capacity() + self.page.held_bytes() + self.filter.held_bytes()
+        self.found.names.held_bytes() + self.page.held_bytes() + self.filter.held_bytes()
     }
 }
 
@@ -384,7 +404,7 @@ mod tests {
     use super::*;
     use annulus_core::protocol::resp::RespVersion;
 
-    const RESP: Dialect = Dialect::Resp(RespVersion::Two);
+    const RESP: Option<Dialect> = Some(Dialect::Resp(RespVersion::Two));
 
     fn told(mut listing: Listing) -> String {
         assert_eq!(listing.resume(&mut Budget::new(work::STEPS)), Ok(Needs::Nothing));
@@ -409,6 +429,15 @@ mod tests {
             all.end_page(next, 1);
         }
         assert_eq!(told(all), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
+    }
+
+    #[test]
+    fn a_program_gets_plain_names_that_count_as_much_as_a_reply() {
+        let keys = [0, 1, 9, 10, 100].map(|bytes| vec![b'\n'; bytes]);
+        let mut found = [None, RESP].map(|dialect| FoundKeys { dialect, ..FoundKeys::default() });
+        found.iter_mut().for_each(|found| keys.iter().for_each(|key| found.push(key)));
+        assert!(found[0].names().eq(&keys));
+        assert_eq!(found[0].reply_bytes(), found[1].reply_bytes());
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub enum Output {
     Check { ticket: Ticket, key: Vec<u8>, version: Version, durable: bool },
     /// Evict keys until so many bytes more are free.
     MakeRoom { bytes: usize },
-    /// Scan the keys for a program, and pass the reply in RESP2 to `Transactions::add_listing`.
+    /// Scan the keys for a program, and pass the result to `Transactions::add_listing`.
     Scan { task: usize, tag: ProgramTag, scan: Box<Scan> },
     /// Repair the key at all its replicas.
     Repair { key: Vec<u8> },

@@ -42,6 +42,7 @@ use slab::Slab;
 
 use crate::Program;
 use crate::evaluate::{Environment, Evaluator};
+use crate::listings::Listed;
 use annulus_command::CommandError;
 use annulus_command::program_error::ProgramError;
 use annulus_core::cells::lock::AttemptId;
@@ -220,7 +221,7 @@ impl Transactions {
     }
 
     /// Handles the reply to a scan.
-    pub fn add_listing(&mut self, task: usize, reply: Result<Vec<u8>, CommandError>, now: Timestamp) {
+    pub fn add_listing(&mut self, task: usize, reply: Result<Listed, CommandError>, now: Timestamp) {
         let Some(Task::Listing(mut job, name)) = self.tasks.try_remove(task) else { return };
         match reply {
             Ok(reply) => {

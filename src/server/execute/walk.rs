@@ -98,11 +98,11 @@ pub(super) fn run(local: &mut LocalContext<'_>, scan: Scan) -> Result<(), Comman
     let dialect = local.dialect;
     match scan {
         Scan::Page { space, filter, count, cursor } => {
-            local.run_long(FromStore(Some(Listing::of_page(dialect, filter, cursor, count)), space))
+            local.run_long(FromStore(Some(Listing::of_page(Some(dialect), filter, cursor, count)), space))
         }
         Scan::Keys(space, filter) => {
             let bytes_max = local.engine.shared.settings.output_bytes_max();
-            let mut listing = Listing::of_all(dialect, filter, bytes_max);
+            let mut listing = Listing::of_all(Some(dialect), filter, bytes_max);
             copy_at_once(local.engine, space, &mut listing);
             local.run_long(FromStore(Some(listing), space))
         }

@@ -10,17 +10,16 @@ use slab::Slab;
 use super::visitors::RingPlacement;
 use crate::execute::programs::{keys_to_watch, obstacle, prepare};
 use crate::machine::clock::Clock;
-use crate::net::output::Output;
-use crate::ring::clients::given::Given;
-use crate::ring::clients::key_operation::KeyOperation;
+use crate::ring::clients::given::{Given};
+use crate::ring::clients::key_operation::{KeyOperation};
 use crate::ring::clients::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
 use crate::ring::clients::requests::{Dispatch, Dispatcher};
-use crate::ring::clients::scans::ClusterScans;
+use crate::ring::clients::scans::{ClusterScans};
 use crate::ring::clients::series::{AllSeries, SeriesCommand};
-use crate::ring::clients::visitors::Visitors;
-use crate::ring::coordinating::evaluation::OwnCells;
-use crate::ring::coordinating::operations::Operations;
-use crate::ring::coordinating::waiting::Waiting;
+use crate::ring::clients::visitors::{Visitors};
+use crate::ring::coordinating::evaluation::{OwnCells};
+use crate::ring::coordinating::operations::{Operations};
+use crate::ring::coordinating::waiting::{Waiting};
 use crate::session::ConnectionId;
 use crate::session::readiness::Until;
 use crate::session::transaction::Stage;
@@ -32,7 +31,7 @@ use annulus_command::functions::concerns_libraries;
 use annulus_command::spec::{Code, CommandId, Flags, ProgramCommand, Subject, entry, find};
 use annulus_command::update::SetReply;
 use annulus_command::words::{Commands, Words};
-use annulus_command::{CommandError, Dialect, Update};
+use annulus_command::{CommandError, Reply, Update};
 use annulus_core::config::program::{
     EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, LOADED_SCRIPTS_MAX,
     SERIES_COMMANDS_MAX,
@@ -41,7 +40,6 @@ use annulus_core::message::failure::{Cause, Failure};
 use annulus_core::message::peer::{Proposal, ProposalOutcome, ReplicaResult};
 use annulus_core::message::trace::ConnectionStep;
 use annulus_core::message::{Condition, ExpiryChange, Refusal};
-use annulus_core::protocol::resp::RespVersion;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, RequestContext, Timestamp, Version, WriterId};
@@ -464,14 +462,8 @@ impl Programs {
                     operations.coordinator.begin(begun, &ask, &mut operations.outbox);
                 }
                 transaction::Output::Scan { task, tag, scan } => {
-                    let (sequence, dialect) = (task as u64, Dialect::Resp(RespVersion::Two));
-                    let reply_to = ReplyTo {
-                        sequence,
-                        recipient: Recipient::Listing,
-                        dialect,
-                        begun,
-                        ..self.clients[tag.0]
-                    };
+                    let (sequence, recipient) = (task as u64, Recipient::Listing);
+                    let reply_to = ReplyTo { sequence, recipient, begun, ..self.clients[tag.0] };
                     self.listings += 1;
                     scans.begin(operations, shared, reply_to, *scan);
                 }
@@ -502,18 +494,16 @@ impl Programs {
             return;
         }
         let replies = &mut operations.outbox.replies;
-        for Finished { reply_to, reply, short, .. } in
+        for Finished { reply_to, reply, .. } in
             replies.finished.extract_if(.., |it| it.reply_to.recipient == Recipient::Listing)
         {
-            let mut out = Output::default();
             let reply = match reply {
-                Some(KeptReply::Failed(error)) => Err(error),
-                reply => {
-                    reply
-                        .into_iter()
-                        .for_each(|it| it.write(reply_to.dialect, &replies.bytes[short.clone()], &mut out));
-                    Ok(out.into_bytes())
+                Some(KeptReply::Keys(listing)) => Ok(listing.into_found()),
+                Some(KeptReply::Plain { reply: Reply::Integer(keys), .. }) => {
+                    Ok((keys as u64, Default::default()))
                 }
+                Some(KeptReply::Failed(error)) => Err(error),
+                _ => unreachable!("a program asks only for keys or for their number"),
             };
             self.listings -= 1;
             self.transactions.add_listing(reply_to.sequence as usize, reply, operations.turn_at);

@@ -159,16 +159,17 @@ impl ClusterScans {
         reply_to: ReplyTo,
         scan: Scan,
     ) {
+        let dialect = (reply_to.recipient != Recipient::Listing).then_some(reply_to.dialect);
         let (space, purpose, cursor) = match scan {
             Scan::Page { space, filter, count, cursor } => {
                 // Clients may send any cursor; one beyond the ring means its end.
                 let cursor = cursor.min(u64::MAX >> CURSOR_SHIFT);
-                let listing = Listing::of_page(reply_to.dialect, filter, cursor, count);
+                let listing = Listing::of_page(dialect, filter, cursor, count);
                 (space, Purpose::List(Box::new(listing)), cursor)
             }
             Scan::Keys(space, filter) => {
                 let bytes_max = shared.settings.output_bytes_max();
-                (space, Purpose::List(Box::new(Listing::of_all(reply_to.dialect, filter, bytes_max))), 0)
+                (space, Purpose::List(Box::new(Listing::of_all(dialect, filter, bytes_max))), 0)
             }
             Scan::Count(space) => (space, Purpose::Count, 0),
             Scan::Random(space) => {
