@@ -9,7 +9,9 @@ use std::time::Duration;
 use super::*;
 use annulus_core::message::OperationStats;
 use annulus_core::message::{Condition, ExpiryChange, Refusal, Stats};
-use annulus_core::protocol::client::{BatchWriter, KeyPageWriter, decode_request, encode_response};
+use annulus_core::protocol::client::{
+    BatchWriter, decode_request, encode_page_head, encode_page_key, encode_response,
+};
 use annulus_core::protocol::frame::{Split, split_frame};
 use annulus_core::protocol::preamble::{Greeting, decode_preamble, encode_greeting};
 use annulus_core::types::{Stamp, WriterId};
@@ -210,11 +212,8 @@ fn a_scan_turns_pages() {
             let envelope = decode(&frame);
             assert!(matches!(envelope.request, Request::Scan { cursor: asked, .. } if asked == cursor));
             let mut out = Vec::new();
-            let mut page = KeyPageWriter::begin(envelope.id, &mut out);
-            for key in keys {
-                page.push(key.as_bytes(), &mut out);
-            }
-            page.finish(next, &mut out);
+            encode_page_head(envelope.id, next, keys.len(), keys.len() * 5, &mut out);
+            keys.iter().for_each(|key| encode_page_key(key.as_bytes(), &mut out));
             stream.write_all(&out).unwrap();
         }
     });

@@ -22,13 +22,6 @@ impl HybridClock {
         Self { writer, last: Stamp(0), wall: WallTime(0), present: Stamp(0) }
     }
 
-    /// Returns a clock that issues `version` next, and then the following ones, whatever the time is.
-    #[must_use]
-    pub const fn issuing(version: Version, wall: WallTime) -> Self {
-        let last = Stamp(version.stamp.0.saturating_sub(1));
-        Self { writer: version.writer, last, wall, present: Stamp(0) }
-    }
-
     /// Issues versions for another writer from now on, still above all earlier ones.
     pub const fn become_writer(&mut self, writer: WriterId) {
         self.writer = writer;

@@ -8,8 +8,8 @@ use annulus::message::{
 };
 use annulus::protocol::FrameLimits;
 use annulus::protocol::client::{
-    BatchWriter, KeyPageWriter, RequestBatchWriter, decode_request, decode_response, encode_absent,
-    encode_request, encode_response, encode_value, encode_value_head, encode_written,
+    BatchWriter, RequestBatchWriter, decode_request, decode_response, encode_absent, encode_page_head,
+    encode_page_key, encode_request, encode_response, encode_value, encode_value_head, encode_written,
 };
 use annulus::protocol::gossip::GossipCodec;
 use annulus::protocol::preamble::{
@@ -289,10 +289,9 @@ fn stats() {
 #[test]
 fn a_page() {
     let mut out = Vec::new();
-    let mut writer = KeyPageWriter::begin(RequestId(7), &mut out);
-    writer.push(b"k", &mut out);
-    writer.push(b"", &mut out);
-    writer.finish(9, &mut out);
+    encode_page_head(RequestId(7), 9, 2, 9, &mut out);
+    encode_page_key(b"k", &mut out);
+    encode_page_key(b"", &mut out);
     let golden = "1D 00 00 00  07 00 00 00  00 04 00 00  09 00 00 00 00 00 00 00  02 00 00 00
          01 00 00 00  6B  00 00 00 00";
     assert_eq!(hex(&out), hex(&bytes(golden)));

@@ -6,8 +6,8 @@ use annulus::message::{
     Stats,
 };
 use annulus::protocol::client::{
-    BatchWriter, KeyPageWriter, RequestBatchWriter, decode_request, decode_response, encode_protocol_error,
-    encode_request, encode_response, key_of,
+    BatchWriter, RequestBatchWriter, decode_request, decode_response, encode_page_head, encode_page_key,
+    encode_protocol_error, encode_request, encode_response, key_of,
 };
 use annulus::protocol::frame::{Frame, Split, split_frame};
 use annulus::protocol::preamble::{decode_greeting, decode_preamble, encode_greeting, encode_preamble};
@@ -315,12 +315,10 @@ proptest! {
 
     #[test]
     fn a_page_decodes_to_itself(pages in vec(vec(any::<u8>(), 0..40), 0..40), cursor in any::<u64>()) {
-        let mut out = Vec::new();
-        let mut writer = KeyPageWriter::begin(RequestId(7), &mut out);
-        for key in &pages {
-            writer.push(key, &mut out);
-        }
-        writer.finish(cursor, &mut out);
+        let (mut out, mut encoded) = (Vec::new(), Vec::new());
+        pages.iter().for_each(|key| encode_page_key(key, &mut encoded));
+        encode_page_head(RequestId(7), cursor, pages.len(), encoded.len(), &mut out);
+        out.append(&mut encoded);
         let (_, outcome) = decode_response(whole_frame(&out)).expect("a response");
         let Outcome::Done(Reply::Page { cursor: decoded, keys }) = outcome else { panic!("not a page") };
         prop_assert_eq!(decoded, cursor);

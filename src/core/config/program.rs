@@ -131,9 +131,6 @@ pub const SLOW_GROUP_PARTS: usize = 4;
 /// No further attempt of a worker begins while those in progress have declared so many keys.
 pub const CLAIMED_KEYS_MAX: usize = 4096;
 
-/// Not used: an attempt waits for one contended key, and locks the others together.
-pub const ORDERED_KEYS: usize = 8;
-
 /// Each of the first conflicts of a program adds so many hundredths of the operation timeout to its attempts, which
 /// raises their rank.
 pub const RANK_HUNDREDTHS: u32 = 3;

@@ -5,10 +5,10 @@
 
 use super::request::level_byte;
 use super::request::{decode_request_in, encode_request, refused};
-use super::response::{begin_batch, begin_page, decode_response_in};
+use super::response::{begin_batch, decode_response_in};
 use super::{Place, opcode};
 use crate::message::{Envelope, Keys, Outcome, Outcomes, RequestBatch, RequestId};
-use crate::protocol::codec::{Malformed, Reader, put_counted};
+use crate::protocol::codec::{Malformed, Reader};
 use crate::protocol::frame::{LENGTH_BYTES, begin_frame, finish_frame, holds_frames, patch_u32, split_inner};
 use crate::protocol::{Fault, Field, FrameLimits, ProtocolError};
 use crate::types::Level;
@@ -57,45 +57,6 @@ impl BatchWriter {
         finish_frame(self.start, self.elsewhere_bytes, out);
         let frames_at = self.start + LENGTH_BYTES + 12;
         debug_assert!(self.elsewhere_bytes > 0 || holds_frames(self.count, &out[frames_at..]));
-    }
-}
-
-/// Writes a page of keys.
-#[must_use = "the frame is not whole before `finish`"]
-#[derive(Debug)]
-pub struct KeyPageWriter {
-    start: usize,
-    count: u32,
-}
-
-impl KeyPageWriter {
-    /// Begins the response to the scan `id`.
-    pub fn begin(id: RequestId, out: &mut Vec<u8>) -> Self {
-        Self { start: begin_page(id, 0, 0, out), count: 0 }
-    }
-
-    /// Adds a key.
-    pub fn push(&mut self, key: &[u8], out: &mut Vec<u8>) {
-        put_counted(key, out);
-        self.count += 1;
-    }
-
-    /// Length of the frame so far, without its length field.
-    #[must_use]
-    pub const fn frame_bytes(&self, out: &[u8]) -> usize {
-        out.len() - self.start - LENGTH_BYTES
-    }
-
-    /// Ends the page; `cursor` is where the next one begins, 0 at the end of the ring.
-    ///
-    /// # Panics
-    ///
-    /// If the page reaches 4 GiB.
-    pub fn finish(self, cursor: u64, out: &mut [u8]) {
-        let cursor_at = self.start + LENGTH_BYTES + 8;
-        out[cursor_at..cursor_at + 8].copy_from_slice(&cursor.to_le_bytes());
-        patch_u32(cursor_at + 8, self.count, out);
-        finish_frame(self.start, 0, out);
     }
 }
 

@@ -8,7 +8,7 @@ mod list;
 mod request;
 mod response;
 
-pub use list::{BatchWriter, KeyPageWriter, RequestBatchWriter, Requests};
+pub use list::{BatchWriter, RequestBatchWriter, Requests};
 pub use request::{decode_request, encode_request, key_of};
 pub use response::{
     VALUE_HEAD_BYTES_MAX, decode_response, encode_absent, encode_page_head, encode_page_key,

@@ -175,7 +175,7 @@ pub fn encode_page_key(key: &[u8], out: &mut Vec<u8>) {
     put_counted(key, out);
 }
 
-pub(super) fn begin_page(id: RequestId, cursor: u64, count: u32, out: &mut Vec<u8>) -> usize {
+fn begin_page(id: RequestId, cursor: u64, count: u32, out: &mut Vec<u8>) -> usize {
     let start = begin_done(id, reply_kind::PAGE, None, out);
     out.extend_from_slice(&cursor.to_le_bytes());
     out.extend_from_slice(&count.to_le_bytes());
