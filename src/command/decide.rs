@@ -278,19 +278,17 @@ mod tests {
 
     const VERSION: Version = Version { stamp: Stamp(70 << 16), writer: WriterId(9) };
     const BEFORE: Version = Version { stamp: Stamp(60 << 16), writer: WriterId(3) };
+
+    fn input_of<'a>(change: &'a [u8], current: Option<Cell<'a>>) -> ChangeInput<'a> {
+        let (wall, known) = (WallTime(1000), Default::default());
+        ChangeInput { key: b"k", change, current, edits: None, version: VERSION, wall, known }
+    }
+
     fn decided(update: &Update<'_>, current: Option<&[u8]>) -> (CellAction, Vec<u8>, Vec<u8>) {
         let content = |value| Content::string(value, None);
         let current = current.map(|value| Cell { version: BEFORE, content: content(value) });
         let (change, mut evaluated) = (encode(update, false), Evaluated::default());
-        let input = ChangeInput {
-            key: b"k",
-            change: &change,
-            current,
-            edits: None,
-            version: VERSION,
-            wall: WallTime(1000),
-            known: Default::default(),
-        };
+        let input = input_of(&change, current);
         let decided = decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated);
         (decided, resp_reply(&evaluated.reply), evaluated.value)
     }
@@ -476,15 +474,7 @@ mod tests {
         let value = Content::string(b"41", None);
         let decided = |change: &[u8]| {
             let current = Some(Cell { version: BEFORE, content: value });
-            let input = ChangeInput {
-                key: b"k",
-                change,
-                current,
-                edits: None,
-                version: VERSION,
-                wall: WallTime(1000),
-                known: Default::default(),
-            };
+            let input = input_of(change, current);
             let mut evaluated = Evaluated::default();
             let decided = decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated);
             assert_eq!(decided == CellAction::Keep, resp_reply(&evaluated.reply).starts_with(b"-ERR "));
@@ -505,15 +495,7 @@ mod tests {
             assert!(decided == CellAction::Keep && told.starts_with(b"-ERR string exceeds"), "{update:?}");
         }
         let mut evaluated = Evaluated::default();
-        let input = ChangeInput {
-            key: b"k",
-            change: b"\x02\xff",
-            current: None,
-            edits: None,
-            version: VERSION,
-            wall: WallTime(1),
-            known: Default::default(),
-        };
+        let input = input_of(b"\x02\xff", None);
         assert_eq!(decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated), CellAction::Keep);
         assert!(resp_reply(&evaluated.reply).starts_with(b"-ERR "));
     }
@@ -525,15 +507,7 @@ mod tests {
             let (condition, reply) = (Condition::Always, SetReply::Status);
             let put = Update::Set { value: b"v", condition, equal_to: None, expiry, reply };
             let (change, mut evaluated) = (encode(&put, true), Evaluated::default());
-            let input = ChangeInput {
-                key: b"k",
-                change: &change,
-                current,
-                edits: None,
-                version: VERSION,
-                wall: WallTime(1000),
-                known: Default::default(),
-            };
+            let input = input_of(&change, current);
             (decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated), evaluated)
         };
         let (stored, evaluated) = ask(ExpiryChange::Clear, None);

@@ -84,7 +84,7 @@ impl Changes {
 
 /// The changes that were not taken yet.
 #[derive(Default)]
-pub struct PendingChanges {
+pub(crate) struct PendingChanges {
     domains: [CachePadded<Mutex<Changes>>; DOMAINS],
     /// A bit for each domain that has changes.
     filled: AtomicU32,

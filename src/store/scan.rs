@@ -113,17 +113,6 @@ impl Store {
         self.scanner().walk(spaces, cursor, count, wants, |cell| visit(LiveCell(cell)))
     }
 
-    /// See [`Scanner::scan_around`].
-    pub fn scan_around(
-        &self,
-        around: &mut Around,
-        wanted: usize,
-        now: WallTime,
-        visit: impl FnMut(LiveCell<'_>),
-    ) -> ScannedPage {
-        self.scanner().scan_around(around, wanted, now, visit)
-    }
-
     /// Visits about `count` cells of these spaces from `cursor` on whose tokens are wanted, including dead ones.
     pub fn list(
         &self,

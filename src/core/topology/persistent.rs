@@ -84,26 +84,12 @@ impl Metadata {
 mod tests {
     use super::*;
     use crate::message::consensus::LogEntry;
-    use crate::message::topology::{
-        JoinRequest, ProtocolVersions, Setting, TopologyChange, UserChange, UserRules,
-    };
-    use crate::types::{NodeNumber, ProcessId, WallTime};
-    use std::num::NonZeroU64;
+    use crate::message::topology::{ProtocolVersions, Setting, TopologyChange, UserChange, UserRules};
+    use crate::topology::examples::join_request;
+    use crate::types::{NodeNumber, WallTime};
 
     fn join(name: &str, process: u64) -> TopologyChange {
-        let address = "127.0.0.1:7500".parse().expect("an address");
-        TopologyChange::Join(JoinRequest {
-            name: name.parse().expect("a name"),
-            process_id: ProcessId(NonZeroU64::new(process).expect("not zero")),
-            previous_number: None,
-            keeps_data: false,
-            replaces: false,
-            peer_address: address,
-            client_address: address.into(),
-            zone: "z".parse().expect("a name"),
-            virtual_nodes: 8,
-            protocol: ProtocolVersions::OWN,
-        })
+        TopologyChange::Join(join_request(name, process))
     }
 
     #[test]

@@ -89,7 +89,7 @@ fn largest(store: &Store, wall: WallTime) -> Value {
     for _ in 0..PLACES_SAMPLED {
         let mut around = Around::from(fastrand::u64(..));
         let mut found = None::<(usize, (Vec<u8>, &str))>;
-        store.scan_around(&mut around, CELLS_PER_PLACE, wall, |view| {
+        store.scanner().scan_around(&mut around, CELLS_PER_PLACE, wall, |view| {
             sampled += 1;
             let bytes = view.key().len() + view.value().len();
             if found.as_ref().is_none_or(|(most, _)| bytes > *most) {

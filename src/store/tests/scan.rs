@@ -207,7 +207,7 @@ fn a_scan_around_the_ring_takes_what_comes_next_and_each_key_once() {
             let mut around = Around::from(place);
             while found.len() < 32 {
                 let wanted = 32 - found.len();
-                let page = store.scan_around(&mut around, wanted, NOW, |view| {
+                let page = store.scanner().scan_around(&mut around, wanted, NOW, |view| {
                     found.push(store.hash(view.key()).token().0);
                 });
                 if page.next == 0 {

@@ -4,8 +4,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::row::{Number, Unit};
-
 /// What a cluster is for Redis clients.
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -20,18 +18,9 @@ pub enum RedisMode {
 }
 
 impl RedisMode {
-    const ALL: [Self; 3] = [Self::Cluster, Self::Standalone, Self::Sharded];
+    pub(super) const ALL: [Self; 3] = [Self::Cluster, Self::Standalone, Self::Sharded];
 
     /// The names of the modes, by number.
     #[doc(hidden)]
     pub const NAMES: &[&str] = &["cluster", "standalone", "sharded"];
-}
-
-impl Number for RedisMode {
-    fn of(number: i64, _: Unit) -> Self {
-        Self::ALL[number as usize]
-    }
-    fn number(self, _: Unit) -> i64 {
-        self as i64
-    }
 }

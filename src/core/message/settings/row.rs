@@ -6,6 +6,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::redis_mode::RedisMode;
 use crate::message::notification::EventClasses;
 use crate::types::{Durability, Level};
 
@@ -113,23 +114,19 @@ impl Number for Duration {
     }
 }
 
-impl Number for Durability {
-    fn of(number: i64, _: Unit) -> Self {
-        Self::ALL[number as usize]
-    }
-    fn number(self, _: Unit) -> i64 {
-        self as i64
-    }
+macro_rules! choices {
+    ($($type:ty),+) => {$(
+        impl Number for $type {
+            fn of(number: i64, _: Unit) -> Self {
+                Self::ALL[number as usize]
+            }
+            fn number(self, _: Unit) -> i64 {
+                self as i64
+            }
+        }
+    )+};
 }
-
-impl Number for Level {
-    fn of(number: i64, _: Unit) -> Self {
-        Self::ALL[number as usize]
-    }
-    fn number(self, _: Unit) -> i64 {
-        self as i64
-    }
-}
+choices!(Durability, Level, RedisMode);
 
 impl Number for EventClasses {
     fn of(number: i64, _: Unit) -> Self {
