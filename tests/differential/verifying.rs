@@ -105,6 +105,22 @@ fn only_redis_may_have_more_consumers_and_deliveries() {
 }
 
 #[test]
+fn a_present_or_former_replica_may_lack_consumers_and_deliveries_but_no_pending_entry() {
+    let Some([redis, node]) = &valkey_and_annulus() else { return };
+    for server in [redis, node] {
+        run(server, "XADD x 1-0 f v; XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >");
+    }
+    run(node, "XGROUP CREATECONSUMER x g idle; XREADGROUP GROUP g c STREAMS x 0");
+    // A server that follows itself keeps its keys.
+    for primary in [&format!("127.0.0.1 {}", redis.address().port()), "NO ONE"] {
+        run(redis, &format!("REPLICAOF {primary}"));
+        assert!(verify([redis, node], &[], 0).contains("not counted, other consumers"));
+    }
+    run(node, "XCLAIM x g idle 0 1-0");
+    assert!(verify([redis, node], &[], 3).contains("pending entry"));
+}
+
+#[test]
 fn a_time_that_was_left_held_is_a_difference() {
     let [a, b] = &[Server::annulus(), Server::annulus()];
     run(a, "SET key 1 PXAT 4102444800000");

@@ -35,6 +35,7 @@ pub(super) struct Value {
     /// By how much that may be wrong.
     doubt_ms: u64,
     is_in_annulus: bool,
+    is_in_replica: bool,
 }
 
 /// The sums of the digests of a value's parts, which do not depend on their order.
@@ -70,7 +71,7 @@ impl Value {
     }
 
     /// Redis tells no replica of a consumer that has found nothing, or has read its pending entries again. So it may
-    /// have more consumers and deliveries than its copy, but never fewer.
+    /// have more consumers and deliveries than its copy.
     fn is_ahead_of(&self, copy: &Self) -> bool {
         let [own, copied] = [self, copy].map(|it| (it.sums.consumers, it.sums.deliveries));
         !self.is_in_annulus && own != copied && own.0 >= copied.0 && own.1 >= copied.1
@@ -87,7 +88,8 @@ impl State {
             (Self::Absent, _) => return Some("only in B".into()),
             (Self::Present(a), Self::Present(b)) => (a, b),
         };
-        let has_other_consumption = a.sums.consumption != b.sums.consumption && !self.has_unreplicated(other);
+        let has_other_consumption =
+            a.sums.consumption != b.sums.consumption && self.unreplicated(other).is_none();
         Some(match () {
             () if a.value_type != b.value_type => format!("{} in A, {} in B", a.value_type, b.value_type),
             () if a.sums.value != b.sums.value || has_other_consumption => "other value".into(),
@@ -97,9 +99,16 @@ impl State {
         })
     }
 
-    /// Whether one of the two has consumers or deliveries that it may have told no replica of.
-    pub(super) fn has_unreplicated(&self, other: &Self) -> bool {
-        matches!((self, other), (Self::Present(a), Self::Present(b)) if a.is_ahead_of(b) || b.is_ahead_of(a))
+    /// Why the consumers or deliveries of the two differ, if the replication of Redis explains that.
+    pub(super) fn unreplicated(&self, other: &Self) -> Option<&'static str> {
+        let (Self::Present(a), Self::Present(b)) = (self, other) else { return None };
+        if a.is_ahead_of(b) || b.is_ahead_of(a) {
+            return Some("more consumers or deliveries in Redis, which does not replicate all of them");
+        }
+        // A snapshot has them all, so a copy can have got some from a primary whose replica never did.
+        (a.sums.consumption != b.sums.consumption && (a.is_in_replica || b.is_in_replica)).then_some(
+            "other consumers or deliveries in a present or former replica, which does not get all of them",
+        )
     }
 }
 
@@ -109,6 +118,8 @@ struct Reader {
     /// The selected database, unless the server lacks the one that was asked for.
     database: Option<u64>,
     is_annulus: bool,
+    /// Whether it is a Redis or Valkey that is or has been a replica.
+    is_replica: bool,
     has_exact_times: bool,
     rules: TimeRules,
 }
@@ -130,9 +141,19 @@ impl Side {
             let replies =
                 session.call_all(&probes.map(|line| line.split(' ').map(str::as_bytes).collect()))?;
             let knows = |place: usize| !replies[place].bytes().starts_with(b"ERR unknown command");
-            let is_annulus = session.info("server")?.get("annulus_version").is_some();
+            let info = session.info("default")?;
+            let is_annulus = info.get("annulus_version").is_some();
+            let was_promoted = info.get("second_repl_offset").is_some_and(|offset| offset != "-1");
+            let is_replica = !is_annulus && (was_promoted || info.get("role") == Some("slave"));
             let rules = TimeRules { has_field_times: knows(2), may_be_held: false, gone_until_ms: 0 };
-            Ok(Reader { session, database: Some(0), is_annulus, has_exact_times: knows(1), rules })
+            Ok(Reader {
+                session,
+                database: Some(0),
+                is_annulus,
+                is_replica,
+                has_exact_times: knows(1),
+                rules,
+            })
         };
         let shards = server.shards()?;
         Ok(Self {
@@ -249,6 +270,7 @@ impl Reader {
                 expires_ms: u64::try_from(ms).ok().map(|ms| self.rules.meant(base + ms)),
                 doubt_ms,
                 is_in_annulus: self.is_annulus,
+                is_in_replica: self.is_replica,
             }),
         };
         Ok(heads.as_chunks().0.iter().map(head).collect())

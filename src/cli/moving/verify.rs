@@ -31,8 +31,6 @@ const SUSPECTS_BYTES_HIGH: usize = 16 << 20;
 /// Of so many keys, the output says in what they differ. That takes two more readings of each.
 const DETAILED_MAX: usize = 100;
 
-const NOT_REPLICATED: &str = "more consumers or deliveries in Redis, which does not replicate all of them";
-
 /// Number of the suspects that are read together. Few of them change in the short time that this takes.
 const READ_AT_ONCE: usize = 100;
 
@@ -166,8 +164,8 @@ impl Comparison {
                             key.to_vec(),
                             Suspect { states: [a, b], since: now(), was_behind: false },
                         );
-                    } else if a.has_unreplicated(&b) {
-                        self.findings.not_replicated.add(NOT_REPLICATED, key, Some(database));
+                    } else if let Some(why) = a.unreplicated(&b) {
+                        self.findings.not_replicated.add(why, key, Some(database));
                     }
                 }
                 if self.suspects_bytes >= SUSPECTS_BYTES_HIGH { self.settle(database) } else { Ok(()) }
