@@ -20,7 +20,7 @@ use annulus_command::collections::{self, Blocked, Call, Keys, Replies};
 use annulus_command::elements::check_elements;
 use annulus_command::events::Events;
 use annulus_command::functions::concerns_libraries;
-use annulus_command::keyspace::held::begins_import;
+use annulus_command::keyspace::held::{begins_import, names_position};
 use annulus_command::keyspace::parse::is_memory_task;
 use annulus_command::level::Leveled;
 use annulus_command::parse::{Bounds, database, parse};
@@ -646,6 +646,7 @@ impl Run<'_> {
             now: bounds.now,
             bounds: &bounds,
             is_in_script: self.origin == Origin::Script,
+            is_imported: &|| self.program.commands.iter().next().is_some_and(|it| names_position(&it)),
             random: &mut self.random,
             blocked: None,
         };

@@ -18,6 +18,9 @@ const OF_ALL: &str = "XADD s MAXLEN ~ 30 LIMIT 4 * LIMIT 1; XADD s limit 0 NOMKS
 
 const OF_VALKEY: &str = "SET a 2 IFEQ 1; DELIFEQ b IFEQ; HEXPIRE h 9000 NX FIELDS 2 f g; HINCRBYFLOAT h f 1";
 
+const OF_REDIS_7_0: &str =
+    "XADD r 5 f v; XDEL r 5; XSETID r 0; XADD r 1 f v; XADD r 4 f v; XDEL r 4; XSETID r 2";
+
 const OF_REDIS_8: &str = "XADD s IDMP p 1 * f v; XADD s IDMP p 1 * f v; XADD s KEEPREF IDMPAUTO p * f w; \
     XADD s IDMPAUTO p MAXLEN 0 * f w; XCFGSET s IDMP-MAXSIZE 5; XIDMPRECORD s p 2 20; XACKDEL s g ACKED IDS 1 12; \
     XDELEX s DELREF IDS 1 13; XTRIM s MAXLEN ~ 1 LIMIT 50 ACKED; XTRIM s MINID 10 DELREF; \
@@ -26,7 +29,7 @@ const OF_REDIS_8: &str = "XADD s IDMP p 1 * f v; XADD s IDMP p 1 * f v; XADD s K
     HEXPIRE h 9000 FIELDS 1 f NX; ZUNIONSTORE z 2 e e WEIGHTS 0x10 1 AGGREGATE COUNT; \
     ZADD z CH -0X1.8p1 0x1 0xa m; ZINCRBY z 0x.1 0x1; ZREMRANGEBYSCORE z (0x1 0xb";
 
-fn follow(reference: Reference, target: &Server, further: &str) {
+fn follow(reference: Reference, target: &Server, further: &str, flags: &[&str]) {
     let directory = Scratch::new();
     let options = [
         "--dir",
@@ -52,7 +55,7 @@ fn follow(reference: Reference, target: &Server, further: &str) {
         let reply = client.call(&line.split_whitespace().collect::<Vec<_>>());
         assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
     }
-    let finished = annulus(&[&import[..], &["--finish"]].concat());
+    let finished = annulus(&[&import[..], &["--finish"], flags].concat());
     assert!(finished.status.success(), "{finished:?}");
     assert_says(&annulus(&["verify", &from, &to]), 0, "no difference");
     for words in [&["XRANGE", "s", "-", "+"][..], &["XPENDING", "s", "g"], &["GETRANGE", "p", "16", "-1"]] {
@@ -63,7 +66,24 @@ fn follow(reference: Reference, target: &Server, further: &str) {
 #[test]
 fn the_streams_of_valkey_and_redis_7_are_followed() {
     for reference in Reference::installed() {
-        follow(reference, &Server::annulus(), if reference == Reference::Valkey9 { OF_VALKEY } else { "" });
+        follow(
+            reference,
+            &Server::annulus(),
+            if reference == Reference::Valkey9 { OF_VALKEY } else { "" },
+            &[],
+        );
+    }
+}
+
+#[test]
+fn a_last_id_below_a_deleted_one_is_followed() {
+    for reference in Reference::installed() {
+        let info = Server::reference_with(reference, &[]).client().call(&["INFO", "server"]);
+        if matches!(info, Reply::Bulk(text) if String::from_utf8_lossy(&text).contains("redis_version:7.0."))
+        {
+            follow(reference, &Server::cluster(), OF_REDIS_7_0, &[]);
+            follow(reference, &Server::annulus(), OF_REDIS_7_0, &["--skip-other"]);
+        }
     }
 }
 
@@ -71,7 +91,7 @@ fn the_streams_of_valkey_and_redis_7_are_followed() {
 fn the_stream_of_redis_8_is_followed_in_every_layout() {
     if Need::Redis8.is_met() {
         for start in [Server::annulus, Server::mirror, Server::cluster] {
-            follow(Reference::Redis8, &start(), OF_REDIS_8);
+            follow(Reference::Redis8, &start(), OF_REDIS_8, &[]);
         }
     }
 }

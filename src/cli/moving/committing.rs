@@ -68,6 +68,9 @@ impl Committer {
         let (mut commands, mut selected): (Vec<Vec<&[u8]>>, _) = (vec![vec![&b"MULTI"[..]]], 0);
         if !self.skips_other && !changes.is_empty() && changes.iter().all(|it| it.words[0] != b"FUNCTION") {
             commands.push(vec![b"SET", key, standing.as_bytes()]);
+        } else if !changes.is_empty() {
+            // The target knows an import by its first key, and then accepts what only earlier sources do.
+            commands.push(vec![b"GET", key]);
         }
         // SWAPDB would take the key along.
         commands.extend(changes.iter().any(|it| it.words[0] == b"SWAPDB").then(|| vec![&b"DEL"[..], key]));

@@ -39,6 +39,8 @@ pub struct Call<'a> {
     /// The limits of keys and values, and the selected database.
     pub bounds: &'a Bounds,
     pub is_in_script: bool,
+    /// Tells whether an import replays it, so that its source has already accepted it.
+    pub is_imported: &'a dyn Fn() -> bool,
     /// Its numbers are the same in each evaluation of the program.
     pub random: &'a mut fastrand::Rng,
     /// Set by a blocking command that has found nothing. It has then written the reply that it has after its timeout,

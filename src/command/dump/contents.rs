@@ -55,6 +55,7 @@ pub fn listing(value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, CommandEr
         now: WallTime(0),
         bounds: &Bounds::NONE,
         is_in_script: false,
+        is_imported: &|| false,
         random: &mut fastrand::Rng::with_seed(0),
         blocked: None,
     })?;

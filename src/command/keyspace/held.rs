@@ -44,6 +44,11 @@ pub fn begins_import(first: &Arguments<'_>) -> bool {
     first.len() == 3 && first[0] == *b"SET" && is_position(&first[1], &first[2])
 }
 
+/// Whether a transaction that begins with this command is one of an import, also of one that skips errors.
+pub fn names_position(first: &Arguments<'_>) -> bool {
+    first.get(1).is_some_and(|key| key.starts_with(KEY_PREFIX.as_bytes()))
+}
+
 /// The value with other expiry times for its fields, or `None` if that changes nothing.
 pub fn with_field_times(
     value_type: ValueType,

@@ -152,7 +152,8 @@ pub(crate) fn xsetid(call: &mut Call<'_>) -> Result<(), CommandError> {
         }
         let before = Stream::open(stream)?.totals()?;
         let entries_added = entries_added.unwrap_or(before.entries_added);
-        if last_id < before.deleted_id_max {
+        // Redis 6.2 and 7.0 lack this check.
+        if last_id < before.deleted_id_max && !(call.is_imported)() {
             return Err(too_small("ID", "current max_deleted_entry_id"));
         }
         if last_id < entries::last_entry_id(stream)? {
@@ -161,7 +162,8 @@ pub(crate) fn xsetid(call: &mut Call<'_>) -> Result<(), CommandError> {
         if entries_added < length(stream) as u64 {
             return Err(too_small("entries_added", "the target stream length"));
         }
-        let deleted_id_max = if deleted_id_max == Id::MIN { before.deleted_id_max } else { deleted_id_max };
+        let deleted_id_max =
+            if deleted_id_max == Id::MIN { before.deleted_id_max.min(last_id) } else { deleted_id_max };
         Ok(entries::set_totals(editor, Totals { last_id, entries_added, deleted_id_max })?)
     })?;
     call.keys.events().add(&call.arguments[1], KeyEvent::Xsetid);

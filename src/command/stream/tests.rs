@@ -60,6 +60,7 @@ impl Only {
             now: WallTime(now_ms),
             bounds: &Bounds::NONE,
             is_in_script: false,
+            is_imported: &|| false,
             random: &mut fastrand::Rng::with_seed(0),
             blocked: None,
         };
