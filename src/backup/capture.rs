@@ -107,7 +107,6 @@ impl CaptureReader {
             commands.insert(0, [b"SELECT", number.as_bytes()]);
             commands.push([b"SELECT", b"0"]);
         }
-        let commands: Vec<_> = commands.iter().map(|words| &words[..]).collect();
         let called = self.client.call_all(&commands, |reply| replies.push(checked(reply)));
         called.map_err(|error| BackupError::Broken(error.to_string()))?;
         let replies = replies.into_iter().collect::<Result<Vec<_>, _>>()?;

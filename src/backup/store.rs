@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::commands::{Commands, Sent, Words};
 use super::restore::Existing;
 use super::saved_key::SavedKey;
-use annulus_client::{CommandReply, Error};
+use annulus_client::Error;
 use annulus_command::dump::payload::{TRAILER_BYTES, seal};
 use annulus_core::config::VALUE_BYTES_MAX_DEFAULT;
 use annulus_core::message::Refusal;
@@ -82,14 +82,9 @@ impl Commands {
     /// The limit of values, or its default if this user may not ask for it.
     fn value_bytes_max(&mut self, database: Space) -> usize {
         let reply = self.call(database, vec![b"CONFIG", b"GET", b"proto-max-bulk-len"]).reply;
-        let told = match reply {
-            Ok(CommandReply::Array(mut pair)) => pair.pop(),
-            _ => None,
-        };
-        let Some(CommandReply::Bulk(digits)) = told else { return VALUE_BYTES_MAX_DEFAULT };
-        String::from_utf8_lossy(&digits)
-            .parse()
+        reply
             .ok()
+            .and_then(|pair| pair.item(1).parse())
             .filter(|bytes| *bytes > 0)
             .unwrap_or(VALUE_BYTES_MAX_DEFAULT)
     }

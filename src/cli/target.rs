@@ -118,9 +118,7 @@ pub(crate) fn widest_limits() -> FrameLimits {
 impl Target {
     /// The settings of the target's cluster. One that its description lacks is left out unless CONFIG GET tells it.
     pub(crate) fn settings_of(&self, cluster: &Cluster) -> Vec<(&'static ClusterRow, i64)> {
-        let ask = |name: &str| {
-            self.commands().ok()?.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.item(1).parse()
-        };
+        let ask = |name: &str| self.commands().ok()?.setting(name);
         let rows = CLUSTER_ROWS.iter().filter(|it| cluster.mirror.is_some() || !it.is_for_mirrors_only());
         rows.filter_map(|it| Some((it, it.described_in(&cluster.settings).or_else(|| ask(it.redis_name))?)))
             .collect()

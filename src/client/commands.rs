@@ -21,6 +21,9 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 /// Requests are written in parts of about this length, so that no long word is in memory twice.
 const WRITTEN_BYTES: usize = 1 << 20;
 
+/// Maximum length that a string or an array declares.
+const LENGTH_MAX: i64 = 1 << 40;
+
 /// Maximum number of arrays within each other.
 const DEPTH_MAX: u32 = 8;
 
@@ -71,36 +74,45 @@ impl CommandClient {
     }
 
     /// Sends all commands, and then passes their replies to `each`.
-    pub fn call_all(
+    pub fn call_all<W: AsRef<[u8]>>(
         &mut self,
-        commands: &[&[&[u8]]],
+        commands: &[impl AsRef<[W]>],
         mut each: impl FnMut(CommandReply),
     ) -> Result<(), Error> {
+        let sent = self.send(commands);
         let mut stream = self.stream.take().ok_or(Error::NotConnected)?;
+        sent.map_err(Error::of_socket)?;
+        for _ in commands {
+            each(CommandReply::read(&mut stream).map_err(Error::of_socket)?.ok_or(Error::UnexpectedAnswer)?);
+        }
+        self.stream = Some(stream);
+        Ok(())
+    }
+
+    /// Sends commands and reads no reply, as a replica of Redis does.
+    pub fn send<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> io::Result<()> {
+        let mut stream = self.stream.as_ref().ok_or(io::ErrorKind::NotConnected)?.get_ref();
         let mut request = Vec::new();
-        for words in commands {
+        for words in commands.iter().map(AsRef::as_ref) {
             array_head(&mut request, words.len());
-            for word in *words {
+            for word in words.iter().map(AsRef::as_ref) {
                 bulk_head(&mut request, word.len());
                 for part in word.chunks(WRITTEN_BYTES) {
                     request.extend_from_slice(part);
                     if request.len() >= WRITTEN_BYTES {
-                        stream.get_ref().write_all(&request).map_err(Error::of_socket)?;
+                        stream.write_all(&request)?;
                         request.clear();
                     }
                 }
                 request.extend_from_slice(END);
             }
         }
-        stream.get_ref().write_all(&request).map_err(Error::of_socket)?;
-        commands.iter().try_for_each(|_| read_reply(&mut stream, 0).map(&mut each))?;
-        self.stream = Some(stream);
-        Ok(())
+        stream.write_all(&request)
     }
 
-    /// Sends bytes to which no reply belongs, as a replica of Redis does.
-    pub fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.as_ref().ok_or(io::ErrorKind::NotConnected)?.get_ref().write_all(bytes)
+    /// The value of a setting, if the server has it and tells it to this user.
+    pub fn setting<T: FromStr>(&mut self, name: &str) -> Option<T> {
+        self.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.item(1).parse()
     }
 
     /// Reads bytes that are no reply. The error `WouldBlock` means that none have come in time.
@@ -114,7 +126,12 @@ impl CommandClient {
 impl CommandReply {
     /// The reply at the beginning of these bytes.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        read_reply(&mut bytes, 0).ok()
+        Self::read(&mut bytes).ok()?
+    }
+
+    /// The next reply, or the next command that a server sends to its replicas; `None` if it is malformed.
+    pub fn read(input: &mut impl BufRead) -> io::Result<Option<Self>> {
+        read_reply(input, &mut Vec::new(), 0)
     }
 
     /// Its text; other replies have none.
@@ -152,34 +169,32 @@ impl CommandReply {
     }
 }
 
-fn read_reply(input: &mut impl BufRead, depth: u32) -> Result<CommandReply, Error> {
-    let ended = || Error::of_socket(io::ErrorKind::UnexpectedEof.into());
-    let mut line = Vec::new();
-    input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line).map_err(Error::of_socket)?;
-    let (kind, rest) = line.split_first().ok_or_else(ended)?;
-    let text = String::from_utf8_lossy(rest.strip_suffix(b"\r\n").ok_or(Error::UnexpectedAnswer)?);
-    let length = || text.parse::<u32>().map_err(|_| Error::UnexpectedAnswer);
-    Ok(match kind {
-        b'+' => CommandReply::Status(text.into()),
-        b'-' => CommandReply::Error(text.into()),
-        b':' => CommandReply::Integer(text.parse().map_err(|_| Error::UnexpectedAnswer)?),
-        b'$' | b'*' if text == "-1" => CommandReply::Null,
-        b'$' => {
-            let (length, mut bytes) = (length()? as usize, Vec::new());
-            input.take(length as u64 + 2).read_to_end(&mut bytes).map_err(Error::of_socket)?;
-            if bytes.len() < length + 2 {
-                return Err(ended());
+fn read_reply(input: &mut impl BufRead, line: &mut Vec<u8>, depth: u32) -> io::Result<Option<CommandReply>> {
+    line.clear();
+    if input.take(LINE_BYTES_MAX).read_until(b'\n', line)? < LINE_BYTES_MAX as usize && !line.ends_with(b"\n")
+    {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let [kind, text @ .., b'\r', b'\n'] = &line[..] else { return Ok(None) };
+    let text = String::from_utf8_lossy(text);
+    Ok(Some(match (*kind, text.parse()) {
+        (b'+', _) => CommandReply::Status(text.into()),
+        (b'-', _) => CommandReply::Error(text.into()),
+        (b':', Ok(number)) => CommandReply::Integer(number),
+        (b'$' | b'*', Ok(-1)) => CommandReply::Null,
+        (b'$', Ok(length @ 0..=LENGTH_MAX)) => {
+            let mut bytes = Vec::with_capacity(LINE_BYTES_MAX.min(length as u64 + 2) as usize);
+            if input.take(length as u64 + 2).read_to_end(&mut bytes)? < length as usize + 2 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            bytes.truncate(length);
-            CommandReply::Bulk(bytes)
+            let is_ended = bytes.drain(length as usize..).as_slice() == END;
+            return Ok(is_ended.then_some(CommandReply::Bulk(bytes)));
         }
-        b'*' if depth < DEPTH_MAX => {
-            let mut items = Vec::new();
-            for _ in 0..length()? {
-                items.push(read_reply(input, depth + 1)?);
-            }
-            CommandReply::Array(items)
+        (b'*', Ok(length @ 0..=LENGTH_MAX)) if depth < DEPTH_MAX => {
+            let items: io::Result<Option<_>> =
+                (0..length).map(|_| read_reply(input, line, depth + 1)).collect();
+            return Ok(items?.map(CommandReply::Array));
         }
-        _ => return Err(Error::UnexpectedAnswer),
-    })
+        _ => return Ok(None),
+    }))
 }

@@ -21,9 +21,7 @@ pub(super) fn read(target: &Target, cluster: Option<&Cluster>) -> SavedSettings 
         let settings = target.settings_of(cluster).into_iter();
         return settings.map(|(it, number)| (it.row.name.into(), it.row.unit.text(number))).collect();
     }
-    let ask = |name: &str| {
-        target.commands().ok()?.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.item(1).parse()
-    };
+    let ask = |name: &str| target.commands().ok()?.setting(name);
     let events = ask(NOTIFY_KEYSPACE_EVENTS).and_then(|it: String| EventClasses::parse(it.as_bytes()));
     let found =
         [(NOTIFY_KEYSPACE_EVENTS, events.map(|it| it.to_string())), ("value-max", ask("proto-max-bulk-len"))];

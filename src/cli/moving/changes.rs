@@ -9,12 +9,10 @@ use std::io::{self, BufRead, Read};
 use super::dialect::for_clients;
 use super::held::{Holding, hold_in_command};
 use super::position::Position;
+use annulus_client::CommandReply;
 
 /// About what a word takes beside its bytes, until the target has answered it.
 const BYTES_PER_WORD: usize = 96;
-
-/// Maximum length of a line that declares a length.
-const LINE_BYTES_MAX: u64 = 24;
 
 /// A command whose name is in capitals and whose times are held, with its database.
 pub(super) struct Change {
@@ -104,28 +102,12 @@ fn number(digits: &[u8]) -> Option<u64> {
 
 /// Reads a command of at least one word, and adds its length to `offset`.
 fn read_command(input: &mut impl BufRead, offset: &mut u64) -> io::Result<Vec<Vec<u8>>> {
-    let count = Some(read_length(input, b'*', offset)?).filter(|count| *count > 0).ok_or_else(malformed)?;
-    let word = |_| {
-        let length = read_length(input, b'$', offset)?;
-        let mut word = Vec::with_capacity(length.min(1 << 16) as usize + 2);
-        if (input.take(length + 2).read_to_end(&mut word)? as u64) < length + 2 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        *offset += length + 2;
-        let is_ended = word.drain(length as usize..).eq(*b"\r\n");
-        is_ended.then_some(word).ok_or_else(malformed)
-    };
-    (0..count).map(word).collect()
-}
-
-fn read_length(input: &mut impl BufRead, mark: u8, offset: &mut u64) -> io::Result<u64> {
-    let mut line = Vec::with_capacity(LINE_BYTES_MAX as usize);
-    *offset += input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? as u64;
-    if !line.ends_with(b"\n") && (line.len() as u64) < LINE_BYTES_MAX {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    let length = line.strip_prefix(&[mark]).and_then(|rest| number(rest.strip_suffix(b"\r\n")?));
-    length.filter(|length| *length < 1 << 40).ok_or_else(malformed)
+    let mut counted = input.take(u64::MAX);
+    let Some(CommandReply::Array(items)) = CommandReply::read(&mut counted)? else { return Err(malformed()) };
+    *offset += u64::MAX - counted.limit();
+    let word = |item| if let CommandReply::Bulk(word) = item { Some(word) } else { None };
+    let words: Option<Vec<_>> = items.into_iter().map(word).collect();
+    words.filter(|words| !words.is_empty()).ok_or_else(malformed)
 }
 
 #[cfg(test)]

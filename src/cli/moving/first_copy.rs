@@ -86,7 +86,7 @@ impl FirstCopy<'_> {
     fn receive(&self, shard: usize) -> Result<(Snapshot, Position, Feed), CliError> {
         let (shards, source) = (&self.applying.shards, &self.applying.shards.get(shard));
         let mut session = source.connect()?;
-        let backlog = session.setting("repl-backlog-size").and_then(|digits| digits.parse().ok());
+        let backlog = session.client.setting("repl-backlog-size");
         if backlog.is_some_and(|bytes: u64| bytes < BACKLOG_BYTES_LOW) {
             note(&format!(
                 "{}: with so small a repl-backlog-size, a broken link may mean beginning again",

@@ -18,7 +18,6 @@ use super::showing::Reached;
 use crate::clock::{now, pause};
 use crate::output::CliError;
 use annulus_client::CommandClient;
-use annulus_core::protocol::resp::reply::{array_head, bulk};
 
 /// How long a read waits before the source is told of progress.
 const TICK: Duration = Duration::from_millis(20);
@@ -42,13 +41,6 @@ struct Wire {
 }
 
 impl Wire {
-    fn send(&mut self, words: &[&str]) -> io::Result<()> {
-        let mut request = Vec::new();
-        array_head(&mut request, words.len());
-        words.iter().for_each(|word| bulk(&mut request, word.as_bytes()));
-        self.client.send_bytes(&request)
-    }
-
     fn acknowledge(&mut self) -> io::Result<()> {
         let Some((reached, ahead)) = &self.stored else { return Ok(()) };
         // The thread of the link has two references, and the feed has the third.
@@ -61,7 +53,7 @@ impl Wire {
         let is_due = |(told, at)| now() >= at + if told == offset { ACKNOWLEDGE_EVERY } else { TICK };
         if self.told.is_none_or(is_due) {
             self.told = Some((offset, now()));
-            self.send(&["REPLCONF", "ACK", &offset.to_string()])?;
+            self.client.send(&[["REPLCONF", "ACK", &offset.to_string()]])?;
         }
         Ok(())
     }
@@ -117,7 +109,7 @@ impl Link {
             next_id: None,
         };
         let next = from.map_or("-1".into(), |from| (from.offset + 1).to_string());
-        let sent = link.input.get_mut().send(&["PSYNC", &link.start.id, &next]);
+        let sent = link.input.get_mut().client.send(&[["PSYNC", &link.start.id, &next]]);
         let failed = |error| CliError::NotDone(format!("{}: {error}", source.name));
         let line = sent.and_then(|()| link.line()).map_err(failed)?;
         Ok(match line.split(' ').collect::<Vec<_>>()[..] {

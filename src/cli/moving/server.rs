@@ -110,7 +110,9 @@ impl Server {
             (None, _) => true,
             (_, Some(flag)) => flag == "1",
             // Release 0.6.4 tells the mode only to some users. To ask all nodes misses no key in any mode.
-            (_, None) => session.setting("cluster-redis-mode").is_none_or(|mode| mode == "sharded"),
+            (_, None) => {
+                session.client.setting("cluster-redis-mode").is_none_or(|mode: String| mode == "sharded")
+            }
         };
         if !is_divided {
             return Ok(vec![self.clone()]);
@@ -167,17 +169,8 @@ impl Session {
     /// Sends commands together, and returns their replies, which may be errors.
     pub(super) fn call_all(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<CommandReply>, CliError> {
         let mut replies = Vec::with_capacity(commands.len());
-        self.call_each(commands, |reply| replies.push(reply)).map(|()| replies)
-    }
-
-    /// The same, but each reply is passed on when it arrives.
-    pub(super) fn call_each(
-        &mut self,
-        commands: &[Vec<&[u8]>],
-        each: impl FnMut(CommandReply),
-    ) -> Result<(), CliError> {
-        let commands: Vec<&[&[u8]]> = commands.iter().map(Vec::as_slice).collect();
-        self.client.call_all(&commands, each).map_err(|error| self.failure(&error))
+        self.client.call_all(commands, |reply| replies.push(reply)).map_err(|error| self.failure(&error))?;
+        Ok(replies)
     }
 
     /// Sends a command that must succeed.
@@ -192,11 +185,6 @@ impl Session {
 
     pub(super) fn info(&mut self, section: &str) -> Result<Info, CliError> {
         Ok(Info(String::from_utf8_lossy(self.ask(&[b"INFO", section.as_bytes()])?.bytes()).into()))
-    }
-
-    /// The value of a setting, if the server has it and tells it to this user.
-    pub(super) fn setting(&mut self, name: &str) -> Option<String> {
-        self.ask(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?.item(1).parse()
     }
 
     /// The number of bytes that the server has sent to its replicas, or would have.

@@ -73,7 +73,7 @@ impl Shard {
             ));
         }
         let [word_bytes_max, request_bytes_max] = [WORD_LIMIT, REQUEST_LIMIT]
-            .map(|(name, default)| session.setting(name).and_then(|it| it.parse().ok()).unwrap_or(default));
+            .map(|(name, default)| session.client.setting(name).unwrap_or(default));
         Ok(Self {
             server,
             session,

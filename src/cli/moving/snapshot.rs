@@ -30,7 +30,7 @@ pub(super) struct Room {
 
 impl Room {
     pub(super) fn of(target: &mut Session) -> Self {
-        let mut bytes = |name| target.setting(name).and_then(|digits| digits.parse().ok());
+        let mut bytes = |name| target.client.setting(name);
         let limits = bytes("proto-max-bulk-len").map_or_else(Limits::default, Limits::for_values_of);
         Self { limits, collection_bytes_max: bytes("collection-max").unwrap_or(usize::MAX) }
     }

@@ -296,10 +296,8 @@ impl Reader {
             let count = fitting(alike.map(|(_, walk)| walk.expected_bytes), PIPELINE_BYTES_HIGH);
             let count = fitting(walks[..count].iter().map(|(_, walk)| walk.asked_bytes()), NAME_BYTES_HIGH);
             let words: Vec<_> = walks[..count].iter().map(|(_, walk)| walk.command()).collect();
-            let commands: Vec<Vec<&[u8]>> =
-                words.iter().map(|it| it.iter().map(AsRef::as_ref).collect()).collect();
             let (mut waiting, mut kept_bytes) = (walks.iter_mut(), 0);
-            self.session.call_each(&commands, |reply| {
+            let called = self.session.client.call_all(&words, |reply| {
                 let (place, walk) = waiting.next().expect("each reply has its command");
                 let State::Present(value) = &mut states[*place] else { unreachable!("an error ends a walk") };
                 if kept_bytes > PIPELINE_BYTES_HIGH {
@@ -318,7 +316,8 @@ impl Reader {
                     }
                     Ok(()) => {}
                 }
-            })?;
+            });
+            called.map_err(|error| self.session.failure(&error))?;
             walks.retain(|(_, walk)| !walk.has_ended());
         }
         Ok(())
