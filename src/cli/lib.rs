@@ -13,6 +13,7 @@ mod demo;
 mod diagnosis;
 mod file;
 mod from_redis;
+mod info;
 mod inspect;
 mod keys;
 mod local;

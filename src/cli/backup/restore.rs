@@ -20,6 +20,7 @@ use super::source::{Chosen, Entries, FileContents, KeySource, Selection};
 use super::users::{UserRestoration, are_initial};
 use crate::clock::wall_time;
 use crate::database::{check_offered, parse_database};
+use crate::info::Info;
 use crate::moving::follow::Follow;
 use crate::output::{CliError, EXIT_PART, print};
 use crate::target::Target;
@@ -225,8 +226,8 @@ impl Restore {
         missing: &mut Omissions,
     ) -> Result<(Restored, u64), CliError> {
         let mut client = self.target.connect()?.with_level(Level::Quorum);
-        let may_evict =
-            info_field(&self.target, "memory", "maxmemory_policy").as_deref() != Some("noeviction");
+        let memory = self.target.commands().ok().and_then(|mut it| it.call(&[b"INFO", b"memory"]).ok());
+        let may_evict = memory.is_none_or(|it| Info::of(&it).get("maxmemory_policy") != Some("noeviction"));
         let (mut progress, selection) = (Progress::until_signal(self.target.json)?, self.selection());
         let mut restorer = Restorer::new(&mut client, self.existing(), wall_time());
         let mut write_all = || -> Result<(), Box<dyn Error>> {
@@ -294,17 +295,6 @@ fn check_collections(target: &Target) -> Result<(), CliError> {
         }
         _ => Ok(()),
     }
-}
-
-/// A field of a section of INFO; `None` if the node does not tell it, or not to this user.
-fn info_field(target: &Target, section: &str, name: &str) -> Option<String> {
-    let CommandReply::Bulk(text) = target.commands().ok()?.call(&[b"INFO", section.as_bytes()]).ok()? else {
-        return None;
-    };
-    str::from_utf8(&text)
-        .ok()?
-        .lines()
-        .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.into()))
 }
 
 /// Counts the written keys that the cluster lacks, and adds them to `missing`. A cache accepts every write, and evicts

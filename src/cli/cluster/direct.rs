@@ -3,10 +3,10 @@
 //! Invariant: an answer counts only if it comes from the node of that name and cluster. A user without INFO learns the
 //! state of a node, but not its figures.
 
-use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 
-use annulus_client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
+use crate::info::Info;
+use annulus_client::{Client, ClientOptions, CommandClient, Operations};
 use annulus_core::config::Eviction;
 use annulus_core::message::address::Address;
 use annulus_core::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
@@ -38,30 +38,17 @@ pub(super) fn survey(cluster: Cluster, asked: Option<Address>, options: &ClientO
 }
 
 /// The fields of INFO.
-fn info(addresses: &[Address], options: &ClientOptions) -> Option<BTreeMap<String, String>> {
-    let CommandReply::Bulk(text) =
-        CommandClient::connect_with(addresses, options).ok()?.call(&[b"INFO"]).ok()?
-    else {
-        return None;
-    };
+fn info(addresses: &[Address], options: &ClientOptions) -> Option<Info> {
+    let info = Info::of(&CommandClient::connect_with(addresses, options).ok()?.call(&[b"INFO"]).ok()?);
     // A node that does not run yet has no other fields.
-    let text = String::from_utf8(text).ok().filter(|text| !text.contains("\nloading_status:"))?;
-    Some(
-        text.lines()
-            .filter_map(|line| line.split_once(':'))
-            .map(|(name, value)| (name.into(), value.into()))
-            .collect(),
-    )
+    info.get("loading_status").is_none().then_some(info)
 }
 
 /// The report of the node that has sent this description and these fields.
-fn report(cluster: Cluster, info: &BTreeMap<String, String>) -> NodeReport {
-    let text = |name: &str| info.get(name).cloned().unwrap_or_default();
-    let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
+fn report(cluster: Cluster, info: &Info) -> NodeReport {
+    let text = |name: &str| info.get(name).unwrap_or_default().to_owned();
+    let number = |name: &str| info.number(name);
     let durability = |name: &str| Durability::named(text(name).as_bytes()).unwrap_or_default();
-    let of_keyspace = |name: &str| {
-        text("db0").split(',').find_map(|field| field.strip_prefix(name)?.parse().ok()).unwrap_or(0)
-    };
     let (own, others): (Vec<_>, Vec<_>) =
         cluster.nodes.iter().partition(|node| node.name == cluster.reported_by);
     let disk = DiskReport {
@@ -75,8 +62,8 @@ fn report(cluster: Cluster, info: &BTreeMap<String, String>) -> NodeReport {
         incarnation: own.first().map_or(0, |own| own.incarnation),
         epoch: cluster.epoch,
         release: text("annulus_version"),
-        keys: of_keyspace("keys="),
-        keys_expiring: of_keyspace("expires="),
+        keys: info.part("db0", "keys="),
+        keys_expiring: info.part("db0", "expires="),
         memory_bytes: Usage { used: number("used_memory"), max: number("maxmemory") },
         memory_policy: Eviction::named(&text("maxmemory_policy")).map_or("", Eviction::name).into(),
         dead_bytes: Usage { used: dead_bytes, max: number("maxmemory_dead") },
@@ -84,7 +71,7 @@ fn report(cluster: Cluster, info: &BTreeMap<String, String>) -> NodeReport {
         workers: number("workers"),
         durability: durability("durability"),
         durability_wanted: durability("durability_wanted"),
-        disk: info.contains_key("disk_free_bytes").then_some(disk),
+        disk: info.get("disk_free_bytes").is_some().then_some(disk),
         clock_offset_ms: text("clock_offset_ms").parse().unwrap_or(0),
         recovery_permille: number("recovery_permille"),
         recovery_left_seconds: number("recovery_left_seconds"),

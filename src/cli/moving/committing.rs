@@ -9,7 +9,6 @@ use super::position::{Position, Standing, connect_in_order, key_of};
 use super::server::{Server, Session};
 use crate::output::CliError;
 use annulus_client::CommandReply;
-use annulus_core::protocol::resp::slot::slot_of;
 use annulus_core::space::DATABASES;
 
 /// Errors of the target that pass by themselves.
@@ -119,9 +118,7 @@ impl Committer {
         for database in (0..DATABASES.into()).filter(|it| is_all || *it == flush.database) {
             let mut stop = None;
             let scanned = listing.scan(database, &[], |listing, mut keys| {
-                keys.retain(|key| {
-                    source.slots.is_empty() || source.slots.iter().any(|it| it.contains(&slot_of(key)))
-                });
+                keys.retain(|key| source.owns(key));
                 stop = self.remove(database, &keys, &mut position).err();
                 if stop.is_some() { Err(listing.failure(&"the flush has stopped")) } else { Ok(()) }
             });

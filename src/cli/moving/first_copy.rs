@@ -45,7 +45,7 @@ impl FirstCopy<'_> {
         if let Err(error) = target.ask(&[b"EVAL", b"return 0", b"0"]) {
             note(&format!("{error}; --finish needs a user who may run scripts"));
         }
-        self.applying.target.shards()?.iter().try_for_each(|shard| shard.connect()?.check_is_empty(true))
+        self.applying.target.shards()?.iter().try_for_each(|shard| shard.connect()?.check_is_empty())
     }
 
     /// Asks for a snapshot, and again if the source gives one up, as it does at a FLUSHALL.

@@ -4,7 +4,8 @@
 //! promoted, and then tells up to where its history is that of the id before.
 
 use super::position::Position;
-use super::server::{Info, Session};
+use super::server::Session;
+use crate::info::Info;
 use crate::output::CliError;
 
 pub(super) struct Lineage {
@@ -29,14 +30,10 @@ impl Lineage {
         Err(source.failure(&why))
     }
 
-    fn number(&self, name: &str) -> u64 {
-        self.info.get(name).and_then(|digits| digits.parse().ok()).unwrap_or(0)
-    }
-
     /// Whether the history of the server passes through a position, or will.
     pub(super) fn continues(&self, position: &Position) -> bool {
         self.id == position.id
-            || self.is_related(position) && position.offset < self.number("second_repl_offset")
+            || self.is_related(position) && position.offset < self.info.number("second_repl_offset")
     }
 
     /// Whether the server has had the id of a position.
@@ -47,7 +44,7 @@ impl Lineage {
     /// Whether its backlog reaches back to a position.
     pub(super) fn remembers(&self, position: &Position) -> bool {
         self.info.get("repl_backlog_active") != Some("0")
-            && self.number("repl_backlog_first_byte_offset") <= position.offset + 1
+            && self.info.number("repl_backlog_first_byte_offset") <= position.offset + 1
     }
 
     /// The host and the port of its primary, if it is a replica.
@@ -62,19 +59,21 @@ impl Lineage {
 
     /// The numbers of the keys and of the fields that it has let expire.
     pub(super) fn expired(&self) -> (u64, u64) {
-        (self.number("expired_keys"), self.number("expired_subkeys") + self.number("expired_fields"))
+        (
+            self.info.number("expired_keys"),
+            self.info.number("expired_subkeys") + self.info.number("expired_fields"),
+        )
     }
 
     /// Whether it has loaded scripts that it sends to no replica, as all servers since Redis 7.
     pub(super) fn withholds_scripts(&self) -> bool {
-        self.number("number_of_cached_scripts") > 0
+        self.info.number("number_of_cached_scripts") > 0
             && !self.info.get("redis_version").is_some_and(|it| it.starts_with("6."))
     }
 
     /// The number of keys in a database, with those whose time is over and that it has not removed yet.
     pub(super) fn keys(&self, database: u64) -> u64 {
-        let line = self.info.get(&format!("db{database}"));
-        line.and_then(|line| line.strip_prefix("keys=")?.split(',').next()?.parse().ok()).unwrap_or(0)
+        self.info.part(&format!("db{database}"), "keys=")
     }
 }
 

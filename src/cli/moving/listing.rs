@@ -22,7 +22,7 @@ impl TargetKeys {
     ) -> Result<(), CliError> {
         self.0.iter_mut().try_for_each(|session| {
             session.select(database)?;
-            session.scan_with(&[b"SCAN"], options, |session, mut keys| {
+            session.scan(&[b"SCAN"], options, |session, mut keys| {
                 keys.retain(|key| database != 0 || !key.starts_with(KEY_PREFIX.as_bytes()));
                 if keys.is_empty() { Ok(()) } else { each(session, keys) }
             })

@@ -66,13 +66,9 @@ impl<'c> Receiver<'c> {
 
     fn write(&mut self, key: &[u8], command: &str, rest: &[&[u8]]) -> Result<(), CliError> {
         let (database, name) = Space::of(key);
-        let has = |shard: &&mut Shard| {
-            let slots = &shard.server.slots;
-            slots.is_empty() || slots.iter().any(|range| range.contains(&slot_of(name)))
-        };
         let no_shard =
             || CliError::Part(format!("no node has the slot {} of the destination", slot_of(name)));
-        let shard = self.shards.iter_mut().find(has).ok_or_else(no_shard)?;
+        let shard = self.shards.iter_mut().find(|it| it.server.owns(name)).ok_or_else(no_shard)?;
         if command == "del" && !shard.databases.contains(database) {
             return Ok(());
         }
@@ -171,7 +167,7 @@ impl<'c> Receiver<'c> {
                 if database != Space::DEFAULT {
                     session.select(database.number().into())?;
                 }
-                session.scan(&[b"SCAN"], |_, names| {
+                session.scan(&[b"SCAN"], &[], |_, names| {
                     self.check_if_due()?;
                     absent(database, &names)?.iter().try_for_each(|key| self.write(key, "del", &[]))
                 })?;

@@ -58,7 +58,7 @@ impl TimeRelease {
         };
         let mut count = found.item(0).parse().unwrap_or(0);
         for key in found.items().iter().skip(1).map(CommandReply::bytes) {
-            target.scan_with(&[b"HSCAN", key], &[b"NOVALUES"], |target, fields| {
+            target.scan(&[b"HSCAN", key], &[b"NOVALUES"], |target, fields| {
                 count += self.call(target, &[key], &fields)?.item(0).parse().unwrap_or(0);
                 Ok(())
             })?;

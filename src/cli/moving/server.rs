@@ -7,11 +7,13 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::info::Info;
 use crate::options::files;
 use crate::output::CliError;
 use crate::target::{GivenAddress, Target, TargetAddress, TlsTarget, widest_limits};
 use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
 use annulus_core::message::address::Address;
+use annulus_core::protocol::resp::slot::slot_of;
 use annulus_core::space::DATABASES;
 use annulus_core::types::Level;
 
@@ -62,6 +64,11 @@ impl Server {
     pub(super) fn of_target(target: &Target) -> Result<Self, CliError> {
         let (addresses, options) = (target.addresses()?, target.options()?);
         Ok(Self { name: "the target".into(), addresses, options, slots: Vec::new(), node_id: String::new() })
+    }
+
+    /// Whether a key belongs to it.
+    pub(super) fn owns(&self, key: &[u8]) -> bool {
+        self.slots.is_empty() || self.slots.iter().any(|range| range.contains(&slot_of(key)))
     }
 
     /// Has the next connection begin with another address.
@@ -148,19 +155,6 @@ pub(super) struct Session {
     pub(super) client: CommandClient,
 }
 
-/// The text of INFO.
-pub(super) struct Info(String);
-
-impl Info {
-    pub(super) fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.lines().filter_map(|line| line.split_once(':'))
-    }
-
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.fields().find(|(known, _)| *known == name).map(|(_, value)| value)
-    }
-}
-
 impl Session {
     pub(super) fn failure(&self, why: &dyn Display) -> CliError {
         CliError::NotDone(format!("{}: {why}", self.name))
@@ -184,7 +178,7 @@ impl Session {
     }
 
     pub(super) fn info(&mut self, section: &str) -> Result<Info, CliError> {
-        Ok(Info(String::from_utf8_lossy(self.ask(&[b"INFO", section.as_bytes()])?.bytes()).into()))
+        Ok(Info::of(&self.ask(&[b"INFO", section.as_bytes()])?))
     }
 
     /// The number of bytes that the server has sent to its replicas, or would have.
@@ -198,13 +192,13 @@ impl Session {
     }
 
     /// Refuses a server that has keys. Database 0 is selected afterwards.
-    pub(super) fn check_is_empty(&mut self, has_databases: bool) -> Result<(), CliError> {
-        for database in (0..if has_databases { DATABASES.into() } else { 1 }).rev() {
+    pub(super) fn check_is_empty(&mut self) -> Result<(), CliError> {
+        for database in (0..DATABASES.into()).rev() {
             // Redis may have fewer databases.
             if self.select(database).is_err() && database > 0 {
                 continue;
             }
-            self.scan(&[b"SCAN"], |server, keys| match keys[..] {
+            self.scan(&[b"SCAN"], &[], |server, keys| match keys[..] {
                 [] => Ok(()),
                 _ => {
                     Err(server
@@ -217,15 +211,6 @@ impl Session {
 
     /// Passes the pages of SCAN, or of HSCAN with its key, to `each`.
     pub(super) fn scan(
-        &mut self,
-        command: &[&[u8]],
-        each: impl FnMut(&mut Self, Vec<&[u8]>) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
-        self.scan_with(command, &[], each)
-    }
-
-    /// Scans with further options.
-    pub(super) fn scan_with(
         &mut self,
         command: &[&[u8]],
         options: &[&[u8]],

@@ -65,7 +65,7 @@ impl Shard {
         };
         let databases =
             Spaces::DATABASES.iter().filter(has).fold(0, |bits, it| bits | Spaces::from(it).bits());
-        session.check_is_empty(true)?;
+        session.check_is_empty()?;
         if session.ask(&[b"FUNCTION", b"LIST"]).is_ok_and(|list| !list.items().is_empty()) {
             note(&format!(
                 "{} has libraries of functions, and keeps those that the source lacks",

@@ -8,7 +8,6 @@ use super::walk::{Part, PartKind, TimeRules, Walk, number_in};
 use crate::clock::wall_time;
 use crate::output::CliError;
 use annulus_client::CommandReply;
-use annulus_core::protocol::resp::slot::slot_of;
 
 /// Before version 7 a server tells only the time that a key has left, which gives its expiry time within so much.
 const INEXACT_MS: u64 = 2000;
@@ -143,7 +142,7 @@ impl Side {
             let knows = |place: usize| !replies[place].bytes().starts_with(b"ERR unknown command");
             let info = session.info("default")?;
             let is_annulus = info.get("annulus_version").is_some();
-            let was_promoted = info.get("second_repl_offset").is_some_and(|offset| offset != "-1");
+            let was_promoted = info.number("second_repl_offset") > 0;
             let is_replica = !is_annulus && (was_promoted || info.get("role") == Some("slave"));
             let rules = TimeRules { has_field_times: knows(2), may_be_held: false, gone_until_ms: 0 };
             Ok(Reader {
@@ -213,11 +212,8 @@ impl Side {
         mut read: impl FnMut(&mut Reader, &[&[u8]]) -> Result<Vec<State>, CliError>,
     ) -> Result<Vec<State>, CliError> {
         let mut states = vec![State::Absent; keys.len()];
-        for (Server { slots, .. }, reader) in self.shards.iter().zip(&mut self.readers) {
-            let is_own = |place: &usize| {
-                slots.is_empty() || slots.iter().any(|it| it.contains(&slot_of(keys[*place])))
-            };
-            let mut places: Vec<usize> = (0..keys.len()).filter(is_own).collect();
+        for (shard, reader) in self.shards.iter().zip(&mut self.readers) {
+            let mut places: Vec<usize> = (0..keys.len()).filter(|place| shard.owns(keys[*place])).collect();
             while !places.is_empty() && reader.select(database)? {
                 let count = fitting(places.iter().map(|place| keys[*place].len()), NAME_BYTES_HIGH);
                 let some =

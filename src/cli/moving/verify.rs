@@ -134,7 +134,7 @@ impl Comparison {
         let mut all: BTreeSet<u64> = (0..DATABASES as u64).collect();
         for session in self.sides.iter_mut().flat_map(Side::sessions) {
             let info = session?.info("keyspace")?;
-            all.extend(info.fields().filter_map(|(name, _)| name.strip_prefix("db")?.parse::<u64>().ok()));
+            all.extend(info.lines_after("db").filter_map(|line| line.split_once(':')?.0.parse::<u64>().ok()));
         }
         Ok(all)
     }
@@ -146,7 +146,7 @@ impl Comparison {
             if !select_if_present(&mut session, database)? {
                 continue;
             }
-            session.scan(&[b"SCAN"], |_, mut keys| {
+            session.scan(&[b"SCAN"], &[], |_, mut keys| {
                 keys.retain(|key| database != 0 || !key.starts_with(KEY_PREFIX.as_bytes()));
                 let count = if side == 0 { &mut self.findings.keys_a } else { &mut self.findings.keys_b };
                 *count += keys.len() as u64;

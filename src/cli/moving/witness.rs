@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::server::Server;
+use crate::info::Info;
 use crate::output::{CliError, note};
 use annulus_backup::{Members, at_once};
 use annulus_client::{CommandClient, CommandReply, Operations};
@@ -38,65 +39,46 @@ const OTHER_WRITES: [&str; 8] = [
     "native:remove",
 ];
 
-/// The fields of INFO, and the number of calls of each command.
-#[derive(Clone, Default)]
-struct Figures {
-    fields: BTreeMap<String, String>,
-    calls: BTreeMap<String, u64>,
+fn read_figures(name: &str, client: &mut CommandClient) -> Result<Info, CliError> {
+    match client.call(&[b"INFO", b"all"]).map_err(|error| error.to_string()) {
+        Ok(CommandReply::Error(why)) | Err(why) => {
+            Err(CliError::NotDone(format!("{name} does not answer INFO: {why}")))
+        }
+        Ok(reply) => Ok(Info::of(&reply)),
+    }
 }
 
-impl Figures {
-    fn read(name: &str, client: &mut CommandClient) -> Result<Self, CliError> {
-        let failed = |why| CliError::NotDone(format!("{name} does not answer INFO: {why}"));
-        let reply = client.call(&[b"INFO", b"all"]).map_err(|error| failed(error.to_string()))?;
-        if let CommandReply::Error(why) = reply {
-            return Err(failed(why));
-        }
-        let mut figures = Self::default();
-        for line in String::from_utf8_lossy(reply.bytes()).lines() {
-            if let Some((command, rest)) =
-                line.strip_prefix("cmdstat_").and_then(|it| it.split_once(":calls="))
-            {
-                let calls = rest.split(',').next().and_then(|it| it.parse().ok());
-                figures.calls.insert(command.into(), calls.unwrap_or(0));
-            } else if let Some((field, value)) = line.split_once(':') {
-                figures.fields.insert(field.into(), value.into());
-            }
-        }
-        Ok(figures)
-    }
+/// The number of calls of each command, whose name may have a colon.
+fn calls_in(figures: &Info) -> BTreeMap<String, u64> {
+    let calls = |line: &str| {
+        let (command, rest) = line.split_once(":calls=")?;
+        Some((command.into(), rest.split(',').next()?.parse().ok()?))
+    };
+    figures.lines_after("cmdstat_").filter_map(calls).collect()
+}
 
-    fn get(&self, field: &str) -> Option<&str> {
-        self.fields.get(field).map(String::as_str)
+/// What has happened since the `earlier` figures, if it can have cost keys.
+fn harm_since(figures: &Info, earlier: &Info) -> Option<&'static str> {
+    let differs = |field: &str| figures.get(field) != earlier.get(field);
+    // The first replica that attaches changes the id of the history too, but only a promotion keeps the former one.
+    let was_promoted = differs("master_replid2") && figures.number("second_repl_offset") > 0;
+    if RISING.iter().any(|field| figures.number(field) < earlier.number(field)) {
+        return Some("has reset its statistics, which would show lost keys");
     }
-
-    fn number(&self, field: &str) -> u64 {
-        self.get(field).and_then(|it| it.parse().ok()).unwrap_or(0)
-    }
-
-    /// What has happened since the `earlier` figures, if it can have cost keys.
-    fn harm_since(&self, earlier: &Self) -> Option<&'static str> {
-        let differs = |field: &str| self.get(field) != earlier.get(field);
-        // The first replica that attaches changes the id of the history too, but only a promotion keeps the former one.
-        let was_promoted = differs("master_replid2") && self.number("second_repl_offset") > 0;
-        if RISING.iter().any(|field| self.number(field) < earlier.number(field)) {
-            return Some("has reset its statistics, which would show lost keys");
-        }
-        let changed = CONSTANT.iter().find(|(field, _)| differs(field)).map(|(_, meaning)| *meaning);
-        changed.or(was_promoted.then_some("has been a replica meanwhile"))
-    }
+    let changed = CONSTANT.iter().find(|(field, _)| differs(field)).map(|(_, meaning)| *meaning);
+    changed.or(was_promoted.then_some("has been a replica meanwhile"))
 }
 
 /// A process that holds keys of the destination.
 struct Process {
     name: String,
     client: CommandClient,
-    last: Figures,
+    last: Info,
 }
 
 impl Process {
     fn watch(name: String, mut client: CommandClient) -> Result<Self, CliError> {
-        let last = Figures::read(&name, &mut client)?;
+        let last = read_figures(&name, &mut client)?;
         let refused = |why| Err(CliError::NotDone(format!("{name} {why}")));
         if last.get("role") != Some("master") {
             return refused("is no primary: name the primary");
@@ -132,7 +114,7 @@ struct Place {
 
 impl Place {
     fn of(server: &Server) -> Result<Self, CliError> {
-        let figures = Figures::read(&server.name, &mut server.connect()?.client)?;
+        let figures = read_figures(&server.name, &mut server.connect()?.client)?;
         let shards = if server.slots.is_empty() { Vec::new() } else { server.shards()? };
         Ok(Self {
             identity: figures.get("cluster_id").or_else(|| figures.get("run_id")).map(String::from),
@@ -195,12 +177,13 @@ impl Witness {
     /// Fails if a process may have lost or changed keys.
     pub(super) fn check(&mut self) -> Result<(), CliError> {
         for process in &mut self.processes {
-            let figures = Figures::read(&process.name, &mut process.client)?;
-            if let Some(harm) = figures.harm_since(&process.last) {
+            let figures = read_figures(&process.name, &mut process.client)?;
+            if let Some(harm) = harm_since(&figures, &process.last) {
                 return Err(CliError::Part(format!("{} {harm}", process.name)));
             }
-            for (command, calls) in &figures.calls {
-                let calls = calls.saturating_sub(process.last.calls.get(command).copied().unwrap_or(0));
+            let before = calls_in(&process.last);
+            for (command, calls) in &calls_in(&figures) {
+                let calls = calls.saturating_sub(before.get(command).copied().unwrap_or(0));
                 let expected = self.expected.entry(command.clone()).or_default();
                 if calls > *expected && process.is_write(command) {
                     let (name, command) = (&process.name, command.to_uppercase().replace('|', " "));
