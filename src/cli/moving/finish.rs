@@ -14,7 +14,7 @@ use super::listing::TargetKeys;
 use super::position::{
     COPYING, Standing, advances, connect_in_order, key_of, must_begin_again, record_gap, standings, store_all,
 };
-use super::release::TimeRelease;
+use super::release::{HeldKeys, TimeRelease};
 use super::server::{Server, Session};
 use super::showing::{Phase, Shown};
 use super::source_watch::SwitchWitness;
@@ -44,6 +44,13 @@ const FINISHED_S: &[u8] = b"10";
 pub(super) struct Finishing<'a> {
     pub(super) target: &'a Server,
     pub(super) shown: &'a Shown,
+}
+
+/// What is known when the target has all that a quiet source has.
+struct Proven {
+    witnesses: Vec<SwitchWitness>,
+    found: Vec<Standing>,
+    held: Option<HeldKeys>,
 }
 
 const SHORT: &str = "the source has had changes that the target has not taken";
@@ -89,16 +96,18 @@ impl Finishing<'_> {
         apply: impl FnOnce() -> Result<AppliersEnded, CliError>,
     ) -> Result<u64, CliError> {
         let mut target = connect_in_order(self.target)?;
-        let (mut witnesses, found) = self.prove(&mut target, shards, apply).map_err(|error| match error {
-            CliError::NotDone(why) => CliError::NotDone(format!(
-                "{why}; the target has not left the source: stop all writers, and repeat the command"
-            )),
-            error => error,
-        })?;
+        let Proven { mut witnesses, found, held } =
+            self.prove(&mut target, shards, apply).map_err(|error| match error {
+                CliError::NotDone(why) => CliError::NotDone(format!(
+                    "{why}; the target has not left the source: stop all writers, and repeat the command"
+                )),
+                error => error,
+            })?;
         let begun = now() - QUIET_BEFORE;
         leave(&mut target, &found, true)?;
         carry_users(&shards.get(0), &mut target);
-        let released = self.release(&found, || check_all(&mut witnesses).map_err(|it| may_lack_writes(&it)));
+        let released =
+            self.release(&found, held, || check_all(&mut witnesses).map_err(|it| may_lack_writes(&it)));
         if witnesses.iter().any(|witness| witness.last.withholds_scripts()) {
             note(SCRIPTS_STAY);
         }
@@ -127,7 +136,7 @@ impl Finishing<'_> {
             true => shards.all().iter().zip(found).try_for_each(check),
             false => Err(CliError::NotDone(SLOTS_MOVED.into())),
         };
-        self.release(found, || verdict().map_err(|error| may_lack_writes(&error)))
+        self.release(found, None, || verdict().map_err(|error| may_lack_writes(&error)))
     }
 
     /// Keeps what the target has, without a word from the source.
@@ -146,29 +155,28 @@ impl Finishing<'_> {
         let lacking =
             |why| CliError::Part(format!("the expiry times are released, but data is missing: {why}"));
         if found.is_empty() {
-            return match (TimeRelease { holding: Holding::FORMAT_2, with_fields: true })
-                .pass(&mut TargetKeys::connect(self.target)?, drop)?
-            {
+            let release = TimeRelease { target: self.target, holding: Holding::FORMAT_2, with_fields: true };
+            return match release.pass(None, drop)? {
                 0 => Err(nothing_to_finish()),
                 _ => Err(lacking("the target has lost its position")),
             };
         }
         leave(&mut target, found, false)?;
-        self.release(found, || gap.map_or(Ok(()), |why| Err(lacking(why))))
+        self.release(found, None, || gap.map_or(Ok(()), |why| Err(lacking(why))))
     }
 
-    /// Waits until the target has all that a quiet source has, and returns its standings.
+    /// Waits until the target has all that a quiet source has.
     fn prove(
         &self,
         target: &mut Session,
         shards: &SourceShards,
         apply: impl FnOnce() -> Result<AppliersEnded, CliError>,
-    ) -> Result<(Vec<SwitchWitness>, Vec<Standing>), CliError> {
+    ) -> Result<Proven, CliError> {
         let sources = shards.all();
         let mut witnesses =
             sources.iter().map(|it| SwitchWitness::begin(it, None)).collect::<Result<Vec<_>, _>>()?;
         let (begun, mut advanced) = (now(), (0, now()));
-        let (mut apply, mut ended) = (Some(apply), None);
+        let (mut apply, mut ended, mut held) = (Some(apply), None, None);
         let found = loop {
             ended.iter().flat_map(AppliersEnded::try_iter).collect::<Result<(), _>>()?;
             let (found, is_late) = (self.read_standings(target)?, now() >= begun + QUIET_BEFORE);
@@ -183,6 +191,12 @@ impl Finishing<'_> {
                 .map(|(at, it)| it.first.offset.saturating_sub(at.offset))
                 .sum();
             check_all(&mut witnesses)?;
+            // Once the target has caught up, only a write could hold another time, and the witnesses would see that.
+            if behind > 0 {
+                held = None;
+            } else if held.is_none() {
+                held = Some(HeldKeys::list(self.target, found[0].holding())?);
+            }
             if let Some(shard) = (0..sources.len()).find(|it| !witnesses[*it].last.continues(positions[*it]))
             {
                 return Err(record_gap(self.target, &other_history(&sources[shard].name)));
@@ -210,7 +224,7 @@ impl Finishing<'_> {
         }
         // Another process may have met a gap meanwhile.
         let gap = standings(target)?.iter().find_map(Standing::gap).map(must_begin_again);
-        gap.map_or(Ok((witnesses, found)), Err)
+        gap.map_or(Ok(Proven { witnesses, found, held }), Err)
     }
 
     /// Reads them again if a long transaction or a failover of the target is in the way.
@@ -255,22 +269,22 @@ impl Finishing<'_> {
     fn release(
         &self,
         found: &[Standing],
+        held: Option<HeldKeys>,
         verdict: impl FnOnce() -> Result<(), CliError>,
     ) -> Result<u64, CliError> {
         self.shown.enter(Phase::Releasing);
         let with_fields =
             found.iter().any(|it| it.position().is_none_or(|position| position.has_field_times));
-        let release = TimeRelease { holding: found[0].holding(), with_fields };
+        let release = TimeRelease { target: self.target, holding: found[0].holding(), with_fields };
         let failed =
             |error| CliError::Part(format!("{error}; some keys do not expire yet: repeat the command"));
         let seen = |keys| _ = self.shown.done.fetch_add(keys, Ordering::Relaxed);
-        let keys = &mut TargetKeys::connect(self.target).map_err(failed)?;
-        let mut count = release.pass(keys, seen).map_err(failed)?;
+        let mut count = release.pass(held, seen).map_err(failed)?;
         let verdict = verdict().and_then(|()| {
             self.shown.say("left", "the target has left the source, and its clients can start")
         });
         // A client that has started too early may have renamed a key into the part that the scan had passed.
-        while let more @ 1.. = release.pass(keys, seen).map_err(failed)? {
+        while let more @ 1.. = release.pass(None, seen).map_err(failed)? {
             count += more;
         }
         // The first connection may have been idle for long.

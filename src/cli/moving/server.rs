@@ -209,7 +209,7 @@ impl Session {
         Ok(())
     }
 
-    /// Passes the pages of SCAN, or of HSCAN with its key, to `each`.
+    /// Passes the pages of SCAN, or of HSCAN with its key, to `each`. The options may give another COUNT.
     pub(super) fn scan(
         &mut self,
         command: &[&[u8]],

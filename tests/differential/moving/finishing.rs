@@ -200,6 +200,21 @@ fn no_time_is_held_when_clients_can_start_also_in_a_sharded_ring() {
 }
 
 #[test]
+fn the_last_changes_are_released_in_all_batches_before_clients_can_start() {
+    let Some(it) = moving_into(Server::annulus) else { return };
+    drop(it.follow(&[]));
+    let each = |server: &Server, body: &str| {
+        let script = format!(
+            "local sum = 0 for n = 1, 2150 do redis.call('SELECT', n > 9 and 2 or 0) {body} end return sum"
+        );
+        assert_eq!(server.client().call(&["EVAL", &script, "0", &SOME_DAY.to_string()]), Reply::Integer(0));
+    };
+    each(&it.source, "redis.call('SET', n, 'v', 'PXAT', ARGV[1])");
+    drop(Move::until(&mut it.line("--finish"), "can start"));
+    each(&it.target, "sum = sum + redis.call('PEXPIREAT', n, ARGV[1], 'LT') + 1 - redis.call('EXISTS', n)");
+}
+
+#[test]
 fn an_import_in_the_first_format_goes_on_and_finishes() {
     let Some(it) = moving_into(Server::annulus) else { return };
     let (source, target) = (&mut it.source.client(), &mut it.target.client());
