@@ -55,9 +55,7 @@ pub use libraries::{RestoredLibraries, SavedLibrary, read_libraries, restore_lib
 pub use members::{Members, at_once};
 pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
 pub use rdb::{RdbError, RdbReader};
-pub use restore::{
-    Existing, KEYS_AT_ONCE, Limit, RestoreError, Restored, Restorer, count_absent, find_absent,
-};
+pub use restore::{Existing, KEYS_AT_ONCE, Limit, RestoreError, Restored, Restorer, find_absent};
 pub use saved_key::SavedKey;
 pub use scripts::{read_scripts, restore_scripts};
 pub use source::{AllKeys, FollowedKeys};

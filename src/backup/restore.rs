@@ -46,7 +46,12 @@ pub struct Restored {
 
 impl Restored {
     /// Counts the outcome of a write; returns the error unless it concerns this key alone.
-    fn note(&mut self, saved: &SavedKey, outcome: Result<(), Error>, refused: &mut Refused) -> Option<Error> {
+    fn count(
+        &mut self,
+        saved: &SavedKey,
+        outcome: Result<(), Error>,
+        refused: &mut Refused,
+    ) -> Option<Error> {
         let mut exceeds = |limit| {
             refused.push((limit, saved.key.clone()));
             self.too_large += 1;
@@ -173,7 +178,7 @@ impl<'c> Restorer<'c> {
         for keys in collections.chunk_by_mut(|one, other| Space::of(&one.key).0 == Space::of(&other.key).0) {
             let (outcomes, mut failed) = (self.commands.store_all(keys, self.existing), None);
             for (saved, (outcome, is_in_doubt)) in keys.iter().zip(outcomes) {
-                if let Some(error) = self.restored.note(saved, outcome, &mut self.refused) {
+                if let Some(error) = self.restored.count(saved, outcome, &mut self.refused) {
                     self.restored.in_doubt |= is_in_doubt;
                     failed.get_or_insert(RestoreError::of(saved, error));
                 }
@@ -196,7 +201,7 @@ impl<'c> Restorer<'c> {
         let requests: Vec<Request<'_>> = requests.collect();
         let (mut unknown, mut failed) = (Vec::new(), None);
         client.call_all(&requests, |index, reply| {
-            match restored.note(&waiting[index], reply.map(drop), refused) {
+            match restored.count(&waiting[index], reply.map(drop), refused) {
                 Some(error) if error.may_have_applied() => {
                     unknown.push(index);
                     ControlFlow::Continue(())
@@ -212,7 +217,7 @@ impl<'c> Restorer<'c> {
         for index in unknown {
             let mut repetitions = 0;
             while failed.is_none()
-                && let Some(error) = restored.note(
+                && let Some(error) = restored.count(
                     &waiting[index],
                     write_again(client, requests[index], &waiting[index]),
                     refused,
@@ -244,14 +249,6 @@ fn write_again(client: &mut ClusterClient, request: Request<'_>, saved: &SavedKe
         }
         outcome => outcome,
     }
-}
-
-/// Counts those of these keys that the cluster does not have.
-///
-/// # Errors
-/// A key could not be read.
-pub fn count_absent(client: &mut ClusterClient, keys: &[Vec<u8>]) -> Result<u64, Error> {
-    find_absent(client, keys).map(|absent| absent.len() as u64)
 }
 
 /// The indexes of those of these keys that the cluster does not have.

@@ -12,7 +12,7 @@ use super::batch::WaitingUnits;
 use super::changes::{Change, Unit};
 use super::committing::{Committer, Setback};
 use super::lineage::{Lineage, other_history};
-use super::link::{Attached, Feed, Link};
+use super::link::{Attached, Link, SourceStream};
 use super::position::{BEAT_EVERY, KEY_PREFIX, Position, Standing, advances, record_gap};
 use super::server::{Server, Session};
 use super::showing::Reached;
@@ -53,7 +53,7 @@ pub(super) struct Applier {
     reached: Arc<Reached>,
     /// The server that it follows, its stream, and a connection for questions.
     source: Server,
-    feed: Option<Feed>,
+    feed: Option<SourceStream>,
     session: Option<Session>,
     waiting: WaitingUnits,
     stored_at: Instant,
@@ -64,7 +64,12 @@ pub(super) struct Applier {
 }
 
 impl Applier {
-    pub(super) fn new(common: Applying, shard: usize, reached: Arc<Reached>, feed: Option<Feed>) -> Self {
+    pub(super) fn new(
+        common: Applying,
+        shard: usize,
+        reached: Arc<Reached>,
+        feed: Option<SourceStream>,
+    ) -> Self {
         let (source, waiting) = (common.shards.get(shard), WaitingUnits::new(common.shards.count()));
         let (session, stored_at, skipped) = (None, now(), Vec::new());
         Self { common, shard, reached, source, feed, session, waiting, stored_at, was_asked: false, skipped }
@@ -93,7 +98,7 @@ impl Applier {
                 }
                 Err(Setback::Gap(why)) => return Err(record_gap(&self.common.target, &why)),
                 Err(Setback::Final(why) | Setback::Refused(why)) => {
-                    connection.iter_mut().for_each(Committer::note_lack);
+                    connection.iter_mut().for_each(Committer::store_lack);
                     return Err(CliError::Part(why));
                 }
                 Err(Setback::Target(why)) => {
@@ -167,7 +172,7 @@ impl Applier {
             // A skipped error is known only after its commit.
             notes.has_skipped |= self.common.skips_other || !self.skipped.is_empty();
             notes.lacks_changes |= self.waiting.has_changes_after(batch.len())
-                || !self.waiting.wants_more() && self.feed.as_ref().is_some_and(Feed::has_bytes);
+                || !self.waiting.wants_more() && self.feed.as_ref().is_some_and(SourceStream::has_bytes);
             notes.beat += 1;
         }
         let changes: Vec<&Change> = batch.iter().flat_map(|unit| &unit.changes).collect();
@@ -216,7 +221,7 @@ impl Applier {
     }
 
     /// Has the commands after the stored position wait, as far as they have arrived.
-    fn gather(&mut self, feed: &mut Feed, position: &Position) -> Result<(), Setback> {
+    fn gather(&mut self, feed: &mut SourceStream, position: &Position) -> Result<(), Setback> {
         self.waiting.drop_until(position.offset);
         while self.waiting.wants_more() {
             let unit = match feed.next(if self.waiting.is_closed() { Duration::ZERO } else { PATIENCE }) {
@@ -243,7 +248,7 @@ impl Applier {
     }
 
     /// Asks first whether the source can go on, because a refused PSYNC makes it write a snapshot.
-    fn attach(&mut self, target: &mut Committer, position: &Position) -> Result<Feed, Setback> {
+    fn attach(&mut self, target: &mut Committer, position: &Position) -> Result<SourceStream, Setback> {
         let of_source = |error: CliError| Setback::Source(error.to_string());
         let (lineage, name) = (self.ask_source().map_err(of_source)?, &self.source.name);
         self.check_stays(&lineage)?;

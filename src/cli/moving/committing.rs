@@ -155,7 +155,7 @@ impl Committer {
     }
 
     /// Stores that the source has changes which the target did not take.
-    pub(super) fn note_lack(&mut self) {
+    pub(super) fn store_lack(&mut self) {
         if let Ok(Some(Standing::Following(mut position))) = self.watch() {
             position.notes.iter_mut().for_each(|notes| notes.lacks_changes = true);
             // The run ends with the first error, which may be that the target takes no write.

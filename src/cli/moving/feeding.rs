@@ -84,7 +84,7 @@ enum Pass {
 }
 
 /// An export that has begun.
-struct Feed<'c> {
+struct RunningExport<'c> {
     keys: FollowedKeys<'c>,
     /// Reads the libraries.
     beside: ClusterClient,
@@ -124,7 +124,7 @@ fn without_import(
     }
 }
 
-impl Feed<'_> {
+impl RunningExport<'_> {
     /// Gives the destination one pass.
     fn pass(&mut self) -> Result<(), BackupError> {
         let Self { keys, receiver, progress, expiries, next, asked_at, .. } = self;
@@ -171,7 +171,7 @@ impl Feed<'_> {
         removed.map_err(|error| of_source.unwrap_or_else(|| refused(error)))
     }
 
-    /// The same as a pass, but it goes on with the next primary of a mirror.
+    /// Gives one pass, if need be from the next primary of a mirror.
     fn advance(&mut self) -> Result<(), BackupError> {
         for _ in 0..FAILURES_MAX {
             let Err(error) = self.pass() else { return Ok(()) };
@@ -255,7 +255,7 @@ pub(super) fn follow(source: &Target, destination: &Server) -> Result<ExitCode, 
     let (progress, asked_at) = (Progress::until_signal(source.json)?, now());
     let keys =
         FollowedKeys::begin(&mut client, &none).map_err(|error| CliError::NotDone(error.to_string()))?;
-    let mut feed = Feed {
+    let mut export = RunningExport {
         keys,
         beside,
         receiver,
@@ -267,20 +267,20 @@ pub(super) fn follow(source: &Target, destination: &Server) -> Result<ExitCode, 
         written_at: now(),
         lacks_libraries: false,
     };
-    feed.copy_libraries().map_err(|error| CliError::NotDone(format!("{error}; no key was written")))?;
-    if feed.lacks_libraries {
+    export.copy_libraries().map_err(|error| CliError::NotDone(format!("{error}; no key was written")))?;
+    if export.lacks_libraries {
         note(NO_LIBRARIES);
     }
-    let outcome = feed.follow(source.json).and_then(|()| feed.finish());
-    feed.progress.erase();
-    let moment = feed.moment.map(in_utc);
+    let outcome = export.follow(source.json).and_then(|()| export.finish());
+    export.progress.erase();
+    let moment = export.moment.map(in_utc);
     let has =
         moment.as_ref().map_or("only a part of the keys".into(), |at| format!("all changes up to {at}"));
     match outcome {
         Err(error) => Err(CliError::Part(format!(
             "{error}; the destination was sent {has}: to begin again, empty it and repeat the command"
         ))),
-        Ok(()) if feed.lacks_libraries => {
+        Ok(()) if export.lacks_libraries => {
             Err(CliError::Part(format!("the destination has {has}, but {NO_LIBRARIES}")))
         }
         Ok(()) => print(source.json, &json!({ "finished": true, "moment": moment }), || {

@@ -9,7 +9,7 @@ use std::thread;
 use super::applying::Applying;
 use super::finish::SCRIPTS_STAY;
 use super::lineage::Lineage;
-use super::link::{Attached, Feed, Link};
+use super::link::{Attached, Link, SourceStream};
 use super::position::{
     COPYING, Position, PositionNotes, Standing, connect_in_order, key_of, must_begin_again, store_all,
 };
@@ -83,7 +83,7 @@ impl FirstCopy<'_> {
     }
 
     /// Receives the snapshot of a shard, and begins to read its stream.
-    fn receive(&self, shard: usize) -> Result<(Snapshot, Position, Feed), CliError> {
+    fn receive(&self, shard: usize) -> Result<(Snapshot, Position, SourceStream), CliError> {
         let (shards, source) = (&self.applying.shards, &self.applying.shards.get(shard));
         let mut session = source.connect()?;
         let backlog = session.client.setting("repl-backlog-size");
@@ -104,7 +104,7 @@ impl FirstCopy<'_> {
     }
 
     /// Returns the streams that follow the snapshots.
-    pub(super) fn run(&self, target: &mut Session) -> Result<Vec<Feed>, CliError> {
+    pub(super) fn run(&self, target: &mut Session) -> Result<Vec<SourceStream>, CliError> {
         let Applying { shards, target: server, room, skips_other } = self.applying;
         self.check_target(target)?;
         announce_users(&shards.get(0));

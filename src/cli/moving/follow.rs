@@ -16,7 +16,7 @@ use super::applying::{Applier, AppliersEnded, Applying};
 use super::finish::{Finishing, nothing_to_finish};
 use super::first_copy::FirstCopy;
 use super::lineage::{Lineage, other_history};
-use super::link::Feed;
+use super::link::SourceStream;
 use super::position::{Standing, connect_in_order, must_begin_again, record_gap, standings};
 use super::server::Server;
 use super::showing::{Lag, Phase, Shown};
@@ -155,7 +155,11 @@ impl Move {
     }
 
     /// Starts to apply the streams of all shards.
-    fn follow(&self, feeds: Vec<Option<Feed>>, applying: &Applying) -> Result<AppliersEnded, CliError> {
+    fn follow(
+        &self,
+        feeds: Vec<Option<SourceStream>>,
+        applying: &Applying,
+    ) -> Result<AppliersEnded, CliError> {
         self.shown.enter(Phase::Following);
         let (sender, ended) = mpsc::channel();
         for (shard, feed) in feeds.into_iter().enumerate() {

@@ -163,9 +163,9 @@ impl Link {
     }
 
     /// Starts the thread that reads the stream, and tells the source what the target has `reached`.
-    pub(super) fn read_ahead(self, reached: Arc<Reached>) -> io::Result<Feed> {
+    pub(super) fn read_ahead(self, reached: Arc<Reached>) -> io::Result<SourceStream> {
         let (Self { mut input, start, next_id }, ahead) = (self, BytesAhead::create(AHEAD_BYTES_MAX)?);
-        let feed = Feed {
+        let feed = SourceStream {
             input: BufReader::with_capacity(1 << 16, AheadReader(Arc::clone(&ahead))),
             id: next_id.unwrap_or_else(|| start.id.clone()),
             point: StreamPoint::of(&start),
@@ -196,7 +196,7 @@ impl Link {
 }
 
 /// The commands that have arrived. The link ends when this is dropped.
-pub(super) struct Feed {
+pub(super) struct SourceStream {
     input: BufReader<AheadReader>,
     start: Position,
     /// The replication id of its commands.
@@ -205,7 +205,7 @@ pub(super) struct Feed {
     holding: Holding,
 }
 
-impl Feed {
+impl SourceStream {
     /// Whether a position is one of this stream. Another process may have followed another history.
     pub(super) fn passes(&self, position: &Position) -> bool {
         position.id == self.id || (&position.id, position.offset) == (&self.start.id, self.start.offset)

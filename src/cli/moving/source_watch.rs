@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::changes::Change;
 use super::lineage::{Lineage, other_history};
-use super::link::{Attached, Feed, Link};
+use super::link::{Attached, Link, SourceStream};
 use super::position::Position;
 use super::server::{Server, Session};
 use crate::output::{CliError, note};
@@ -22,7 +22,7 @@ const REPLICAS_MAX: usize = 4;
 pub(super) struct SwitchWitness {
     name: String,
     session: Session,
-    feed: Feed,
+    feed: SourceStream,
     /// What the source has said at the beginning, and at the last check.
     pub(super) first: Lineage,
     pub(super) last: Lineage,

@@ -183,7 +183,7 @@ impl Side {
         self.read_parts(database, keys, &mut |_| {})
     }
 
-    /// The same, but each part of their values is passed on too.
+    /// Reads the states, and passes on each part of their values too.
     pub(super) fn read_parts(
         &mut self,
         database: u64,
