@@ -1,26 +1,17 @@
 //! `annulus export --follow` succeeds only if the destination has all that a quiet source has.
 
 use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
-use support::harness::{Reply, StopOnDrop, kill, request, wait_until};
+use support::harness::{Reply, StopOnDrop, kill, wait_until};
 use support::needs::Need;
 
 use crate::cli::annulus;
 use crate::cli::targets::assert_says;
+use crate::differential::moving::{Following as Export, run_on as run};
 use crate::differential::servers::{Reference, Server};
-
-/// An export that ends with the test.
-struct Export(Child);
-
-impl Drop for Export {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 impl Export {
     fn begin(source: &Server, destination: &Server) -> Self {
@@ -55,18 +46,6 @@ impl Export {
     fn ends_with(self, code: i32, words: &str) {
         let (found, said) = self.end();
         assert!(found == Some(code) && said.contains(words), "no {words:?}, but {found:?}: {said}");
-    }
-}
-
-#[track_caller]
-fn run(server: &Server, lines: &str) {
-    let client = &mut server.client();
-    let commands: Vec<Vec<&str>> =
-        lines.split_terminator(';').map(|line| line.split_whitespace().collect()).collect();
-    client.send(&commands.iter().flat_map(|words| request(words)).collect::<Vec<_>>());
-    for words in commands {
-        let reply = client.reply();
-        assert!(!matches!(reply, Reply::Error(_)), "{}: {reply:?}", words[0]);
     }
 }
 

@@ -15,15 +15,15 @@ use support::needs::Need;
 use crate::differential::servers::{Reference, Server};
 
 /// A source, a target, and the directory in which the commands run.
-struct Move {
+pub(super) struct Move {
     reference: Reference,
     source: Server,
     target: Server,
     directory: PathBuf,
 }
 
-/// An `import --follow` that ends with the test.
-struct Following(Child);
+/// A tool that ends with the test.
+pub(super) struct Following(pub(super) Child);
 
 impl Drop for Following {
     fn drop(&mut self) {
@@ -34,12 +34,18 @@ impl Drop for Following {
 
 #[track_caller]
 fn run(client: &mut Client, lines: &str) {
-    let commands: Vec<Vec<&str>> = lines.split(';').map(|line| line.split_whitespace().collect()).collect();
+    let commands: Vec<Vec<&str>> =
+        lines.split_terminator(';').map(|line| line.split_whitespace().collect()).collect();
     client.send(&commands.iter().flat_map(|words| request(words)).collect::<Vec<_>>());
     for words in commands {
         let reply = client.reply();
-        assert!(!matches!(reply, Reply::Error(_)), "{words:?}: {reply:?}");
+        assert!(!matches!(reply, Reply::Error(_)), "{:.80}: {reply:?}", words.join(" "));
     }
+}
+
+#[track_caller]
+pub(super) fn run_on(server: &Server, lines: &str) {
+    run(&mut server.client(), lines);
 }
 
 impl Move {
@@ -82,7 +88,7 @@ impl Move {
         Self::until_in_step(self.line("--follow").args(options))
     }
 
-    fn until_in_step(command: &mut Command) -> Following {
+    pub(super) fn until_in_step(command: &mut Command) -> Following {
         Self::until(command, "in step")
     }
 

@@ -1,13 +1,13 @@
 //! `import --follow` carries the commands that a source sends to its replicas in another form than a client may.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use support::harness::Reply;
 use support::needs::Need;
 
 use crate::cli::annulus;
 use crate::cli::targets::{Scratch, assert_says};
+use crate::differential::moving::{Move, run_on};
 use crate::differential::servers::{Reference, Server};
 
 const OF_ALL: &str = "XADD s MAXLEN ~ 30 LIMIT 4 * LIMIT 1; XADD s limit 0 NOMKSTREAM minid ~ 7 * f v; \
@@ -42,19 +42,11 @@ fn follow(reference: Reference, target: &Server, further: &str, flags: &[&str]) 
     let source = Server::reference_with(reference, &options);
     let (from, to) = (format!("redis://{}", source.address()), target.address().to_string());
     let import = ["import", "--follow", &from, "--target", &to, "--timeout", "60"];
-    let mut first =
-        Command::new(env!("CARGO_BIN_EXE_annulus")).args(import).stdout(Stdio::piped()).spawn().unwrap();
-    let is_in_step =
-        BufReader::new(first.stdout.as_mut().unwrap()).lines().any(|line| line.unwrap().contains("in step"));
-    first.kill().and_then(|()| first.wait()).unwrap();
-    assert!(is_in_step);
+    drop(Move::until_in_step(Command::new(env!("CARGO_BIN_EXE_annulus")).args(import)));
 
     let client = &mut source.client();
     (1..=40).for_each(|id| drop(client.call(&["XADD", "s", &id.to_string(), "f", "v"])));
-    for line in OF_ALL.split(';').chain(further.split_terminator(';')) {
-        let reply = client.call(&line.split_whitespace().collect::<Vec<_>>());
-        assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
-    }
+    run_on(&source, &format!("{OF_ALL};{further}"));
     let finished = annulus(&[&import[..], &["--finish"], flags].concat());
     assert!(finished.status.success(), "{finished:?}");
     assert_says(&annulus(&["verify", &from, &to]), 0, "no difference");

@@ -1,22 +1,13 @@
 //! `annulus verify` reads values of any size, says what differs, and shows an import that is not finished.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use serde_json::Value;
 use support::harness::{Reply, wait_until};
 use support::needs::Need;
 
+use crate::differential::moving::{Move, run_on as run};
 use crate::differential::servers::{Reference, Server};
-
-#[track_caller]
-fn run(server: &Server, lines: &str) {
-    let mut client = server.client();
-    for line in lines.split(';') {
-        let reply = client.call(&line.split_whitespace().collect::<Vec<_>>());
-        assert!(!matches!(reply, Reply::Error(_)), "{line:.80}: {reply:?}");
-    }
-}
 
 #[track_caller]
 fn verify(servers: [&Server; 2], options: &[&str], code: i32) -> String {
@@ -128,16 +119,6 @@ fn a_time_that_was_left_held_is_a_difference() {
     assert!(verify([a, b], &[], 3).contains("2 differ"));
 }
 
-/// An importer that ends with the test.
-struct Importer(Child);
-
-impl Drop for Importer {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn an_unfinished_import_is_shown_and_passes_only_while_its_importer_runs() {
     let Some([a, b]) = &valkey_and_annulus() else { return };
@@ -145,9 +126,7 @@ fn an_unfinished_import_is_shown_and_passes_only_while_its_importer_runs() {
     run(a, "CONFIG SET repl-ping-replica-period 1; SET lock 1 EX 9000; HSETEX hash EX 9000 FIELDS 1 f v");
     let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
     command.args(["import", "--follow", &source, "--target", &target, "--timeout", "60"]);
-    let mut importer = Importer(command.stdout(Stdio::piped()).spawn().unwrap());
-    let mut lines = BufReader::new(importer.0.stdout.as_mut().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().contains("in step")));
+    let importer = Move::until_in_step(&mut command);
     assert!(verify([a, b], &[], 0).contains("B has an unfinished import"));
     assert_eq!(findings([b, a], 0)["import_a"], "following");
 
