@@ -13,8 +13,8 @@ pub mod statistics;
 pub mod table;
 pub mod targets;
 
-use annulus::cli::{OutOfBounds, Size};
-use annulus::protocol::FrameLimits;
+use annulus_client::arguments::values::{OutOfBounds, Size};
+use annulus_core::protocol::FrameLimits;
 use clap::ValueEnum;
 use serde::Serialize;
 

@@ -6,8 +6,8 @@
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::Duration;
 
-use annulus::message::address::Address;
-use annulus::protocol::resp::reply;
+use annulus_core::message::address::Address;
+use annulus_core::protocol::resp::reply;
 
 use crate::socket::BlockingSocket;
 use crate::targets::Login;

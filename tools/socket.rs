@@ -8,9 +8,9 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::client::open_socket;
-use annulus::message::address::Address;
-use annulus::tls::TlsOptions;
+use annulus_client::open_socket;
+use annulus_core::message::address::Address;
+use annulus_core::tls::TlsOptions;
 use mio::{Interest, Registry, Token};
 use rustls::{ClientConnection, StreamOwned};
 

@@ -6,9 +6,10 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use annulus::cli::{TargetAddress, TlsTarget, read_password};
-use annulus::message::address::Address;
-use annulus::tls::TlsOptions;
+use annulus_client::arguments::address::TargetAddress;
+use annulus_client::arguments::credentials::{self, TlsTarget};
+use annulus_core::message::address::Address;
+use annulus_core::tls::TlsOptions;
 use clap::Args;
 
 /// Options about logging in.
@@ -111,7 +112,7 @@ fn password_in(path: &Path) -> Result<Vec<u8>, String> {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         (!line.is_empty() && !line.contains(&b'\n') && bytes.len() < BYTES_MAX).then(|| line.to_vec())
     };
-    let short = read_password(path).map(|password| password.bytes().to_vec());
+    let short = credentials::password(path).map(|password| password.bytes().to_vec());
     short.or_else(|error| path.is_file().then(long).flatten().ok_or_else(|| error.to_string()))
 }
 

@@ -25,11 +25,11 @@ mod program;
 mod redis_rules;
 mod target;
 mod times;
-mod values;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use annulus_client::arguments::values;
 use clap::builder::FalseyValueParser;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 

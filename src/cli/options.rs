@@ -9,7 +9,6 @@ pub(crate) mod defaults;
 mod error;
 pub(crate) mod files;
 pub(crate) mod given;
-pub(crate) mod input;
 pub(crate) mod redis_names;
 pub(crate) mod renewal;
 
@@ -24,6 +23,8 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
 
 use super::values::{self, Microseconds, Named, Size, Whole};
+use annulus_client::arguments::credentials::unusable;
+pub(crate) use annulus_client::arguments::input;
 use annulus_core::config::settings::{NODE_ROWS, PROGRAM_BYTES_LEAST, aliases_of};
 use annulus_core::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use annulus_core::config::{
@@ -375,11 +376,7 @@ impl Options {
     /// The Unix socket for clients, if there is one.
     fn unix(&self) -> Result<Option<UnixConfig>, OptionsError> {
         let Some(given) = &self.unix_listen else { return Ok(None) };
-        let path = SocketPath::new(given).map_err(|reason| OptionsError::File {
-            option: "--unix-listen",
-            path: given.display().to_string(),
-            reason: reason.into(),
-        })?;
+        let path = SocketPath::new(given).map_err(|reason| unusable("--unix-listen", given, &reason))?;
         Ok(Some(UnixConfig { path, permissions: self.unix_permissions.unwrap_or(UNIX_PERMISSIONS_DEFAULT) }))
     }
 

@@ -1,7 +1,5 @@
 //! Options for the nodes that a command connects to.
 
-mod address;
-
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,11 +7,12 @@ use clap::Args;
 use clap::builder::UnknownArgumentValueParser;
 
 use super::diagnosis;
-use super::options::{OptionsError, files};
+use super::options::files;
 use super::output::CliError;
 use super::values::Seconds;
-pub(crate) use address::GivenAddress;
-pub use address::TargetAddress;
+pub(crate) use annulus_client::arguments::address::GivenAddress;
+pub use annulus_client::arguments::address::TargetAddress;
+pub use annulus_client::arguments::credentials::TlsTarget;
 use annulus_client::{Client, ClientOptions, ClusterClient, CommandClient, Error};
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
@@ -21,7 +20,6 @@ use annulus_core::message::address::Address;
 use annulus_core::message::description::Cluster;
 use annulus_core::message::settings::{CLUSTER_ROWS, ClusterRow};
 use annulus_core::protocol::FrameLimits;
-use annulus_core::tls::TlsOptions;
 
 /// Which nodes to ask, and how.
 #[derive(Args, Debug, Clone)]
@@ -60,41 +58,6 @@ pub struct Target {
     /// Print JSON, also for errors.
     #[arg(long)]
     pub json: bool,
-}
-
-/// How to connect with TLS.
-#[derive(Args, Debug, Clone, Default)]
-pub struct TlsTarget {
-    /// Connect with TLS, to nodes whose certificate an authority in this file has signed.
-    #[arg(long, value_name = "FILE")]
-    pub tls_ca: Option<PathBuf>,
-
-    /// Name that the certificates of the nodes must have [default: any name].
-    #[arg(long, value_name = "NAME", requires = "tls_ca")]
-    pub tls_name: Option<String>,
-
-    /// Certificate to present to the nodes.
-    #[arg(long, value_name = "FILE", requires_all = ["tls_ca", "tls_key"])]
-    pub tls_cert: Option<PathBuf>,
-
-    /// Its private key.
-    #[arg(long, value_name = "FILE", requires = "tls_cert")]
-    pub tls_key: Option<PathBuf>,
-}
-
-impl TlsTarget {
-    /// Reads the files; `None` if connections are not encrypted.
-    ///
-    /// # Errors
-    /// [`OptionsError`].
-    pub fn options(&self) -> Result<Option<TlsOptions>, OptionsError> {
-        let certificate = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
-        let name = self.tls_name.as_deref();
-        self.tls_ca
-            .as_deref()
-            .map(|authorities| files::tls_options(authorities, name, certificate))
-            .transpose()
-    }
 }
 
 /// The value that all targets which have one agree on.

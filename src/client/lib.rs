@@ -28,6 +28,9 @@
 use annulus_core::config::client::BUFFER_BYTES_KEPT;
 use annulus_core::space::Space;
 
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod arguments;
 mod cluster;
 #[cfg(feature = "cli")]
 mod commands;

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use annulus::history::{Answer, ClientId, History, Invocation, Key, ObservedOutcome, Precondition};
-use annulus::types::Level;
+use annulus_core::types::Level;
+use annulus_history::{Answer, ClientId, History, Invocation, Key, ObservedOutcome, Precondition};
 
 /// A number that was written to expire.
 #[derive(Clone, Copy, Debug)]

@@ -9,9 +9,9 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use annulus::local::ask;
-use annulus::message::description::Cluster;
-use annulus::types::Level;
+use annulus_client::local::ask;
+use annulus_core::message::description::Cluster;
+use annulus_core::types::Level;
 use annulus_tools::servers::Servers;
 use annulus_tools::statistics::Spread;
 use annulus_tools::targets::Login;

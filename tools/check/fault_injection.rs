@@ -10,8 +10,8 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use annulus::local::{LocalError, ask};
-use annulus::message::topology::ClusterLayout;
+use annulus_client::local::{LocalError, ask};
+use annulus_core::message::topology::ClusterLayout;
 use annulus_tools::servers::{Servers, StartError};
 use annulus_tools::small_disk::SmallDisk;
 use rustix::process::Signal;

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use annulus::cli::Durability;
-use annulus::local::{ask, free_addresses};
+use annulus_client::local::{ask, free_addresses};
+use annulus_core::types::Durability;
 use annulus_tools::servers::{Servers, Setup, beside_us};
 use annulus_tools::small_disk::SmallDisk;
 use annulus_tools::targets::Login;

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use annulus::history::linearizability::{self, SearchLimits};
-use annulus::history::{Verdict, regularity};
-use annulus::types::Level;
+use annulus_core::types::Level;
+use annulus_history::linearizability::{self, SearchLimits};
+use annulus_history::{Verdict, regularity};
 use serde::{Deserialize, Serialize};
 
 use crate::load::Told;

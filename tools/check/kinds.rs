@@ -3,8 +3,8 @@
 //! Invariant: the kind of a key never changes, because a judge needs to know at which levels it was used. Everything
 //! here is a function of the key and of a drawn number.
 
-use annulus::history::Key;
-use annulus::types::Level;
+use annulus_core::types::Level;
+use annulus_history::Key;
 
 /// What a key is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use annulus::client::{Client, ClientOptions, ConditionalWrite, Error, Operations};
-use annulus::history::{Answer, ClientId, History, Invocation, Key, VersionRank};
-use annulus::message::address::Address;
-use annulus::message::{Condition, ExpiryChange, Reply, Request};
-use annulus::types::{Level, Version};
+use annulus_client::{Client, ClientOptions, ConditionalWrite, Error, Operations};
+use annulus_core::message::address::Address;
+use annulus_core::message::{Condition, ExpiryChange, Reply, Request};
+use annulus_core::types::{Level, Version};
+use annulus_history::{Answer, ClientId, History, Invocation, Key, VersionRank};
 use annulus_tools::frame_limits;
 use annulus_tools::targets::Login;
 
@@ -367,10 +367,10 @@ impl<'l> Worker<'l> {
         let (value, kind) = (self.next_value, kind(key));
         let (when, level) = match condition {
             Condition::VersionIs(version) => (
-                annulus::history::Precondition::VersionIs(VersionRank::of(version, false)),
+                annulus_history::Precondition::VersionIs(VersionRank::of(version, false)),
                 Level::Linearizable,
             ),
-            _ => (annulus::history::Precondition::Always, kind.level()),
+            _ => (annulus_history::Precondition::Always, kind.level()),
         };
         let bytes_max = if kind.is_bare() { 0 } else { self.load.options.value_max };
         let bytes = bytes_of(value, bytes_max);

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use annulus::client::{Client, ClientOptions, Operations};
-use annulus::local::Nodes;
+use annulus_client::local::Nodes;
+use annulus_client::{Client, ClientOptions, Operations};
 use annulus_tools::targets::Login;
 
 use crate::faults::{scratch, setup, start};

@@ -4,7 +4,7 @@
 //! the order of rows rotates from round to round, so that no server always follows the same other. It measures nothing
 //! itself and computes no medians.
 
-use annulus::cli::Durability;
+use annulus_core::types::Durability;
 use annulus_tools::load::Background;
 use annulus_tools::quantities::{count, share};
 use annulus_tools::report::{Phase, Report};

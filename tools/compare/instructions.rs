@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use annulus::client::{Client, ClientOptions};
-use annulus::message::{Condition, ExpiryChange, Outcome, Request};
+use annulus_client::{Client, ClientOptions};
+use annulus_core::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus_tools::interrupt;
 use annulus_tools::resp::Reply;
 use annulus_tools::servers::{Servers, Setup, beside_us};

@@ -12,8 +12,8 @@ mod listener;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use annulus::cli::TargetAddress;
-use annulus::message::address::Address;
+use annulus_client::arguments::address::TargetAddress;
+use annulus_core::message::address::Address;
 use clap::Parser;
 use mio::event::Event;
 use mio::{Events, Interest, Poll, Token};

@@ -416,8 +416,8 @@ mod tests {
     #[test]
     fn replies_find_their_requests_in_any_order() {
         let (mut connection, _peer) = connection(Native::default());
-        let greeting = annulus::protocol::preamble::Greeting::Welcome { authentication_required: false };
-        let welcome = annulus::protocol::preamble::encode_greeting(greeting);
+        let greeting = annulus_core::protocol::preamble::Greeting::Welcome { authentication_required: false };
+        let welcome = annulus_core::protocol::preamble::encode_greeting(greeting);
         connection.dialect.reply(&welcome).unwrap().unwrap();
         for index in 0..4 {
             connection.dialect.encode(Request::Get { key: b"k" }, &mut connection.output);
@@ -425,7 +425,10 @@ mod tests {
         }
         let mut answer = |number: u32| {
             let mut bytes = Vec::new();
-            annulus::protocol::client::encode_absent(annulus::message::RequestId(number), &mut bytes);
+            annulus_core::protocol::client::encode_absent(
+                annulus_core::message::RequestId(number),
+                &mut bytes,
+            );
             let answer = connection.answer(&bytes).map(|answer| answer.unwrap().1.index);
             (answer.ok(), connection.outstanding)
         };

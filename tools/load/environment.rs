@@ -5,12 +5,11 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::Protocol;
 use crate::report::Environment;
-use annulus::cli::now_in_utc;
-use annulus::message::address::Address;
+use annulus_core::message::address::Address;
 
 use crate::load::dialect::{Dialect, Resp};
 use crate::load::settings::Settings;
@@ -31,7 +30,7 @@ pub(crate) struct Beginning {
 
 impl Beginning {
     pub(crate) fn now() -> Self {
-        Self { date: now_in_utc(), at: Instant::now() }
+        Self { date: humantime::format_rfc3339_micros(SystemTime::now()).to_string(), at: Instant::now() }
     }
 
     /// The environment at the end of the run. The servers are queried only if `answer` is set.

@@ -7,8 +7,8 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use annulus::client::open_socket;
-use annulus::message::address::Address;
+use annulus_client::open_socket;
+use annulus_core::message::address::Address;
 use rustix::io::Errno;
 use thiserror::Error;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::quantities::{count, duration, rate, share};
 use crate::targets::LoginOptions;
 use crate::{Protocol, Sending};
-use annulus::types::Level;
+use annulus_core::types::Level;
 use clap::{ArgGroup, Args, Parser};
 
 use crate::load::against::AgainstOptions;

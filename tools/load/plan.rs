@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use annulus::protocol::resp::slot::slot_of;
+use annulus_core::protocol::resp::slot::slot_of;
 
 use crate::Sending;
 

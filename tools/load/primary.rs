@@ -5,8 +5,8 @@
 use std::io;
 use std::net::ToSocketAddrs;
 
-use annulus::client::{Client, ClientOptions, Operations};
-use annulus::message::address::Address;
+use annulus_client::{Client, ClientOptions, Operations};
+use annulus_core::message::address::Address;
 
 use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};
@@ -61,7 +61,7 @@ impl PrimaryFinder {
                     continue;
                 }
             };
-            let target = |node: &annulus::message::description::ClusterNode| {
+            let target = |node: &annulus_core::message::description::ClusterNode| {
                 let address = Address::Tcp(node.clients.to_socket_addrs().ok()?.next()?);
                 Some(Target { name: node.clients.to_string(), address })
             };

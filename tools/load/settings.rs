@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::report::LoadSettings;
 use crate::targets::{Login, Target, resolve};
 use crate::{Protocol, Sending};
-use annulus::types::Level;
+use annulus_core::types::Level;
 use thiserror::Error;
 
 use crate::load::against::AgainstSettings;

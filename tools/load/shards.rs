@@ -4,8 +4,8 @@
 
 use std::net::ToSocketAddrs;
 
-use annulus::message::address::Address;
-use annulus::protocol::resp::slot::SLOTS;
+use annulus_core::message::address::Address;
+use annulus_core::protocol::resp::slot::SLOTS;
 
 use crate::resp::{Connection, Reply};
 use crate::targets::{Login, Target};

@@ -20,9 +20,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, fs, io};
 
-use annulus::cli::Durability;
-use annulus::local::{Delay, LocalAddresses, LocalError, Nodes, Plan, free_addresses};
-use annulus::message::topology::ClusterLayout;
+use annulus_client::local::{Delay, LocalAddresses, LocalError, Nodes, Plan, free_addresses};
+use annulus_core::message::topology::ClusterLayout;
+use annulus_core::types::Durability;
 use thiserror::Error;
 
 pub use self::software::Software;

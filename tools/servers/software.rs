@@ -8,9 +8,9 @@ use std::io;
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
-use annulus::cli::Durability;
-use annulus::local::Delay;
-use annulus::message::description::Cluster;
+use annulus_client::local::Delay;
+use annulus_core::message::description::Cluster;
+use annulus_core::types::Durability;
 
 use super::Servers;
 

@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use annulus::cli::Durability;
+use annulus_core::types::Durability;
 use annulus_tools::servers::{Setup, Software, StartError};
 use support::harness::program;
 

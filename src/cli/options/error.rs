@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 
-use annulus_core::config::PASSWORD_BYTES_MAX;
+use annulus_client::arguments::credentials::UnusableFile;
 use annulus_core::config::mirror::MEMBERS_MAX;
 use annulus_core::message::topology::Name;
 use annulus_core::tls::authority::SECRET_BYTES_MIN;
@@ -87,15 +87,8 @@ pub enum OptionsError {
     #[error("--durability needs a directory for the values: name one with --data-dir")]
     NeedsDirectory,
     /// A file cannot be read or used.
-    #[error("{option} {path}: {reason}")]
-    File {
-        /// The option that names it.
-        option: &'static str,
-        /// The file.
-        path: String,
-        /// The error of the system.
-        reason: String,
-    },
+    #[error(transparent)]
+    File(#[from] UnusableFile),
     /// The file holds no secret.
     #[error(
         "--cluster-secret-file {0} must hold lines of {SECRET_BYTES_MIN} bytes at least: \
@@ -117,12 +110,6 @@ pub enum OptionsError {
     /// An identity is incomplete.
     #[error("--tls-cert, --tls-key and --tls-ca go together: {0} is missing")]
     IncompleteIdentity(&'static str),
-    /// The password file contains no valid password.
-    #[error(
-        "{0} {1} must hold 1 to {PASSWORD_BYTES_MAX} bytes and one line: \
-         `head -c 24 /dev/urandom | base64` makes one"
-    )]
-    Password(&'static str, String),
     /// Anyone could learn the addresses of the nodes, and take the connections of the Sentinel port.
     #[error(
         "--sentinel-listen {0} can be reached from other machines and there is no password: listen on 127.0.0.1, \
@@ -155,13 +142,12 @@ impl OptionsError {
             Self::Memory { .. } => vec!["--memory-max"],
             Self::NoDirectory => vec!["--data-dir"],
             Self::NeedsDirectory => vec!["--durability", "--data-dir"],
-            Self::File { option, .. } => vec![option],
+            Self::File(file) => vec![file.option],
             Self::Secret(_) => vec!["--cluster-secret-file"],
             Self::TwoIdentities => vec!["--cluster-secret-file", "--tls-cert"],
             Self::MetricsExposed(_) => vec!["--http-listen", "--http-token-file"],
             Self::NeedsCertificate(option) => vec![option, "--tls-cert"],
             Self::IncompleteIdentity(_) => vec!["--tls-cert", "--tls-key", "--tls-ca"],
-            Self::Password(option, _) => vec![option],
             Self::SentinelExposed(_) => vec!["--sentinel-listen", "--sentinel-password-file", "--insecure"],
             Self::Needs(option, needed) => vec![option, needed],
             Self::TlsNotAdvertised => vec!["--sentinel-tls", "--advertise"],

@@ -5,13 +5,14 @@
 use std::path::Path;
 
 use super::{Options, OptionsError, input};
+pub use annulus_client::arguments::credentials::password;
+use annulus_client::arguments::credentials::{
+    CERTIFICATE, explained, of_certificate, only_secret, password_of, read_file, unusable,
+};
 use annulus_core::config::sentinel::{NAME_DEFAULT, SentinelConfig};
 use annulus_core::config::{ClientTls, HttpConfig, Password};
+use annulus_core::tls::Identity;
 use annulus_core::tls::authority::Secret;
-use annulus_core::tls::{Identity, IdentityError, KEYS, TlsOptions};
-
-/// The options for a certificate, its key and the authorities.
-const CERTIFICATE: [&str; 3] = ["--tls-cert", "--tls-key", "--tls-ca"];
 
 const CLIENT_CA: &str = "--tls-client-ca";
 
@@ -21,7 +22,7 @@ impl Options {
     /// # Errors
     /// [`OptionsError`].
     pub fn password(&self) -> Result<Option<Password>, OptionsError> {
-        self.password_file.as_deref().map(password).transpose()
+        Ok(self.password_file.as_deref().map(password).transpose()?)
     }
 
     /// The HTTP endpoint, if one is configured.
@@ -41,9 +42,7 @@ impl Options {
         let token = only_secret(OPTION, path)?.and_then(|token| String::from_utf8(token).ok());
         // HTTP removes the blanks around the value of a header.
         let token = token.as_deref().map(str::trim).filter(|token| !token.is_empty());
-        token
-            .map(|token| Some(token.into()))
-            .ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))
+        Ok(Some(token.ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))?.into()))
     }
 
     /// The port for clients of Sentinel, if one is configured.
@@ -62,7 +61,7 @@ impl Options {
     /// Reads the password of the Sentinel port; `None` if it needs none.
     pub(super) fn sentinel_password(&self) -> Result<Option<Password>, OptionsError> {
         let read = |path| password_of("--sentinel-password-file", path);
-        self.sentinel_password_file.as_deref().map(read).transpose()
+        Ok(self.sentinel_password_file.as_deref().map(read).transpose()?)
     }
 
     /// Reads the identity of the node from its files; `None` if none is configured.
@@ -83,7 +82,7 @@ impl Options {
         let own = own.filter(|_| tls_cert.is_some()).ok_or(OptionsError::NeedsCertificate(CLIENT_CA))?;
         let authorities = read_file(CLIENT_CA, path)?;
         let identity = own.with_client_authorities(&authorities);
-        identity.map(Some).map_err(|error| unusable(CLIENT_CA, path, &explained(&error, &authorities)))
+        Ok(Some(identity.map_err(|error| unusable(CLIENT_CA, path, &explained(&error, &authorities)))?))
     }
 
     /// The port with TLS for clients, if one is configured.
@@ -95,19 +94,6 @@ impl Options {
             identity: identity.ok_or(OptionsError::NeedsCertificate("--tls-listen"))?,
         }))
     }
-}
-
-/// Reads a password. Blanks in its line belong to it.
-///
-/// # Errors
-/// [`OptionsError`].
-pub fn password(path: &Path) -> Result<Password, OptionsError> {
-    password_of("--password-file", path)
-}
-
-fn password_of(option: &'static str, path: &Path) -> Result<Password, OptionsError> {
-    let password = only_secret(option, path)?.and_then(|line| Password::new(&line));
-    password.ok_or(OptionsError::Password(option, path.display().to_string()))
 }
 
 /// What a secret contains that a person who reads its file does not see, and so does not type.
@@ -126,13 +112,6 @@ pub(crate) fn invisible(secret: &[u8]) -> Option<&'static str> {
     findings.into_iter().find_map(|(is_found, what)| is_found.then_some(what))
 }
 
-/// The secret in a file; `None` unless there is exactly one.
-fn only_secret(option: &'static str, path: &Path) -> Result<Option<Vec<u8>>, OptionsError> {
-    let text = read_file(option, path)?;
-    let mut secrets = input::secrets(&text);
-    Ok(secrets.next().filter(|_| secrets.next().is_none()).map(<[u8]>::to_vec))
-}
-
 /// The identity from a file of secrets, or from certificate, key and authorities; `None` if neither is given.
 fn identity(
     secrets: Option<&Path>,
@@ -144,7 +123,7 @@ fn identity(
     }
     let missing = certificate.iter().position(Option::is_none);
     match (certificate, missing) {
-        ([Some(own), Some(key), Some(authorities)], _) => of_certificate([own, key, authorities]).map(Some),
+        ([Some(own), Some(key), Some(authorities)], _) => Ok(Some(of_certificate([own, key, authorities])?)),
         ([None, None, None], _) | (_, None) => Ok(None),
         (_, Some(missing)) => Err(OptionsError::IncompleteIdentity(CERTIFICATE[missing])),
     }
@@ -161,81 +140,8 @@ fn of_secrets(path: &Path) -> Result<Identity, OptionsError> {
     let secrets: Option<Vec<Secret>> = input::secrets(&text).flat_map(forms).collect();
     match secrets.as_deref() {
         Some([first, others @ ..]) => {
-            Identity::of_secrets(first, others).map_err(|error| unusable(option, path, &error))
+            Identity::of_secrets(first, others).map_err(|error| unusable(option, path, &error).into())
         }
         _ => Err(OptionsError::Secret(path.display().to_string())),
     }
-}
-
-fn of_certificate(paths: [&Path; 3]) -> Result<Identity, OptionsError> {
-    let file = |place: usize| read_file(CERTIFICATE[place], paths[place]);
-    let (own, key, authorities) = (file(0)?, file(1)?, file(2)?);
-    Identity::of_certificate(&own, &key, &authorities).map_err(|error| {
-        let place = place_of(&error);
-        unusable(CERTIFICATE[place], paths[place], &explained(&error, [&own, &key, &authorities][place]))
-    })
-}
-
-/// What a client needs to connect with TLS. The name of the server, and a certificate with its key, are optional.
-pub(crate) fn tls_options(
-    authorities: &Path,
-    server_name: Option<&str>,
-    certificate: Option<(&Path, &Path)>,
-) -> Result<TlsOptions, OptionsError> {
-    let trusted = read_file(CERTIFICATE[2], authorities)?;
-    let own = match certificate {
-        None => None,
-        Some((own, key)) => Some((read_file(CERTIFICATE[0], own)?, read_file(CERTIFICATE[1], key)?)),
-    };
-    let own = own.as_ref().map(|(own, key)| (own.as_slice(), key.as_slice()));
-    TlsOptions::new(&trusted, server_name, own).map_err(|error| {
-        let (own_path, key_path) = certificate.unwrap_or((authorities, authorities));
-        let (own, key) = own.unwrap_or_default();
-        let place = place_of(&error);
-        let (path, content) = [(own_path, own), (key_path, key), (authorities, &trusted)][place];
-        unusable(CERTIFICATE[place], path, &explained(&error, content))
-    })
-}
-
-/// The file in which an error is, as an index into [`CERTIFICATE`].
-const fn place_of(error: &IdentityError) -> usize {
-    match error {
-        IdentityError::NoKey
-        | IdentityError::OtherKey
-        | IdentityError::Unusable(rustls::Error::General(_)) => 1,
-        IdentityError::NoAuthority | IdentityError::Authority(_) | IdentityError::ServerName => 2,
-        IdentityError::NoCertificate | IdentityError::Unusable(_) => 0,
-    }
-}
-
-/// An error in a file with this content, and the remedy if the file is in a form that other tools write.
-fn explained(error: &IdentityError, content: &[u8]) -> String {
-    /// The first byte of everything in DER.
-    const SEQUENCE: u8 = 0x30;
-    let has = |words: &str| content.windows(words.len()).any(|part| part == words.as_bytes());
-    let is_of_key = place_of(error) == 1;
-    match error {
-        _ if is_of_key && has("ENCRYPTED") => {
-            "the key is encrypted with a passphrase: `openssl pkey -in FILE` prints it without".into()
-        }
-        IdentityError::Unusable(_) if is_of_key => {
-            format!("the key is damaged or of an unsupported kind, such as P-521: use {KEYS}")
-        }
-        _ if content.first() == Some(&SEQUENCE) && !has("-----BEGIN") => format!(
-            "{error}, but looks like DER or PKCS #12: convert it with `openssl x509`, \
-             `openssl pkey` or `openssl pkcs12`"
-        ),
-        _ if has("BEGIN PKCS7") => {
-            format!("{error}, but PKCS #7: convert it with `openssl pkcs7 -print_certs`")
-        }
-        _ => error.to_string(),
-    }
-}
-
-fn read_file(option: &'static str, path: &Path) -> Result<Vec<u8>, OptionsError> {
-    input::read(path).map_err(|error| unusable(option, path, &error))
-}
-
-fn unusable(option: &'static str, path: &Path, reason: &impl ToString) -> OptionsError {
-    OptionsError::File { option, path: path.display().to_string(), reason: reason.to_string() }
 }

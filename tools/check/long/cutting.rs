@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use annulus::cli::Durability;
-use annulus::message::topology::ClusterLayout;
+use annulus_core::message::topology::ClusterLayout;
+use annulus_core::types::Durability;
 use annulus_tools::servers::{Servers, Setup};
 use annulus_tools::targets::Login;
 use clap::ValueEnum;

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::thread;
 use std::time::Instant;
 
-use annulus::cli::Durability;
+use annulus_core::types::Durability;
 use annulus_tools::load::Background;
 use annulus_tools::resp::Reply;
 use annulus_tools::servers::{Servers, Setup};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use annulus::cli::Durability;
+use annulus_core::types::Durability;
 use annulus_tools::resp::Reply;
 use annulus_tools::servers::{Servers, Setup};
 use clap::ValueEnum;

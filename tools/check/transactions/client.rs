@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use annulus::history::serializability::Ending;
+use annulus_history::serializability::Ending;
 
 use super::service::Attempt;
 use crate::load::Load;

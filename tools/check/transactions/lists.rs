@@ -5,8 +5,8 @@
 
 use std::time::Instant;
 
-use annulus::history::serializability::{Ending, KeyStep, ObservedTransaction};
-use annulus::history::{ClientId, Key};
+use annulus_history::serializability::{Ending, KeyStep, ObservedTransaction};
+use annulus_history::{ClientId, Key};
 
 use super::client::{Client, Form, Sent};
 use crate::load::Load;

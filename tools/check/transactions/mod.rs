@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use annulus::history::serializability::{self, Ending, ObservedTransaction, SerialVerdict};
+use annulus_history::serializability::{self, Ending, ObservedTransaction, SerialVerdict};
 
 use self::client::{Client, Form};
 use self::lists::Lists;

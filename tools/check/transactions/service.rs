@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use annulus::history::serializability::Ending;
+use annulus_history::serializability::Ending;
 
 /// A request that is sent this soon after a kill still counts for it. The next fault does not begin earlier.
 const KILL_WINDOW_US: u64 = 50_000;

@@ -6,7 +6,7 @@
 
 use std::time::Instant;
 
-use annulus::history::serializability::Ending;
+use annulus_history::serializability::Ending;
 
 use super::client::{Client, Form};
 use super::lists::tokens;

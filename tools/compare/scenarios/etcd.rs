@@ -8,7 +8,7 @@ use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use annulus::cli::Durability;
+use annulus_core::types::Durability;
 use annulus_tools::interrupt;
 use annulus_tools::servers::{Setup, Software};
 

@@ -3,7 +3,7 @@
 //! Invariant: each row has a goal that it must reach, and a main row also has one that is wanted. The load is
 //! valkey-benchmark, except for writes that are saved and for the open loop.
 
-use annulus::cli::Durability;
+use annulus_core::types::Durability;
 use annulus_tools::servers::{Setup, Software};
 use annulus_tools::statistics::median;
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: every latency comes from an open loop.
 
-use annulus::cli::Durability;
+use annulus_core::types::Durability;
 use annulus_tools::servers::Setup;
 
 use super::Run;

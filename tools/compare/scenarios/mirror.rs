@@ -2,7 +2,7 @@
 //!
 //! Invariant: the load goes to the primary, and the CPU time is that of all three processes.
 
-use annulus::message::topology::ClusterLayout;
+use annulus_core::message::topology::ClusterLayout;
 use annulus_tools::servers::Setup;
 
 use super::Run;

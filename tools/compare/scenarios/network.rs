@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use annulus::message::topology::ClusterLayout;
+use annulus_core::message::topology::ClusterLayout;
 use annulus_tools::load::Background;
 use annulus_tools::servers::{Servers, Setup, Software};
 

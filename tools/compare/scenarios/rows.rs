@@ -3,8 +3,8 @@
 //! Invariant: consecutive rows with the same servers share their processes and keys, and what prepares a row is not
 //! counted.
 
-use annulus::cli::Durability;
-use annulus::message::topology::ClusterLayout;
+use annulus_core::message::topology::ClusterLayout;
+use annulus_core::types::Durability;
 use annulus_tools::servers::Setup;
 
 use super::findings::Heading;

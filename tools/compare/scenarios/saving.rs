@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-use annulus::cli::Durability;
+use annulus_core::types::Durability;
 use annulus_tools::interrupt;
 use annulus_tools::servers::{Scratch, Servers, Setup};
 use annulus_tools::statistics::median;

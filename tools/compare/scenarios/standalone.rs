@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use annulus::local::free_addresses;
+use annulus_client::local::free_addresses;
 use annulus_tools::interrupt;
 use clap::Parser;
 

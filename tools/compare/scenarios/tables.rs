@@ -2,7 +2,7 @@
 //!
 //! Invariant: nothing is started or measured here. Keys have 16 bytes and values 64, unless a row says otherwise.
 
-use annulus::cli::Durability;
+use annulus_core::types::Durability;
 use annulus_tools::readable;
 
 use super::Run;

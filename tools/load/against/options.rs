@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use annulus::types::Level;
+use annulus_core::types::Level;
 use clap::Args;
 
 use super::judgement::PAIRS_MIN;

@@ -4,12 +4,14 @@
 //! its request. Conditions and expiry are not supported.
 
 use crate::frame_limits;
-use annulus::message::{self, Condition, Envelope, ExpiryChange, RequestId};
-use annulus::protocol::FrameLimits;
-use annulus::protocol::client::{decode_response, encode_request};
-use annulus::protocol::frame::{Frame, Split, split_frame};
-use annulus::protocol::preamble::{Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble};
-use annulus::types::Level;
+use annulus_core::message::{self, Condition, Envelope, ExpiryChange, RequestId};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::client::{decode_response, encode_request};
+use annulus_core::protocol::frame::{Frame, Split, split_frame};
+use annulus_core::protocol::preamble::{
+    Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble,
+};
+use annulus_core::types::Level;
 
 use super::{Dialect, Malformed, Outcome, Reply, Request};
 
@@ -124,12 +126,12 @@ impl Dialect for Native {
 
 #[cfg(test)]
 mod tests {
-    use annulus::message::Refusal;
-    use annulus::protocol::client::{
+    use annulus_core::message::Refusal;
+    use annulus_core::protocol::client::{
         decode_request, encode_absent, encode_refused, encode_value, encode_written,
     };
-    use annulus::protocol::preamble::encode_greeting;
-    use annulus::types::Version;
+    use annulus_core::protocol::preamble::encode_greeting;
+    use annulus_core::types::Version;
 
     use super::super::tests::outcomes_split_at;
     use super::*;
@@ -214,7 +216,7 @@ mod tests {
     fn other_replies_and_other_frames_are_malformed() {
         let mut pong = Vec::new();
         let outcome = message::Outcome::Done(message::Reply::Pong);
-        annulus::protocol::client::encode_response(RequestId(0), &outcome, &mut pong);
+        annulus_core::protocol::client::encode_response(RequestId(0), &outcome, &mut pong);
         assert_eq!(greeted().reply(&pong), Err(Malformed));
         assert_eq!(greeted().reply(&[0; 12]), Err(Malformed));
     }

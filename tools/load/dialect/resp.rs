@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use annulus::types::Level;
+use annulus_core::types::Level;
 
 use super::{Dialect, Malformed, Outcome, Recorded, Reply, Request, decimal_line, line_bytes, push_decimal};
 

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use annulus::message::trace::{EventKind, WorkerAbsence};
+use annulus_core::message::trace::{EventKind, WorkerAbsence};
 
 use crate::report::{Explanation, NodeEvent};
 

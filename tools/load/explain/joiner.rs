@@ -7,8 +7,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 
-use annulus::message::trace::{ConnectionStep, TraceRecord};
-use annulus::types::NodeNumber;
+use annulus_core::message::trace::{ConnectionStep, TraceRecord};
+use annulus_core::types::NodeNumber;
 
 use super::events::Events;
 use super::reader::Fetched;

@@ -19,7 +19,7 @@ mod track;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use annulus::types::Timestamp;
+use annulus_core::types::Timestamp;
 use clap::Args;
 
 use crate::load::settings::Settings;

@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use annulus::message::address::Address;
-use annulus::message::trace::{self, Head, TraceRecord, Unreadable};
-use annulus::tls::TlsOptions;
+use annulus_core::message::address::Address;
+use annulus_core::message::trace::{self, Head, TraceRecord, Unreadable};
+use annulus_core::tls::TlsOptions;
 use thiserror::Error;
 
 use super::nanos;

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use annulus::message::trace::{ConnectionStep, WorkerAbsence};
-use annulus::types::{NodeNumber, Timestamp};
+use annulus_core::message::trace::{ConnectionStep, WorkerAbsence};
+use annulus_core::types::{NodeNumber, Timestamp};
 
 use super::stages::{Stage, StageTimes};
 use super::traced_nanos;

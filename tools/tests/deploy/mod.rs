@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use annulus::message::endpoint::Endpoint;
+use annulus_core::message::endpoint::Endpoint;
 use serde_json::Value;
 
 fn path(name: &str) -> PathBuf {

@@ -6,10 +6,10 @@ use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use annulus::config::ClientTls;
-use annulus::message::topology::ClusterLayout;
-use annulus::tls::Identity;
-use annulus::tls::authority::{Authority, Holder, Validity};
+use annulus_core::config::ClientTls;
+use annulus_core::message::topology::ClusterLayout;
+use annulus_core::tls::Identity;
+use annulus_core::tls::authority::{Authority, Holder, Validity};
 use annulus_tools::servers::{Servers, Setup};
 use rustix::process::Signal;
 use serde_json::Value;

@@ -20,7 +20,7 @@ const NO_PARAMETERS: &str = "a URL takes no parameters here: use options such as
 
 /// The text as it was given. It is parsed later, because the errors of the argument parser quote their value.
 #[derive(Clone)]
-pub(crate) struct GivenAddress(String);
+pub struct GivenAddress(String);
 
 impl FromStr for GivenAddress {
     type Err = Infallible;
@@ -37,7 +37,8 @@ impl fmt::Debug for GivenAddress {
 }
 
 impl GivenAddress {
-    pub(crate) fn parse(&self) -> Result<TargetAddress, &'static str> {
+    /// Parses the text.
+    pub fn parse(&self) -> Result<TargetAddress, &'static str> {
         self.0.parse()
     }
 }

@@ -14,13 +14,13 @@ use std::sync::{Mutex, PoisonError};
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The byte order mark in UTF-8.
-pub(super) const MARK: &[u8] = "\u{feff}".as_bytes();
+pub const MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// What was read from pipes, such as `<(command)` of a shell. Another read would find nothing, or wait for ever.
 static PIPES: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 /// The bytes of a file as they are.
-pub(super) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut pipes = PIPES.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(bytes) = pipes.get(path) {
         return Ok(bytes.clone());
@@ -48,12 +48,12 @@ fn bounded(source: impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// The text of a file, without a byte order mark. UTF-16, which PowerShell writes, is converted to UTF-8.
-pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read_bytes(path).map(|bytes| text_of(&bytes))
 }
 
 /// See [`read`].
-pub(super) fn text_of(bytes: &[u8]) -> Vec<u8> {
+pub fn text_of(bytes: &[u8]) -> Vec<u8> {
     from_utf16(bytes).map_or_else(|| bytes.strip_prefix(MARK).unwrap_or(bytes).to_vec(), String::into_bytes)
 }
 
@@ -70,7 +70,7 @@ fn from_utf16(bytes: &[u8]) -> Option<String> {
 }
 
 /// The secrets in a text: its lines without their line breaks, except those that are blank.
-pub(super) fn secrets(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn secrets(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
     lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line))
 }

@@ -24,12 +24,12 @@ use annulus_core::message::settings::row::Unit;
 pub struct OutOfBounds(String);
 
 /// A whole number on the command line, without a unit.
-pub(crate) fn whole_number<T: FromStr>(text: &str) -> Result<T, &'static str> {
+pub fn whole_number<T: FromStr>(text: &str) -> Result<T, &'static str> {
     text.parse().map_err(|_| "expected a whole number, without a unit")
 }
 
 /// Parses a number of `unit`.
-pub(crate) fn number(text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i64, OutOfBounds> {
+pub fn number(text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i64, OutOfBounds> {
     let (least, greatest) = (*bounds.start(), *bounds.end());
     let (number, expected) = match unit {
         Unit::Bytes => return size(text, least as u64, greatest as u64).map(u64::cast_signed),
@@ -60,7 +60,7 @@ pub(crate) fn number(text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> Re
 }
 
 /// A number of `unit` as people write it.
-pub(crate) fn in_words(number: i64, unit: Unit) -> String {
+pub fn in_words(number: i64, unit: Unit) -> String {
     if let Unit::Bytes = unit {
         Size::<0, { u64::MAX }>(number as u64).to_string()
     } else if let (Unit::EventClasses, 0) = (unit, number) {
@@ -89,7 +89,7 @@ pub struct Whole<const MIN: i64, const MAX: i64>(i64);
 
 impl<const MIN: i64, const MAX: i64> Whole<MIN, MAX> {
     /// Converts the number to another type, which must contain all values from `MIN` to `MAX`.
-    pub(crate) fn get<T: TryFrom<i64>>(self) -> T {
+    pub fn get<T: TryFrom<i64>>(self) -> T {
         T::try_from(self.0).unwrap_or_else(|_| unreachable!("{MIN} to {MAX} fit"))
     }
 }
@@ -111,11 +111,11 @@ pub type Seconds<const MIN: i64, const MAX: i64> = Time<1_000_000, MIN, MAX>;
 /// A duration of `MIN` to `MAX` milliseconds.
 pub type Milliseconds<const MIN: i64, const MAX: i64> = Time<1_000, MIN, MAX>;
 /// A duration of `MIN` to `MAX` microseconds.
-pub(crate) type Microseconds<const MIN: i64, const MAX: i64> = Time<1, MIN, MAX>;
+pub type Microseconds<const MIN: i64, const MAX: i64> = Time<1, MIN, MAX>;
 
 impl<const UNIT_US: u64, const MIN: i64, const MAX: i64> Time<UNIT_US, MIN, MAX> {
     /// The number of units, in a type that must contain all values from `MIN` to `MAX`.
-    pub(crate) fn get<T: TryFrom<i64>>(self) -> T {
+    pub fn get<T: TryFrom<i64>>(self) -> T {
         self.0.get()
     }
 
@@ -136,7 +136,7 @@ impl<const UNIT_US: u64, const MIN: i64, const MAX: i64> FromStr for Time<UNIT_U
 
 /// Parses a name with the function that CONFIG SET uses. The help shows the main name of each value.
 #[derive(Clone)]
-pub(crate) struct Named<T>(pub(crate) fn(&str) -> Option<T>);
+pub struct Named<T>(pub fn(&str) -> Option<T>);
 
 impl<T: ValueEnum + Send + Sync + 'static> TypedValueParser for Named<T> {
     type Value = T;
@@ -158,7 +158,7 @@ impl<T: ValueEnum + Send + Sync + 'static> TypedValueParser for Named<T> {
 
 /// Lets every path of a command and its subcommands begin with `~`. No shell expands that in a configuration file, in a
 /// service's environment or in `--option=~/file`, and a node would otherwise create a directory named `~`.
-pub(crate) fn with_home_in_paths(command: Command) -> Command {
+pub fn with_home_in_paths(command: Command) -> Command {
     let with_home = |argument: Arg| match argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
         true => argument.value_parser(PathBufValueParser::new().try_map(expand_home)),
         false => argument,
@@ -178,7 +178,7 @@ pub struct Size<const MIN: u64, const MAX: u64>(u64);
 
 impl<const MIN: u64, const MAX: u64> Size<MIN, MAX> {
     /// Parses a size that may also be 0, which stands for the default.
-    pub(crate) fn or_zero(text: &str) -> Result<Self, OutOfBounds> {
+    pub fn or_zero(text: &str) -> Result<Self, OutOfBounds> {
         if parse_size(text) == Some(0) { Ok(Self(0)) } else { text.parse() }
     }
 
