@@ -22,12 +22,17 @@ use crate::cluster::machine_clocks::MachineClocks;
 /// Workers of each node.
 pub(crate) const WORKERS: u64 = 2;
 
+/// The ports for other nodes count from this one.
+const PEER_PORT: u16 = 7500;
+
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Process>,
     /// Where the nodes' metadata are.
     pub(crate) directory: PathBuf,
     /// A loopback address that no other cluster has.
     address: Ipv4Addr,
+    /// The port of the first node for other nodes.
+    first_port: u16,
     /// What each node is started with beside its name and place; % stands for its name.
     options: Vec<String>,
     /// The machine clocks of the nodes, if the test sets them.
@@ -61,6 +66,13 @@ impl Described {
 }
 
 impl Cluster {
+    /// A cluster without nodes.
+    fn new(options: &[&str]) -> Self {
+        let (nodes, options) = (Vec::new(), options.iter().map(ToString::to_string).collect());
+        let (directory, address) = (new_directory(), new_address());
+        Self { nodes, directory, address, first_port: PEER_PORT, options, clocks: None, program: None }
+    }
+
     /// Starts so many nodes, with three replicas of each key.
     pub(crate) fn start(count: usize) -> Self {
         Self::start_patient(count, WORKERS)
@@ -110,14 +122,8 @@ impl Cluster {
         if !is_mirror {
             options.extend(["--replication-factor", &factor]);
         }
-        let mut cluster = Self {
-            nodes: Vec::new(),
-            directory: new_directory(),
-            address: new_address(),
-            options: options.iter().chain(more).map(|option| String::from(*option)).collect(),
-            clocks,
-            program,
-        };
+        let mut cluster = Self::new(&[&options, more].concat());
+        (cluster.clocks, cluster.program) = (clocks, program);
         for node in 0..count {
             cluster.add(node, &[]);
         }
@@ -136,14 +142,7 @@ impl Cluster {
     /// Starts one node, which serves alone; there are to be three replicas of each key when others have come.
     pub(crate) fn found() -> Self {
         let options = ["--workers", "2", "--bootstrap-expect", "1", "--replication-factor", "3"];
-        let mut cluster = Self {
-            nodes: Vec::new(),
-            directory: new_directory(),
-            address: new_address(),
-            options: options.map(String::from).to_vec(),
-            clocks: None,
-            program: None,
-        };
+        let mut cluster = Self::new(&options);
         cluster.add(0, &[]);
         wait_until("it is open", || cluster.state(0) == "active");
         cluster
@@ -151,10 +150,7 @@ impl Cluster {
 
     /// Starts so many nodes at once, all with the same options: they make a cluster together.
     pub(crate) fn start_together(count: usize) -> Self {
-        let options = ["--workers", "1", "--bootstrap-expect", &count.to_string()].map(String::from).to_vec();
-        let (directory, address) = (new_directory(), new_address());
-        let mut cluster =
-            Self { nodes: Vec::new(), directory, address, options, clocks: None, program: None };
+        let mut cluster = Self::new(&["--workers", "1", "--bootstrap-expect", &count.to_string()]);
         let all: Vec<String> = (0..count).map(|node| cluster.peers_at(node).to_string()).collect();
         let (all, begun) = (&all.join(","), &cluster);
         cluster.nodes = std::thread::scope(|scope| {
@@ -167,10 +163,15 @@ impl Cluster {
 
     /// Starts a node that is not there yet: the first makes the cluster, others join through it.
     pub(crate) fn add(&mut self, node: usize, more: &[&str]) {
-        let seed = if node == 0 { None } else { Some(self.peer(0).to_string()) };
-        let join = seed.as_ref().map_or(vec![], |seed| vec!["--join", seed]);
-        let started = self.start_node(node, 0, &[&join, more].concat());
-        self.nodes.push(started);
+        if node > 0 {
+            let seed = self.peer(0).to_string();
+            self.nodes.push(self.start_node(node, 0, &[&["--join", &seed], more].concat()));
+            return;
+        }
+        // On a port that it is given, a founder first listens for over a second whether an older cluster calls it.
+        self.first_port = 0;
+        self.nodes.push(self.start_node(0, 0, more));
+        self.first_port = self.peer(0).port();
     }
 
     /// Starts a node anew that has ended: it finds its metadata.
@@ -195,7 +196,7 @@ impl Cluster {
     /// The command that starts a node.
     pub(crate) fn command(&self, node: usize, ports_on: u16, more: &[&str]) -> Command {
         let (name, directory) = (name(node), self.directory.join(name(node)));
-        let peers = SocketAddr::from((self.address, 7500 + node as u16 + ports_on)).to_string();
+        let peers = self.peers_at(node + usize::from(ports_on)).to_string();
         let place = ["--id", &name, "--data-dir", directory.to_str().unwrap(), "--peer-listen", &peers];
         let options: Vec<String> = self.options.iter().map(|option| option.replace('%', &name)).collect();
         let options: Vec<&str> = options.iter().map(String::as_str).collect();
@@ -262,7 +263,7 @@ impl Cluster {
 
     /// Where other nodes reach a node by its place, whether it says so or not.
     pub(crate) fn peers_at(&self, node: usize) -> SocketAddr {
-        SocketAddr::from((self.address, 7500 + node as u16))
+        SocketAddr::from((self.address, if node == 0 { self.first_port } else { PEER_PORT + node as u16 }))
     }
 
     /// Links from a node to others that are up.
@@ -306,7 +307,7 @@ pub(crate) fn name(node: usize) -> String {
     format!("n{}", node + 1)
 }
 
-/// A node that was killed must find its port free when it is started anew, so the kernel does not choose it.
+/// A node that was killed must find its port free when it is started anew, so each cluster has its own address.
 pub(crate) fn new_address() -> Ipv4Addr {
     static CLUSTERS: AtomicU8 = AtomicU8::new(1);
     let [_, _, high, low] = std::process::id().to_be_bytes();
