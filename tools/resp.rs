@@ -7,8 +7,8 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::Duration;
 
 use annulus_core::message::address::Address;
-use annulus_core::protocol::resp::reply;
 
+use crate::load::dialect::{element, push_command};
 use crate::socket::BlockingSocket;
 use crate::targets::Login;
 
@@ -80,10 +80,7 @@ impl Connection {
     /// Sends the commands as one pipeline, and returns a reply for each.
     pub fn call<Word: AsRef<[u8]>>(&mut self, commands: &[Vec<Word>]) -> io::Result<Vec<Reply>> {
         let mut bytes = Vec::new();
-        for words in commands {
-            reply::array_head(&mut bytes, words.len());
-            words.iter().for_each(|word| reply::bulk(&mut bytes, word.as_ref()));
-        }
+        commands.iter().for_each(|words| push_command(&mut bytes, words));
         self.send(&bytes)?;
         commands.iter().map(|_| self.receive()).collect()
     }
@@ -110,23 +107,25 @@ impl Connection {
 
 fn read(input: &mut impl BufRead, depth: usize) -> io::Result<Reply> {
     let malformed = || io::Error::new(ErrorKind::InvalidData, "the reply is not RESP");
-    let mut line = String::new();
-    input.read_line(&mut line)?;
-    let line = line.strip_suffix("\r\n").ok_or(ErrorKind::UnexpectedEof)?;
-    let (kind, rest) = line.split_at_checked(1).ok_or_else(malformed)?;
-    let length = || rest.parse::<u32>().map(u64::from).map_err(|_| malformed());
-    match kind {
-        "+" | ":" => Ok(Reply::Text(rest.to_owned())),
-        "-" => Ok(Reply::Error(rest.to_owned())),
-        "$" | "*" if rest == "-1" => Ok(Reply::Nil),
-        "$" => {
-            let (mut bytes, mut end) = (Vec::new(), [0; 2]);
-            input.by_ref().take(length()?).read_to_end(&mut bytes)?;
-            input.read_exact(&mut end)?;
-            Ok(Reply::Text(String::from_utf8_lossy(&bytes).into_owned()))
+    let mut bytes = Vec::new();
+    let head_bytes = input.read_until(b'\n', &mut bytes)?;
+    // Each element ends with a line, so nothing behind it is read.
+    let children = loop {
+        match element(&bytes).map_err(|_| malformed())? {
+            Some((_, children, _)) if bytes.ends_with(b"\r\n") => break children,
+            Some(_) => return Err(malformed()),
+            None if input.read_until(b'\n', &mut bytes)? == 0 => return Err(ErrorKind::UnexpectedEof.into()),
+            None => {}
         }
-        "*" if depth < DEPTH_MAX => {
-            (0..length()?).map(|_| read(input, depth + 1)).collect::<io::Result<_>>().map(Reply::Array)
+    };
+    let text = |from: usize| String::from_utf8_lossy(&bytes[from..bytes.len() - 2]).into_owned();
+    match bytes[0] {
+        b'+' | b':' => Ok(Reply::Text(text(1))),
+        b'-' => Ok(Reply::Error(text(1))),
+        b'$' | b'*' if bytes[1] == b'-' => Ok(Reply::Nil),
+        b'$' if head_bytes < bytes.len() => Ok(Reply::Text(text(head_bytes))),
+        b'*' if depth < DEPTH_MAX => {
+            (0..children).map(|_| read(input, depth + 1)).collect::<io::Result<_>>().map(Reply::Array)
         }
         _ => Err(malformed()),
     }

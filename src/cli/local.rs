@@ -19,7 +19,7 @@ use super::options::OptionsError;
 use super::output::CliError;
 use super::output::print;
 use super::values::Microseconds;
-use annulus_client::local::{Delay, LocalAddresses, Nodes, Plan, workers_each};
+use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
 use annulus_core::config::local::TICK_INTERVAL;
 use annulus_core::config::mirror::MEMBERS_MAX;
 use annulus_core::message::topology::{ClusterLayout, RedisMode, Settings};
@@ -113,7 +113,7 @@ impl Local {
         let (held, mut delays) = (addresses.map(listen).collect::<Result<Vec<_>, _>>()?, Vec::new());
         if let Some(round_trip) = self.delay.map(Microseconds::duration).filter(|time| !time.is_zero()) {
             for place in &mut plan.places {
-                let delay = Delay::start(place.peers, round_trip)?;
+                let delay = Proxy::delaying(place.peers, round_trip)?;
                 place.advertised = delay.address();
                 delays.push(delay);
             }

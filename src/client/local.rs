@@ -7,7 +7,7 @@
     reason = "other processes are waited for: there is nothing to simulate"
 )]
 
-mod delay;
+mod proxy;
 
 use std::fs::{self, File};
 use std::io;
@@ -29,7 +29,7 @@ use annulus_core::config::mirror::MEMBERS_MAX;
 use annulus_core::message::description::Cluster;
 use annulus_core::message::topology::ClusterLayout;
 
-pub use delay::Delay;
+pub use proxy::{Proxy, relay};
 
 /// The addresses of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,15 +5,15 @@
 //! time. At the end all is healed.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use annulus_client::local::{LocalError, ask};
 use annulus_core::message::topology::ClusterLayout;
+use annulus_tools::resp::Connection;
 use annulus_tools::servers::{Servers, StartError};
 use annulus_tools::small_disk::SmallDisk;
+use annulus_tools::targets::Login;
 use rustix::process::Signal;
 
 use crate::proxy::{Passage, Passages};
@@ -202,16 +202,9 @@ impl<'n> FaultInjection<'n> {
 
     /// Asks a node to have the factor changed; returns whether it was.
     fn set_factor(&self, node: usize, copies: u64) -> bool {
-        let set = || -> std::io::Result<bool> {
-            let timeout = Duration::from_secs(6);
-            let mut stream = TcpStream::connect_timeout(&self.nodes.address(node), timeout)?;
-            stream.set_read_timeout(Some(timeout))?;
-            stream.write_all(format!("CONFIG SET cluster-replication-factor {copies}\r\n").as_bytes())?;
-            let mut answer = [0; 3];
-            stream.read_exact(&mut answer)?;
-            Ok(&answer == b"+OK")
-        };
-        set().unwrap_or(false)
+        let words = ["CONFIG", "SET", "cluster-replication-factor", &copies.to_string()];
+        Connection::with_patience(self.nodes.address(node), &Login::default(), Duration::from_secs(6))
+            .is_ok_and(|mut connection| connection.ask(&words).is_ok())
     }
 
     /// Sets the passages of a node, both ways.

@@ -22,7 +22,7 @@ use crate::fault_injection::{FaultInjection, WHOLE_WITHIN};
 use crate::judge::{Judgement, judge};
 use crate::load::Load;
 use crate::options::{FaultsOptions, LoadOptions};
-use crate::proxy::{Passages, Proxy};
+use crate::proxy::{Passages, Proxies};
 use crate::results::{RunResult, append, read, summary};
 use crate::transactions;
 
@@ -197,12 +197,11 @@ pub(crate) fn setup(program: Option<&Path>, count: usize, workers: usize, direct
 }
 
 /// Starts the nodes one after the other, each behind its proxy, and waits until they are a cluster.
-pub(crate) fn start(setup: Setup, passages: &Arc<Passages>) -> Result<(Servers, Vec<Proxy>), Box<dyn Error>> {
+pub(crate) fn start(setup: Setup, passages: &Arc<Passages>) -> Result<(Servers, Proxies), Box<dyn Error>> {
     let advertised = free_addresses(setup.count)?;
     let listeners = advertised.iter().map(TcpListener::bind).collect::<Result<Vec<_>, _>>()?;
     let mut nodes = Setup { advertised, ..setup }.prepare()?;
-    let proxy = |(node, listener)| Proxy::start(listener, nodes.peer_address(node), node, passages);
-    let proxies = listeners.into_iter().enumerate().map(proxy).collect::<Result<_, _>>()?;
+    let proxies = Proxies::start(listeners, &nodes, passages)?;
     nodes.start_all()?;
     Ok((nodes, proxies))
 }

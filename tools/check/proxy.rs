@@ -7,8 +7,11 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
+
+use annulus_client::local::Proxy;
+use annulus_tools::servers::Servers;
 
 /// Bytes that every link begins with, from who connects.
 const INTRODUCTION_BYTES: usize = 32;
@@ -87,55 +90,34 @@ impl Passages {
     }
 }
 
-/// What stands before one node.
-#[derive(Debug)]
-pub(crate) struct Proxy {
+/// The proxies before all nodes. Their connections end with this value.
+pub(crate) struct Proxies {
     passages: Arc<Passages>,
-    thread: Option<JoinHandle<()>>,
+    _ports: Vec<Proxy>,
 }
 
-impl Proxy {
-    /// Listens, and passes on to the node of a place, which is reached at `to`.
+impl Proxies {
+    /// Passes on from each listener to the node of the same place.
     pub(crate) fn start(
-        listener: TcpListener,
-        to: SocketAddr,
-        place: usize,
+        listeners: Vec<TcpListener>,
+        nodes: &Servers,
         passages: &Arc<Passages>,
     ) -> io::Result<Self> {
-        listener.set_nonblocking(true)?;
-        let passages_there = Arc::clone(passages);
-        let thread = thread::Builder::new().name(format!("proxy-{place}")).spawn(move || {
-            while !passages_there.has_ended() {
-                match listener.accept() {
-                    Ok((stream, _)) => begin(stream, to, place, &passages_there),
-                    Err(_) => thread::sleep(LOOK), // A listener that does not wait: it must be able to end.
-                }
-            }
-        })?;
-        Ok(Self { passages: Arc::clone(passages), thread: Some(thread) })
+        let ports = listeners.into_iter().enumerate().map(|(place, listener)| {
+            let (to, passages) = (nodes.peer_address(place), Arc::clone(passages));
+            Proxy::start(listener, move |_, near| pass_on(near, to, place, &passages))
+        });
+        Ok(Self { passages: Arc::clone(passages), _ports: ports.collect::<Result<_, _>>()? })
     }
 }
 
-impl Drop for Proxy {
+impl Drop for Proxies {
     fn drop(&mut self) {
         self.passages.ended.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
     }
-}
-
-/// Passes a connection on, in threads of its own.
-fn begin(stream: TcpStream, to: SocketAddr, place: usize, passages: &Arc<Passages>) {
-    let passages = Arc::clone(passages);
-    // A thread that cannot be started is a connection that breaks.
-    let _ = thread::Builder::new().name(format!("link-{place}")).spawn(move || {
-        let _ = pass_on(stream, to, place, &passages);
-    });
 }
 
 fn pass_on(mut near: TcpStream, to: SocketAddr, place: usize, passages: &Arc<Passages>) -> io::Result<()> {
-    near.set_nonblocking(false)?;
     near.set_read_timeout(Some(PATIENCE))?;
     let mut introduction = [0; INTRODUCTION_BYTES];
     near.read_exact(&mut introduction)?;

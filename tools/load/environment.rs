@@ -11,10 +11,9 @@ use crate::Protocol;
 use crate::report::Environment;
 use annulus_core::message::address::Address;
 
-use crate::load::dialect::{Dialect, Resp};
 use crate::load::settings::Settings;
+use crate::resp::Connection;
 use crate::socket::BlockingSocket;
-use crate::targets::Login;
 
 /// Timeout of the query to a server.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(500);
@@ -56,22 +55,18 @@ impl Beginning {
 
 /// Name and version of the server at `address`.
 fn server(address: Address, settings: &Settings) -> Option<String> {
-    let Login { user, password, tls } = &settings.login;
-    let mut stream = BlockingSocket::open(address, ANSWERS_WITHIN, tls.as_ref()).ok()?;
     if settings.protocol == Protocol::Memcached {
+        let mut stream = BlockingSocket::open(address, ANSWERS_WITHIN, settings.login.tls.as_ref()).ok()?;
         stream.write_all(b"version\r\n").ok()?;
         let mut line = String::new();
         BufReader::new(stream.take(ANSWER_BYTES_MAX)).read_line(&mut line).ok()?;
         return line.strip_prefix("VERSION ").map(|version| format!("memcached {}", version.trim()));
     }
-    let mut greeting = Vec::new();
-    Resp::default().of_user(user.as_deref()).greet(password.as_deref(), &mut greeting);
-    stream.write_all(&greeting).ok()?;
-    stream.write_all(b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n").ok()?;
-    let lines = BufReader::new(stream.take(ANSWER_BYTES_MAX)).lines().map_while(Result::ok);
+    let mut connection = Connection::with_patience(address, &settings.login, ANSWERS_WITHIN).ok()?;
+    let info = connection.ask(&["INFO", "server"]).ok()?;
     // Servers compatible with Redis report their own name after the version of Redis.
     let mut found = None;
-    for line in lines.take_while(|line| !line.starts_with("arch_bits")) {
+    for line in info.lines().take_while(|line| !line.starts_with("arch_bits")) {
         if let Some((name, version)) = line.split_once("_version:")
             && !name.contains(' ')
             && ["redis", "valkey", "annulus"].contains(&name)

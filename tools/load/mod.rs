@@ -31,7 +31,7 @@ mod connection;
 mod consumers;
 mod cores;
 mod counters;
-mod dialect;
+pub(crate) mod dialect;
 mod distribution;
 mod environment;
 mod explain;

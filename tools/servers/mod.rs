@@ -20,7 +20,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, fs, io};
 
-use annulus_client::local::{Delay, LocalAddresses, LocalError, Nodes, Plan, free_addresses};
+use annulus_client::local::{LocalAddresses, LocalError, Nodes, Plan, Proxy, free_addresses};
 use annulus_core::message::topology::ClusterLayout;
 use annulus_core::types::Durability;
 use thiserror::Error;
@@ -157,7 +157,7 @@ impl Setup {
             (addresses.chunks_exact(3).enumerate().map(place).collect(), Vec::new());
         for place in places.iter_mut().filter(|_| !self.delay.is_zero()) {
             // The replicas of other servers connect to the port for clients.
-            let delay = Delay::start(
+            let delay = Proxy::delaying(
                 if self.software == Software::Annulus { place.advertised } else { place.clients },
                 self.delay,
             )?;
@@ -192,7 +192,7 @@ pub struct Servers {
     tls: Option<TlsFiles>,
     /// It comes after `nodes`, so that it is removed when the processes have ended.
     scratch: Option<Scratch>,
-    delays: Vec<Delay>,
+    delays: Vec<Proxy>,
 }
 
 impl Deref for Servers {

@@ -8,7 +8,7 @@ use std::io;
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
-use annulus_client::local::Delay;
+use annulus_client::local::Proxy;
 use annulus_core::message::description::Cluster;
 use annulus_core::types::Durability;
 
@@ -114,7 +114,7 @@ impl Servers {
             &[&"", &self.data_directory(node)],
         ));
         if node > 0 {
-            let primary = self.delays.first().map_or(self.address(0), Delay::address);
+            let primary = self.delays.first().map_or(self.address(0), Proxy::address);
             arguments.extend(words(&format!("--replicaof 127.0.0.1 {}", primary.port()), &[]));
         }
         if let Some(tls) = &self.tls {

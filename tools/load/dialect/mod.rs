@@ -11,7 +11,7 @@ mod resp;
 
 pub(crate) use memcached::Memcached;
 pub(crate) use native::Native;
-pub(crate) use resp::{Resp, push_command, push_head};
+pub(crate) use resp::{Resp, element, push_command, push_head};
 
 use thiserror::Error;
 

@@ -180,7 +180,7 @@ impl Dialect for Resp {
 
 /// The length of a complete element without the elements in it, the number of those, and its outcome as a reply.
 #[inline]
-fn element(bytes: &[u8]) -> Result<Option<(usize, usize, Outcome)>, Malformed> {
+pub(crate) fn element(bytes: &[u8]) -> Result<Option<(usize, usize, Outcome)>, Malformed> {
     let Some((&kind, rest)) = bytes.split_first() else { return Ok(None) };
     let line = |outcome| Ok(line_bytes(bytes).map(|length| (length, 0, outcome)));
     match kind {

@@ -16,30 +16,40 @@ const READS_MAX: usize = 1024;
 
 /// A port that leads to another one. It takes no further connections when it is dropped.
 #[derive(Debug)]
-pub struct Delay {
+pub struct Proxy {
     address: SocketAddr,
     has_ended: Arc<AtomicBool>,
 }
 
-impl Delay {
+impl Proxy {
     /// Listens on a free port, and adds `round_trip` to the way from there `to` an address and back.
     ///
     /// # Errors
     /// If the system refuses a port or a thread.
-    pub fn start(to: SocketAddr, round_trip: Duration) -> io::Result<Self> {
-        let (listener, has_ended) =
-            (TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, Arc::<AtomicBool>::default());
-        let delay = Self { address: listener.local_addr()?, has_ended: Arc::clone(&has_ended) };
+    pub fn delaying(to: SocketAddr, round_trip: Duration) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        Self::start(listener, move |_, near| relay(near, to, round_trip, |_| {}))
+    }
+
+    /// Gives each connection, with its number from 0 on, to `serve` on a thread of its own.
+    ///
+    /// # Errors
+    /// If the system refuses a thread.
+    pub fn start(
+        listener: TcpListener,
+        serve: impl FnOnce(usize, TcpStream) -> io::Result<()> + Clone + Send + 'static,
+    ) -> io::Result<Self> {
+        let proxy = Self { address: listener.local_addr()?, has_ended: Arc::default() };
+        let has_ended = Arc::clone(&proxy.has_ended);
         spawn(move || {
-            for near in listener.incoming().flatten().take_while(|_| !has_ended.load(Ordering::SeqCst)) {
+            let accepted = listener.incoming().flatten().take_while(|_| !has_ended.load(Ordering::SeqCst));
+            for (number, near) in accepted.enumerate() {
+                let serve = serve.clone();
                 // A failure closes the connection, and its node tries again.
-                let _ = TcpStream::connect(to).and_then(|far| {
-                    pass_on(near.try_clone()?, far.try_clone()?, round_trip / 2)?;
-                    pass_on(far, near, round_trip / 2)
-                });
+                let _ = spawn(move || _ = near.set_nodelay(true).and_then(|()| serve(number, near)));
             }
         })?;
-        Ok(delay)
+        Ok(proxy)
     }
 
     /// The address to connect to.
@@ -49,7 +59,7 @@ impl Delay {
     }
 }
 
-impl Drop for Delay {
+impl Drop for Proxy {
     fn drop(&mut self) {
         self.has_ended.store(true, Ordering::SeqCst);
         // This wakes the thread that accepts.
@@ -58,11 +68,32 @@ impl Drop for Delay {
 }
 
 fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    thread::Builder::new().name("delay".into()).spawn(run).map(drop)
+    thread::Builder::new().name("proxy".into()).spawn(run).map(drop)
+}
+
+/// Passes a connection on `to` an address, and adds `round_trip` to the way there and back. `count` gets the length of
+/// each read in either direction.
+///
+/// # Errors
+/// If the address cannot be reached, or the system refuses a thread.
+pub fn relay(
+    near: TcpStream,
+    to: SocketAddr,
+    round_trip: Duration,
+    count: impl Fn(usize) + Clone + Send + 'static,
+) -> io::Result<()> {
+    let far = TcpStream::connect(to)?;
+    pass_on(near.try_clone()?, far.try_clone()?, round_trip / 2, count.clone())?;
+    pass_on(far, near, round_trip / 2, count)
 }
 
 /// Passes on one direction of a connection. One thread reads, so that the other one's sleep holds back no later bytes.
-fn pass_on(mut from: TcpStream, mut to: TcpStream, delay: Duration) -> io::Result<()> {
+fn pass_on(
+    mut from: TcpStream,
+    mut to: TcpStream,
+    delay: Duration,
+    count: impl Fn(usize) + Send + 'static,
+) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (give, read) = mpsc::sync_channel::<(Instant, Vec<u8>)>(READS_MAX);
     spawn(move || {
@@ -74,6 +105,7 @@ fn pass_on(mut from: TcpStream, mut to: TcpStream, delay: Duration) -> io::Resul
     spawn(move || {
         let _ = read.iter().try_for_each(|(due, bytes)| {
             thread::sleep(due.saturating_duration_since(Instant::now())); // This is the delay.
+            count(bytes.len());
             to.write_all(&bytes)
         });
         let _ = to.shutdown(Shutdown::Both);
