@@ -16,7 +16,9 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use support::harness::{Client, Process, Reply, StopOnDrop, assert_serves, program, request, wait_until};
+use support::mocks::listen;
 use support::needs::note_unchecked;
+use support::programs::command_of;
 
 const IDLE: usize = 10_000;
 const DRIPPING: usize = 1_000;
@@ -51,11 +53,8 @@ fn allow_descriptors(wanted: u64) {
 
 /// What the load generator measured with these arguments.
 fn load(address: SocketAddr, arguments: &[&str]) -> Value {
-    let output = Command::new(program("annulus-load"))
-        .args(["--target", &address.to_string(), "--keys", "10000", "--json", "-"])
-        .args(arguments)
-        .output()
-        .unwrap();
+    let line = format!("--target {address} --keys 10000 --json -");
+    let output = command_of("annulus-load", &line).args(arguments).output().unwrap();
     let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
     assert!(report["failure"].is_null(), "{}", report["failure"]);
     report["measured"].clone()
@@ -85,8 +84,7 @@ impl Crowd {
 
     /// As many slow connections, to nobody: the other ends are held and never read.
     fn elsewhere() -> (Self, Vec<TcpStream>) {
-        let nobody = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = nobody.local_addr().unwrap();
+        let (nobody, address) = listen();
         let pair = |_| (connect(address), nobody.accept().unwrap().0);
         let (dripping, held) = (0..DRIPPING).map(pair).unzip();
         (Self { idle: Vec::new(), dripping }, held)
@@ -255,15 +253,13 @@ fn connecting_and_leaving_by_the_thousand_leaves_nothing_behind() {
 #[test]
 fn a_node_without_descriptors_serves_whom_it_has_and_rests() {
     let _alone = ALONE.lock();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-    let options = ["node", "--listen", "127.0.0.1:0", "--workers", "2"];
-    let node = Process::spawn(command.args(options).stderr(std::process::Stdio::null()));
+    let node = Process::start(&[]);
     node.limit_open_files(80);
     let mut friend = Client::connect(node.address);
     assert_eq!(friend.call(&["SET", "k", "v"]), Reply::ok());
     let crowd: Vec<TcpStream> = (0..200).map(|_| connect(node.address)).collect();
     wait_until("descriptors have run out", || node.descriptors() >= 80);
-    let cpu_before = cpu_ticks(&node);
+    let cpu_before = node.cpu_ticks();
     let started = Instant::now();
     let mut served = 0;
     while started.elapsed() < Duration::from_secs(1) {
@@ -272,7 +268,7 @@ fn a_node_without_descriptors_serves_whom_it_has_and_rests() {
         // A client that asks now and then: what else the node does is what is measured.
         std::thread::sleep(Duration::from_millis(10));
     }
-    let busy = (cpu_ticks(&node) - cpu_before) as f64 / 100.0;
+    let busy = (node.cpu_ticks() - cpu_before) as f64 / 100.0;
     println!("{served} requests served without a descriptor to spare, {busy:.2} s of CPU time in a second");
     assert!(busy < 0.3, "it does not spin on what it cannot accept");
     drop(crowd);
@@ -281,13 +277,6 @@ fn a_node_without_descriptors_serves_whom_it_has_and_rests() {
         client.try_send(&request(&["PING"]));
         client.next_reply() == Some(Reply::Simple("PONG".into()))
     });
-}
-
-/// User and system time of the node, in hundredths of a second.
-fn cpu_ticks(node: &Process) -> u64 {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", node.child.id())).unwrap();
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
-    fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap()
 }
 
 #[test]

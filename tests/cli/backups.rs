@@ -7,14 +7,14 @@ mod imports;
 mod selections;
 
 use serde_json::Value;
+use support::scratch::Scratch;
 
 use crate::cli::{Local, annulus};
 
 #[test]
 fn files_with_keys_are_restored_whole_or_not_at_all() {
     let local = Local::start();
-    let directory = std::env::temp_dir().join(format!("annulus-restore-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).expect("there is space");
+    let directory = Scratch::new();
     let path = |name: &str| directory.join(name).to_str().expect("text").to_owned();
     let (backup, damaged) = (path("backup"), path("damaged"));
     let rdb = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/decoders/rdb/redis-7.rdb");
@@ -56,14 +56,12 @@ fn files_with_keys_are_restored_whole_or_not_at_all() {
         let (code, told) = local.run(&["restore", path]);
         assert!(code == 1 && told.contains(why), "{code}: {told}");
     }
-    std::fs::remove_dir_all(directory).expect("it is there");
 }
 
 #[test]
 fn a_directory_keeps_its_last_backups_and_all_other_files() {
     let local = Local::start();
-    let directory = std::env::temp_dir().join(format!("annulus-kept-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).expect("there is space");
+    let directory = Scratch::new();
     std::fs::write(directory.join("annulus-backup-notes"), "").expect("there is space");
     let files = ["1", "2", "3"].map(|value| {
         assert_eq!(local.run(&["put", "key", value]).0, 0);
@@ -75,14 +73,12 @@ fn a_directory_keeps_its_last_backups_and_all_other_files() {
     let line = |value| Some(serde_json::json!({ "key": "key", "value": value, "expires_ms": null }));
     assert_eq!(dumped, [None, line("2"), line("3")]);
     assert_eq!(directory.read_dir().expect("it is there").count(), 3);
-    std::fs::remove_dir_all(directory).expect("it is there");
 }
 
 #[test]
 fn an_incremental_backup_writes_what_has_changed_and_is_complete_by_itself() {
     let local = Local::start();
-    let directory = std::env::temp_dir().join(format!("annulus-incremental-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).expect("there is space");
+    let directory = Scratch::new();
     let back_up = |more: &[&str]| {
         let made = local.json(&[&["backup", directory.to_str().expect("text")], more].concat());
         (made["file"].as_str().expect("a path").to_owned(), made["written_bytes"].as_u64().expect("a number"))
@@ -135,5 +131,4 @@ fn an_incremental_backup_writes_what_has_changed_and_is_complete_by_itself() {
     let (code, told) = local.run(&["restore", &last]);
     assert!(code == 1 && told.contains("part-00000002-0001: damaged"), "{code}: {told}");
     assert_eq!(dump(&back_up(&["--incremental"]).0).len(), 3);
-    std::fs::remove_dir_all(directory).expect("it is there");
 }

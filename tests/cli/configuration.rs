@@ -9,16 +9,16 @@ mod renewal;
 mod starting;
 mod users;
 
-use std::net::{Ipv4Addr, TcpListener};
-
 use serde_json::Value;
+use support::mocks::listen;
+use support::scratch::Scratch;
 
 use crate::cli::processes::log_in_json;
 use crate::cli::{annulus, free_port, text};
 
 #[test]
 fn configurations_are_checked() {
-    let path = std::env::temp_dir().join(format!("annulus-cli-{}.toml", std::process::id()));
+    let path = Scratch::unused();
     let file = path.to_str().expect("a path of words");
     std::fs::write(&path, text(&annulus(&["config", "default"]))).expect("it can be written");
     assert!(annulus(&["config", "check", file, "--running"]).status.success());
@@ -51,13 +51,10 @@ fn problems(arguments: &[&str]) -> (Option<i32>, Vec<String>) {
 
 #[test]
 fn what_a_node_lacks_on_its_machine_is_found_before_it_starts() {
-    let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| {
-        let address = listener.local_addr()?.to_string();
-        Ok((listener, address))
-    });
-    let (_listener, taken) = taken.expect("there is a free port");
+    let (_listener, taken) = listen();
+    let taken = taken.to_string();
     let free = format!("127.0.0.1:{}", free_port());
-    let file = std::env::temp_dir().join(format!("annulus-file-{}", std::process::id()));
+    let file = Scratch::unused();
     std::fs::write(&file, "").expect("it can be written");
     let below = file.join("below");
     let below = below.to_str().expect("a path of words");
@@ -78,7 +75,6 @@ fn what_a_node_lacks_on_its_machine_is_found_before_it_starts() {
         assert!(is_found || found.is_empty() && words.is_empty(), "{arguments:?}: {found:?}");
     }
     assert!(problems(&["--http-listen", &taken, "--running"]).1.is_empty());
-    std::fs::remove_file(file).expect("it is there");
 }
 
 #[test]

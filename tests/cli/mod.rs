@@ -9,13 +9,17 @@ mod unix;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Output, Stdio};
 
 use processes::{ends, listens};
 use serde_json::Value;
+use support::harness::kill;
+use support::mocks::{closed, serve};
+use support::programs::{annulus_command, spawn_piped};
+use support::scratch::Scratch;
 
 pub(crate) fn annulus(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_annulus")).args(arguments).output().expect("the binary runs")
+    annulus_command("").args(arguments).output().expect("the binary runs")
 }
 
 #[track_caller]
@@ -49,13 +53,8 @@ impl Local {
 
     fn try_start(options: &[&str]) -> Option<Self> {
         let port = free_port();
-        let ports = [port.to_string(), (port + 8).to_string()];
-        let mut child = Command::new(env!("CARGO_BIN_EXE_annulus"))
-            .args(["local", "--port", &ports[0], "--peer-port", &ports[1]])
-            .args(options)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("it starts");
+        let mut command = annulus_command(&format!("local --port {port} --peer-port {}", port + 8));
+        let mut child = command.args(options).stdout(Stdio::piped()).spawn().expect("it starts");
         let output = child.stdout.take().expect("it was piped");
         let ready = BufReader::new(output).lines().map_while(Result::ok).any(|line| line.contains("Ctrl-C"));
         if !ready {
@@ -79,8 +78,7 @@ impl Local {
 
     /// Interrupts it; returns how it ended.
     fn interrupt(&mut self) -> Option<i32> {
-        let pid = i32::try_from(self.child.id()).ok().and_then(rustix::process::Pid::from_raw);
-        rustix::process::kill_process(pid.expect("a pid"), rustix::process::Signal::INT).expect("it runs");
+        kill(self.child.id(), rustix::process::Signal::INT);
         self.child.wait().expect("it ends").code()
     }
 }
@@ -160,32 +158,18 @@ fn a_cluster_is_described() {
 
 /// A program that answers whatever it is sent.
 fn speaks(answer: &'static [u8]) -> String {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("there is a free port");
-    let address = listener.local_addr().expect("it listens").to_string();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().map_while(Result::ok) {
-            // Whoever asked may be gone.
-            let _ = stream.read(&mut [0; 64]).and_then(|_| stream.write_all(answer));
-        }
-    });
-    address
+    serve(move |_, mut stream| stream.read(&mut [0; 64]).and_then(|_| stream.write_all(answer))).to_string()
 }
 
 #[test]
 fn what_is_wrong_with_a_target_is_told_with_its_address() {
-    let password = std::env::temp_dir().join(format!("annulus-cli-password-{}", std::process::id()));
+    let password = Scratch::unused();
     std::fs::write(&password, "open sesame").expect("it can be written");
-    let mut node = Command::new(env!("CARGO_BIN_EXE_annulus"))
-        .args(["node", "--listen", "127.0.0.1:0", "--stop-at-eof", "--password-file"])
-        .arg(&password)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("it starts");
+    let mut command = annulus_command("node --listen 127.0.0.1:0 --stop-at-eof --password-file");
+    let mut node = spawn_piped(command.arg(&*password));
     let locked = listens(&mut node);
-    let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
     for (target, cause) in [
-        (free.expect("there is a free port").to_string(), "refused the connection: no program listens there"),
+        (closed().to_string(), "refused the connection: no program listens there"),
         (speaks(b"-ERR unknown command 'HELLO'\r\n"), "is a Redis server"),
         (speaks(b""), "name the port of --listen"),
         (locked, "--password-file"),
@@ -218,11 +202,7 @@ fn what_is_wrong_with_a_target_is_told_with_its_address() {
 #[test]
 fn a_cluster_that_is_watched_tells_its_state_first_and_then_what_changes() {
     let local = Local::start();
-    let mut watch = Command::new(env!("CARGO_BIN_EXE_annulus"))
-        .args(["cluster", "watch", "--json", "--target", &local.target])
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("it starts");
+    let mut watch = spawn_piped(annulus_command("cluster watch --json --target").arg(&local.target));
     let lines = BufReader::new(watch.stdout.take().expect("it was piped")).lines().map_while(Result::ok);
     let mut lines = lines.map(|line| serde_json::from_str::<Value>(&line).expect("an object a line"));
     let state = lines.next().expect("the state");
@@ -236,7 +216,7 @@ fn a_cluster_that_is_watched_tells_its_state_first_and_then_what_changes() {
 
 #[test]
 fn certificates_are_written_once_and_a_node_takes_them() {
-    let directory = std::env::temp_dir().join(format!("annulus-cert-{}", std::process::id()));
+    let directory = Scratch::unused();
     let path = |file: &str| directory.join(file).to_str().unwrap().to_owned();
     let cert = |arguments: &[&str]| {
         annulus(&[&["cert"], arguments, &["--directory", directory.to_str().unwrap()]].concat())
@@ -275,5 +255,4 @@ fn certificates_are_written_once_and_a_node_takes_them() {
     assert!(code == Some(0) && told.contains("expires within 30 days"), "{told}");
     let (code, error) = check(&format!("{options}tls-ca = '{}'\n", path("ca.key")));
     assert!(code == Some(2) && error.contains("--tls-ca") && error.contains("no certificate"), "{error}");
-    std::fs::remove_dir_all(&directory).unwrap();
 }

@@ -2,13 +2,17 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::harness::{Client, Reply, wait_until};
+use support::harness::{Client, Process, Reply, kill, wait_until};
+use support::mocks::closed;
+use support::programs::{annulus_command, spawn_piped};
+use support::scratch::Scratch;
 
 use crate::cli::{Local, annulus};
+use crate::cluster::nodes::joining;
 
 #[test]
 fn nodes_end_when_whoever_runs_them_is_killed() {
@@ -35,15 +39,8 @@ pub(crate) fn ends(node: &mut Child) -> Option<i32> {
 
 /// The log of a node that starts, and stops when its input ends: each line is an object.
 pub(crate) fn log_in_json(arguments: &[&str], environment: &[(&str, &str)]) -> Vec<Value> {
-    let mut node = Command::new(env!("CARGO_BIN_EXE_annulus"))
-        .args(["node", "--listen", "127.0.0.1:0", "--log-format", "json"])
-        .args(arguments)
-        .envs(environment.iter().copied())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("it starts");
+    let mut command = annulus_command("node --listen 127.0.0.1:0 --log-format json");
+    let mut node = spawn_piped(command.args(arguments).envs(environment.iter().copied()));
     listens(&mut node);
     drop(node.stdin.take());
     let log = node.wait_with_output().expect("it ends");
@@ -64,13 +61,7 @@ fn a_log_in_json_is_an_object_a_line() {
 
 #[test]
 fn the_level_of_a_log_can_be_chosen_and_changed() {
-    let mut node = Command::new(env!("CARGO_BIN_EXE_annulus"))
-        .args(["node", "--listen", "127.0.0.1:0", "--log-level", "warn", "--stop-at-eof"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("it starts");
+    let mut node = spawn_piped(&mut Process::command(&["--log-level", "warn", "--stop-at-eof"]));
     let mut client = TcpStream::connect(listens(&mut node)).expect("it listens");
     client.write_all(b"CONFIG SET loglevel notice\r\n").expect("it reads");
     client.read_exact(&mut [0; 5]).expect("it answers");
@@ -82,39 +73,23 @@ fn the_level_of_a_log_can_be_chosen_and_changed() {
 
 #[test]
 fn a_log_that_nobody_takes_harms_no_node() {
-    let mut node = Command::new(env!("CARGO_BIN_EXE_annulus"))
-        .args(["node", "--listen", "127.0.0.1:0"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("it starts");
+    let mut node = spawn_piped(&mut Process::command(&[]));
     let address = listens(&mut node);
     drop(node.stderr.take());
     assert_eq!(annulus(&["put", "k", "v", "--target", &address]).status.code(), Some(0));
     // What it logs of this, and when it stops, goes nowhere.
-    let pid = i32::try_from(node.id()).ok().and_then(rustix::process::Pid::from_raw).expect("a pid");
-    rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");
+    kill(node.id(), rustix::process::Signal::TERM);
     assert_eq!(ends(&mut node), Some(0));
 }
 
 #[test]
 fn a_node_that_waits_to_join_ends_with_its_standard_input() {
-    let nobody = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
-    let nobody = nobody.expect("there is a free port").to_string();
-    let directory = std::env::temp_dir().join(format!("annulus-orphan-{}", std::process::id()));
-    let mut node = Command::new(env!("CARGO_BIN_EXE_annulus"))
-        .args(["node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--stop-at-eof"])
-        .args(["--id", "n1", "--join", &nobody, "--data-dir"])
-        .arg(&directory)
-        .stdin(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("it starts");
+    let directory = Scratch::unused();
+    let mut node = spawn_piped(joining(closed(), &directory).arg("--stop-at-eof"));
     let log = BufReader::new(node.stderr.take().expect("it was piped")).lines().map_while(Result::ok);
     assert!(log.into_iter().any(|line| line.contains("waiting to join the cluster")));
     drop(node.stdin.take());
     assert_eq!(ends(&mut node), Some(0));
-    std::fs::remove_dir_all(&directory).expect("it is there");
 }
 
 #[test]
@@ -125,8 +100,7 @@ fn a_cluster_of_which_a_node_was_killed_stops_cleanly() {
     let children = format!("/proc/{0}/task/{0}/children", local.child.id());
     let children = std::fs::read_to_string(children).expect("the system tells");
     let victim = children.split_whitespace().nth(1).and_then(|pid| pid.parse().ok());
-    let victim = victim.and_then(rustix::process::Pid::from_raw).expect("it has three");
-    rustix::process::kill_process(victim, rustix::process::Signal::KILL).expect("it runs");
+    kill(victim.expect("it has three"), rustix::process::Signal::KILL);
     assert_eq!(local.interrupt(), Some(0), "at once, before anybody has looked");
 }
 

@@ -1,45 +1,20 @@
 //! How the commands for keys reach a node: users, URLs and TLS; and what they print and read.
 
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use annulus::{Client as NativeClient, ClientOptions, Level, Operations, Request};
 use support::harness::{Client, Process, Reply, wait_until};
+use support::mocks::closed;
+use support::programs::printed;
+pub(crate) use support::scratch::Scratch;
 
 use crate::cli::{Local, annulus, earlier_program};
-
-/// A directory that is removed when the test ends.
-pub(crate) struct Scratch(pub(crate) PathBuf);
-
-impl Scratch {
-    pub(crate) fn new() -> Self {
-        let path = std::env::temp_dir().join(format!("annulus-cli-{:016x}", fastrand::u64(..)));
-        std::fs::create_dir(&path).expect("there is space");
-        Self(path)
-    }
-
-    pub(crate) fn path(&self, name: &str) -> String {
-        self.0.join(name).to_str().expect("text").into()
-    }
-
-    /// Writes a file, and returns its path.
-    pub(crate) fn file(&self, name: &str, content: impl AsRef<[u8]>) -> String {
-        std::fs::write(self.path(name), content).expect("there is space");
-        self.path(name)
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 /// Checks the exit code of a command, and that it has said `words`; returns all that it has said.
 #[track_caller]
 pub(crate) fn assert_says(output: &Output, code: i32, words: &str) -> String {
-    let said = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
+    let said = printed(output);
     let beginning: String = said.chars().take(1000).collect();
     assert!(output.status.code() == Some(code) && said.contains(words), "{}: {beginning}", output.status);
     said
@@ -48,11 +23,6 @@ pub(crate) fn assert_says(output: &Output, code: i32, words: &str) -> String {
 /// Runs a command against a node.
 pub(crate) fn at(node: &Process, arguments: &[&str]) -> Output {
     annulus(&[arguments, &["--target", &node.address.to_string()]].concat())
-}
-
-fn unused_address() -> String {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-    listener.local_addr().expect("it is bound").to_string()
 }
 
 #[test]
@@ -139,7 +109,7 @@ fn debug_prints_no_password() {
 
 #[test]
 fn what_is_wrong_with_tls_is_named() {
-    let (scratch, tls) = (Scratch::new(), unused_address());
+    let (scratch, tls) = (Scratch::new(), closed().to_string());
     for authority in ["good", "other"] {
         for words in [&["init"][..], &["node", "server"], &["client", "default"]] {
             assert_says(
@@ -175,7 +145,7 @@ fn what_is_wrong_with_tls_is_named() {
 
 #[test]
 fn a_node_that_waits_to_join_says_so() {
-    let (scratch, listen) = (Scratch::new(), unused_address());
+    let (scratch, listen) = (Scratch::new(), closed().to_string());
     // It accepts connections, and never answers.
     let seed = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
     let seed = seed.local_addr().expect("it is bound").to_string();

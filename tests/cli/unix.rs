@@ -48,7 +48,6 @@ fn a_cluster_is_used_through_a_socket_while_its_node_runs_and_over_tcp_afterward
     }
     assert_says(&annulus(&["cluster", "status", "--target", &path]), 0, "n3");
     assert_says(&annulus(&["backup", &scratch.path("backup"), "--target", &path]), 0, "10 keys");
-    cluster.nodes[0].signal(Signal::TERM);
-    cluster.nodes[0].exit();
+    cluster.nodes[0].end(Signal::TERM);
     assert_eq!(client.get(b"key:0").expect("the others serve").expect("it exists").value, b"v");
 }

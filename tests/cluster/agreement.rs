@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client, Reply, StopOnDrop, kill, request};
+use support::harness::{Client, Reply, StopOnDrop, request};
 
 use crate::cluster::nodes::Cluster;
 
@@ -166,7 +166,7 @@ fn increments_are_accounted_for_while_nodes_are_killed() {
             .collect();
         // The load goes on meanwhile: this is how long it is counted.
         thread::sleep(PHASE);
-        kill(cluster_then.nodes[2].child.id(), Signal::KILL);
+        cluster_then.nodes[2].signal(Signal::KILL);
         // And this is how long it is counted without the node.
         thread::sleep(PHASE);
         drop(stops);

@@ -8,13 +8,14 @@ mod survivors;
 mod undo;
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
 use support::harness::{Client, Reply, StopOnDrop};
+use support::programs::{annulus_command, outcome};
+use support::scratch::Scratch;
 
 use crate::cluster::moves::{KEYS, fill};
 use crate::cluster::nodes::Cluster;
@@ -24,8 +25,7 @@ const MOVING: usize = 20;
 
 /// Runs the program; returns its exit code and what it has said.
 fn run(arguments: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_annulus")).args(arguments).output().expect("it runs");
-    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    outcome(annulus_command("").args(arguments))
 }
 
 /// The same for what must succeed.
@@ -47,16 +47,13 @@ fn content(cluster: &Cluster) -> BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)> {
 }
 
 fn number_at(client: &mut Client, key: &str) -> usize {
-    match client.call(&["GET", key]) {
-        Reply::Bulk(value) => String::from_utf8_lossy(&value).parse().expect("a number"),
-        other => panic!("{other:?}"),
-    }
+    client.call(&["GET", key]).text().parse().expect("a number")
 }
 
 #[test]
 fn a_backup_beside_writers_has_what_was_there_and_is_restored_into_one_node_and_into_five() {
     let cluster = Cluster::start(3);
-    let file = std::env::temp_dir().join(format!("annulus-backup-{}", std::process::id()));
+    let file = Scratch::unused();
     let file = file.to_str().expect("text").to_owned();
     let targets: Vec<_> = cluster.nodes.iter().rev().map(|node| node.address.to_string()).collect();
     let target = targets.join(",");
@@ -113,14 +110,13 @@ fn a_backup_beside_writers_has_what_was_there_and_is_restored_into_one_node_and_
         assert!(self::content(&other) == content);
         std::fs::remove_file(copy).expect("it is there");
     }
-    std::fs::remove_file(file).expect("it is there");
 }
 
 #[test]
 fn a_backup_of_a_cluster_without_a_majority_fails_and_leaves_no_file() {
     let cluster = Cluster::start_to_fail(3);
     fill(&mut cluster.resp(0), KEYS, 5);
-    let file = std::env::temp_dir().join(format!("annulus-no-backup-{}", std::process::id()));
+    let file = Scratch::unused();
     (1..3).for_each(|node| cluster.nodes[node].signal(Signal::STOP));
     let target = cluster.nodes[0].address.to_string();
     let (code, said) = run(&["backup", file.to_str().expect("text"), "--target", &target, "--timeout", "1"]);

@@ -1,7 +1,5 @@
 //! Clients that block through any node of a cluster.
 
-use support::harness::wait_until;
-
 use crate::cluster::nodes::Cluster;
 use crate::node::blocking::{
     Site, assert_a_wait_ends, assert_each_pop_is_woken, assert_readers_of_streams_are_woken,
@@ -11,7 +9,6 @@ use crate::node::blocking::{
 /// Runs checks on three nodes of two workers, each with links to both other nodes.
 fn through_a_cluster(checks: &[fn(Site<'_>)]) {
     let cluster = Cluster::start_patient(3, 2);
-    wait_until("all are linked", || (0..3).all(|node| cluster.links(node) == 4));
     for check in checks {
         check(Site(&|node| cluster.resp(node)));
     }

@@ -132,8 +132,7 @@ fn only_keys_that_expire_are_evicted_if_the_policy_says_so() {
 fn a_node_that_restarts_with_a_lower_limit_has_keys_evicted_until_it_can_recover() {
     let mut cluster = Cluster::start_with_options(3, &["--memory-policy", "allkeys"]);
     assert_eq!(fill(&mut cluster.resp(0), "key", 4_000, 10_000, &[]), []);
-    cluster.nodes[2].signal(Signal::TERM);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::TERM);
     cluster.nodes[2] = cluster.start_node(2, 0, &["--memory-max", &LIMIT_BYTES.to_string()]);
     wait_until("it has recovered", || cluster.state(2) == "active");
     assert!(cluster.resp(2).info("used_memory_values") <= LIMIT_BYTES);

@@ -49,8 +49,7 @@ fn a_key_is_asked_of_the_node_that_has_it_and_of_another_when_that_dies() {
         let expected = if node == list[0] { 50 } else { 0 };
         assert_eq!(puts(&cluster, node), expected, "node {node} of {list:?}");
     }
-    cluster.nodes[list[0]].signal(Signal::KILL);
-    cluster.nodes[list[0]].exit();
+    cluster.nodes[list[0]].end(Signal::KILL);
     // A read is safe to repeat; and a connection that is known to be closed was not written to.
     assert_eq!(client.get(KEY).unwrap().unwrap().value, b"49");
     for round in 50..60 {

@@ -40,8 +40,7 @@ fn names_its_culprits(cluster: &Cluster) {
     let said = assert_says(&at(&cluster.nodes[0], &["cluster", "status"]), 0, "of database 3, a list of");
     assert!(said.contains("2 wait for \"jobs\"") && !said.contains('\u{1b}'), "{said}");
     converse(client, &[("ACL SETUSER watcher on >secret +@all", "+OK"), ("AUTH watcher secret", "+OK")]);
-    let Reply::Bulk(status) = client.call(&["CLUSTER", "STATUS"]) else { panic!("it is text") };
-    let status = String::from_utf8(status).unwrap();
+    let status = client.call(&["CLUSTER", "STATUS"]).text();
     assert!(status.contains("blocked_clients") && !status.contains("jobs"), "{status}");
 }
 

@@ -2,16 +2,17 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 
 use annulus::client::{Client as NativeClient, Error, Operations};
 use annulus::config::KEY_BYTES_MAX;
 use annulus::message::{Refusal, Request};
 use annulus::space::Space;
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, frame, program, wait_until};
+use support::harness::{Client, Process, Reply, frame, wait_until};
+use support::programs::{annulus_command, outcome};
+use support::scratch::Scratch;
 
-use crate::cluster::nodes::{Cluster, name, new_directory};
+use crate::cluster::nodes::{Cluster, name};
 
 fn in_database(address: SocketAddr, database: u8) -> Client {
     let mut client = Client::connect(address);
@@ -38,12 +39,8 @@ fn common(address: SocketAddr) -> [String; 3] {
 }
 
 fn run(directory: &Path, words: &str) -> (i32, String) {
-    let output =
-        Command::new(program("annulus")).args(words.split(' ')).current_dir(directory).output().unwrap();
-    (
-        output.status.code().unwrap(),
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-    )
+    let (code, said) = outcome(annulus_command(words).current_dir(directory));
+    (code.unwrap(), said)
 }
 
 fn commands_see_their_own_database(address: SocketAddr) {
@@ -112,7 +109,7 @@ fn a_cluster_keeps_its_databases_apart() {
 
 #[test]
 fn a_standalone_node_replays_the_flush_of_one_database() {
-    let directory = new_directory();
+    let directory = Scratch::unused();
     let start = || Process::start(&["--data-dir", directory.to_str().unwrap(), "--durability", "always"]);
     let mut node = start();
     fill(node.address);
@@ -122,8 +119,7 @@ fn a_standalone_node_replays_the_flush_of_one_database() {
             (client.call(&["FLUSHDB"]), client.call(&["SET", "later", "v"])),
             (Reply::ok(), Reply::ok())
         );
-        node.signal(Signal::KILL);
-        node.exit();
+        node.end(Signal::KILL);
         node = start();
         wait_until("it has loaded", || {
             in_database(node.address, database).call(&["GET", "later"]) == Reply::bulk("v")
@@ -131,21 +127,18 @@ fn a_standalone_node_replays_the_flush_of_one_database() {
         assert_eq!(common(node.address), expected);
     }
     drop(node);
-    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[test]
 fn the_directory_of_a_node_that_has_missed_a_flush_gives_only_its_other_databases() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     fill(cluster.nodes[0].address);
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     wait_until("it is flushed", || {
         in_database(cluster.nodes[0].address, 1).call(&["FLUSHDB"]) == Reply::ok()
     });
     for node in &mut cluster.nodes[..2] {
-        node.signal(Signal::KILL);
-        node.exit();
+        node.end(Signal::KILL);
     }
     let target = Process::start(&[]);
     let names = [0, 1, 2].map(name).join(" ");

@@ -20,8 +20,7 @@ fn it_holds_on_every_node() {
 #[test]
 fn it_is_demanded_of_a_client_that_has_reached_a_returning_node_first() {
     let mut cluster = Cluster::start_patient(3, 1);
-    cluster.nodes[2].signal(Signal::TERM);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::TERM);
     let admin = &mut cluster.resp(0);
     wait_until("it is set", || admin.call(&["CONFIG", "SET", "requirepass", "secret"]) == Reply::ok());
     cluster.nodes[..2].iter().for_each(|node| node.signal(Signal::STOP));

@@ -8,7 +8,7 @@ use annulus::client::Operations;
 use annulus::message::description::{Cluster as Description, ClusterNode};
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Process, Reply, StopOnDrop, kill, wait_until};
+use support::harness::{Process, Reply, StopOnDrop, wait_until};
 
 use crate::cluster::load::{judge, work_beside};
 use crate::cluster::moves::{KEYS, assert_full, fill, kill_and_wait, operate};
@@ -190,7 +190,7 @@ fn a_node_leaves_though_the_leader_is_killed_meanwhile_and_stays_if_that_is_canc
         assert_eq!(cluster.state(leaves), "active");
         done(&["resume"]);
         done(&["leave", &name(leaves)]);
-        kill(cluster.nodes[leader].child.id(), Signal::KILL);
+        cluster.nodes[leader].signal(Signal::KILL);
         wait_until("it is dead", || cluster.described(stays, leader).get("liveness") == "dead");
         restarted = Some(cluster.start_node(leader, 0, &[]));
         wait_until("the other has left", || known(&cluster, stays).nodes.len() == 3);

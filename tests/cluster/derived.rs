@@ -63,8 +63,7 @@ fn what_an_earlier_release_cannot_evaluate_is_refused_beside_it() {
     }
     let mut cluster = Cluster::start_program(3, &former_release(), &[]);
     cluster.program = None;
-    cluster.nodes[2].signal(Signal::TERM);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::TERM);
     cluster.restart(2);
     let client = &mut cluster.resp(2);
     wait_until("it serves", || matches!(client.call(&["HSET", "hash", "f", "v"]), Reply::Integer(_)));

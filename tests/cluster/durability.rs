@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 
 use annulus::client::{Client as NativeClient, ClientOptions, Operations};
 use rustix::process::Signal;
-use support::harness::{Client, Reply, program, request, wait_until};
+use support::harness::{Client, Reply, request, wait_until};
 use support::power::strace;
+use support::programs::annulus_command;
+use support::scratch::Scratch;
 
 use crate::cluster::load::{judge, work_beside};
 use crate::cluster::moves::{assert_full, fill, force_new_cluster, held};
@@ -62,8 +64,7 @@ fn count_until_killed(cluster: &mut Cluster, before: &BTreeMap<String, i64>) -> 
             })
             .collect();
         wait_until("the load is on", || commands(cluster) > begun + 1_000);
-        cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
-        cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+        cluster.end(Signal::KILL, 0..cluster.nodes.len());
         writers.into_iter().map(|writer| writer.join().unwrap()).collect()
     })
 }
@@ -109,8 +110,7 @@ fn a_cluster_that_was_killed_has_everything_that_it_acknowledged() {
 fn a_node_that_returns_with_its_data_need_not_recover() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     assert_eq!(cluster.resp(0).call(&["SET", "k", "v"]), Reply::ok());
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     assert_eq!(cluster.resp(0).call(&["SET", "missed", "v"]), Reply::ok());
     cluster.restart(2);
     wait_until("it is back", || cluster.state(2) == "active");
@@ -126,8 +126,7 @@ fn the_last_node_makes_a_new_cluster_with_what_it_has_saved() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     fill(&mut cluster.resp(0), 200, 5);
     wait_until("each node has each key", || (0..3).all(|node| held(&cluster, node) >= 200));
-    cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
-    cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+    cluster.end(Signal::KILL, 0..cluster.nodes.len());
     let (done, said) = force_new_cluster(&cluster, 2, &["--yes"]);
     assert!(done, "{said}");
     cluster.restart(2);
@@ -145,8 +144,7 @@ fn a_loss_of_power_at_all_nodes_costs_no_more_than_the_last_writes() {
     let is_whole = |mark| std::fs::read_to_string(mark).is_ok_and(|text| text.starts_with("interval "));
     for losses in 1..=2 {
         wait_until("all nodes have marked their values", || marks.iter().all(is_whole));
-        cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
-        cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+        cluster.end(Signal::KILL, 0..cluster.nodes.len());
         // To a node, another start of the system without an end of its commit log is a loss of power.
         for mark in &marks {
             let text = std::fs::read_to_string(mark).unwrap();
@@ -166,13 +164,12 @@ fn a_loss_of_power_at_all_nodes_costs_no_more_than_the_last_writes() {
 
 #[test]
 fn a_disk_that_hangs_costs_its_node_and_no_other() {
-    let directory = std::env::temp_dir().join(format!("annulus-stalled-{}", std::process::id()));
+    let directory = Scratch::unused();
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     // Some time after the beginning, a sync does not end as long as the test runs.
     let calls = ["-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=3600000000:when=300"];
     let Some(traced) = strace(&directory, &calls) else { return };
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.program = Some(traced);
     cluster.restart(2);
     wait_until("it is back", || cluster.state(2) == "active");
@@ -187,7 +184,6 @@ fn a_disk_that_hangs_costs_its_node_and_no_other() {
         }
     });
     judge(&served.history);
-    std::fs::remove_dir_all(&directory).expect("it is there");
 }
 
 #[test]
@@ -201,8 +197,7 @@ fn old_copies_of_a_nodes_files_are_refused_in_words() {
         assert!(copied.success());
     };
     let stop = |cluster: &mut Cluster| {
-        cluster.nodes[2].signal(Signal::TERM);
-        cluster.nodes[2].exit();
+        cluster.nodes[2].end(Signal::TERM);
     };
     let write = |cluster: &Cluster, value: &str| {
         wait_until("it serves", || cluster.resp(0).call(&["SET", "k", value]) == Reply::ok());
@@ -232,7 +227,7 @@ fn old_copies_of_a_nodes_files_are_refused_in_words() {
         }
     }
     copy(&last, &directory);
-    let adopted = Command::new(program("annulus")).args(["inspect", "--adopt"]).arg(&directory).output();
+    let adopted = annulus_command("inspect --adopt").arg(&directory).output();
     assert!(adopted.is_ok_and(|output| output.status.success()));
     cluster.restart(2);
     wait_until("it serves with its last files", || cluster.resp(2).call(&["GET", "k"]) == Reply::bulk("3"));
@@ -259,8 +254,7 @@ fn a_node_that_missed_a_flush_brings_nothing_back_and_keeps_what_follows() {
     assert_eq!(client.call(&["SET", "new", "2"]), Reply::ok());
     for (step, node) in [2, 0, 1, 2].into_iter().enumerate() {
         if step > 0 {
-            cluster.nodes[node].signal(Signal::KILL);
-            cluster.nodes[node].exit();
+            cluster.nodes[node].end(Signal::KILL);
         }
         cluster.restart(node);
         let mut client = cluster.resp(node);
@@ -275,8 +269,7 @@ fn the_others_refuse_no_write_while_a_node_returns_with_its_data() {
         Cluster::start_with_options(3, &["--durability", "interval", "--operation-timeout-ms", "20000"]);
     let mut client = cluster.resp(0);
     assert_eq!(client.call(&["AT", "all", "SET", "key", "1"]), Reply::ok());
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.restart(2);
     wait_until("it takes writes again", || {
         assert_eq!(client.call(&["SET", "key", "2"]), Reply::ok());
@@ -312,8 +305,7 @@ fn the_clusters_setting_holds_on_every_node_also_after_restarts() {
         wait_until(setting, || (0..3).all(has));
     };
     let kill_all = |cluster: &mut Cluster| {
-        cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
-        cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+        cluster.end(Signal::KILL, 0..cluster.nodes.len());
         (0..3).for_each(|node| cluster.restart(node));
         (0..3).for_each(|node| _ = cluster.serves_again(node));
     };
@@ -344,8 +336,7 @@ fn a_node_whose_files_were_set_back_in_place_recovers() {
     // Nothing shows that the others have learned the position, which is sent once a second.
     let later = cluster.resp(2).info("uptime_in_seconds") + 4;
     wait_until("some seconds have passed", || cluster.resp(2).info("uptime_in_seconds") >= later);
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     earlier.iter().for_each(|(bytes, file)| std::fs::write(file, bytes).expect("there is space"));
     cluster.restart(2);
     cluster.logs(2, &["were set back"]);
@@ -359,8 +350,7 @@ fn a_node_whose_files_were_set_back_in_place_recovers() {
 
 /// Kills a node and damages the beginning of its log.
 fn damage(cluster: &mut Cluster, node: usize) {
-    cluster.nodes[node].signal(Signal::KILL);
-    cluster.nodes[node].exit();
+    cluster.nodes[node].end(Signal::KILL);
     let log = cluster.directory.join(name(node)).join("values/log-00000001");
     let mut bytes = std::fs::read(&log).expect("it is there");
     bytes[530] ^= 1;
@@ -400,7 +390,7 @@ fn the_only_replica_goes_on_with_damaged_files_if_the_loss_is_accepted() {
 
 #[test]
 fn a_node_whose_sync_has_failed_stops_and_recovers_the_last_writes() {
-    let directory = std::env::temp_dir().join(format!("annulus-failed-{}", std::process::id()));
+    let directory = Scratch::unused();
     let mut cluster = Cluster::start_with_options(3, &["--durability", "interval"]);
     // The second sync of that file by one thread fails.
     let log = cluster.directory.join(name(2)).join("values/log-00000002");
@@ -413,8 +403,7 @@ fn a_node_whose_sync_has_failed_stops_and_recovers_the_last_writes() {
         "inject=fdatasync:error=EIO:when=2",
     ];
     let Some(traced) = strace(&directory, &calls) else { return };
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.program = Some(traced);
     cluster.restart(2);
     wait_until("it stops", || {
@@ -426,12 +415,11 @@ fn a_node_whose_sync_has_failed_stops_and_recovers_the_last_writes() {
     cluster.restart(2);
     cluster.logs(2, &["may be missing: recovering them"]);
     wait_until("it has recovered", || cluster.state(2) == "active");
-    std::fs::remove_dir_all(&directory).expect("it is there");
 }
 
 #[test]
 fn the_wait_for_slow_disks_is_shown_as_a_stage_of_its_own() {
-    let directory = std::env::temp_dir().join(format!("annulus-slow-{}", std::process::id()));
+    let directory = Scratch::unused();
     let calls = ["--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=50000"];
     let Some(traced) = strace(&directory, &calls) else { return };
     let cluster =
@@ -445,5 +433,4 @@ fn the_wait_for_slow_disks_is_shown_as_a_stage_of_its_own() {
     let slow = format!("{:?}", client.call(&["SLOWLOG", "GET"]));
     assert!(slow.contains("... (disk: "), "{slow}");
     drop(cluster);
-    std::fs::remove_dir_all(&directory).expect("it is there");
 }

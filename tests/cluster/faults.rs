@@ -73,7 +73,7 @@ fn without_a_majority_nothing_is_acknowledged_and_with_it_everything_is_still_th
     let mut client = cluster.resp(0);
     assert_eq!(client.call(&["SET", "kept", "value"]), Reply::ok());
     for node in [1, 2] {
-        kill(cluster.nodes[node].child.id(), Signal::STOP);
+        cluster.nodes[node].signal(Signal::STOP);
     }
     let (mut unknown, mut acknowledged) = (0, false);
     wait_until("the silent ones are not asked any more", || {
@@ -89,7 +89,7 @@ fn without_a_majority_nothing_is_acknowledged_and_with_it_everything_is_still_th
     });
     assert!(unknown > 0, "what was sent to a silent node may have been applied");
     assert!(client.call(&["GET", "kept"]).error().starts_with("UNAVAILABLE "));
-    kill(cluster.nodes[2].child.id(), Signal::CONT);
+    cluster.nodes[2].signal(Signal::CONT);
     let mut value = Reply::Null;
     wait_until("it serves again", || {
         value = client.call(&["GET", "kept"]);
@@ -111,15 +111,14 @@ fn a_node_that_lost_its_data_gets_it_back_before_it_counts() {
     }
     assert_eq!(client.call(&["INCR", "counter"]), Reply::Integer(1));
     assert_eq!(client.call(&["DEL", &key(0)]), Reply::Integer(1));
-    kill(cluster.nodes[1].child.id(), Signal::KILL);
-    cluster.nodes[1].exit();
+    cluster.nodes[1].end(Signal::KILL);
     cluster.restart(1);
     wait_until("it has its data again", || cluster.state(1) == "active");
     wait_until("it is known", || cluster.described(0, 1).get("state") == "active");
     assert_eq!(cluster.resp(0).info("losses"), 0);
     wait_until("each worker is linked", || cluster.links(1) == 4);
     // Of what the other one had, nothing is missed.
-    kill(cluster.nodes[2].child.id(), Signal::KILL);
+    cluster.nodes[2].signal(Signal::KILL);
     for node in [0, 1] {
         cluster.serves_again(node);
         let mut client = cluster.resp(node);
@@ -138,8 +137,7 @@ fn a_node_that_lost_its_data_is_not_counted_while_a_source_is_silent() {
     // One of the two that have everything says nothing: that is one too few.
     let silent = cluster.nodes[2].child.id();
     kill(silent, Signal::STOP);
-    kill(cluster.nodes[1].child.id(), Signal::KILL);
-    cluster.nodes[1].exit();
+    cluster.nodes[1].end(Signal::KILL);
     cluster.restart(1);
     let state = |cluster: &Cluster| cluster.described(0, 1).get("state").to_owned();
     wait_until("it is known to have come back", || state(&cluster) == "recovering");
@@ -192,7 +190,7 @@ fn a_reply_for_a_client_that_has_gone_is_told_to_nobody_else() {
     // One worker, so that whoever comes next has the place of whoever has gone.
     let cluster = Cluster::start_with_workers(3, 1);
     for node in [1, 2] {
-        kill(cluster.nodes[node].child.id(), Signal::STOP);
+        cluster.nodes[node].signal(Signal::STOP);
     }
     for _ in 0..2 {
         let mut stream = TcpStream::connect(cluster.nodes[0].address).unwrap();

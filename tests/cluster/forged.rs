@@ -167,8 +167,7 @@ pub(crate) fn assert_unharmed(cluster: &mut Cluster) {
         assert_serves(cluster.nodes[node].address);
     }
     for node in 0..3 {
-        cluster.nodes[node].signal(Signal::TERM);
-        cluster.nodes[node].exit();
+        cluster.nodes[node].end(Signal::TERM);
         cluster.restart(node);
         wait_until("it is active again", || cluster.state(node) == "active");
         cluster.serves_again(node);
@@ -377,8 +376,7 @@ fn no_process_takes_the_place_of_a_node_that_lives() {
 #[test]
 fn an_answer_to_nothing_that_was_asked_ends_no_node_that_starts() {
     let mut cluster = Cluster::start_to_fail(3);
-    cluster.nodes[2].signal(Signal::TERM);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::TERM);
     // No node leads, so it starts for as long as this takes.
     (0..2).for_each(|node| cluster.nodes[node].signal(Signal::STOP));
     cluster.restart(2);

@@ -64,8 +64,7 @@ fn calls_that_race_replacements_in_a_ring_never_return_to_an_earlier_library() {
 fn a_ring_that_saves_its_values_has_its_libraries_after_all_nodes_were_killed() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     load_billing(&mut cluster.resp(0));
-    cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
-    cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+    cluster.end(Signal::KILL, 0..cluster.nodes.len());
     let started: Vec<_> = std::thread::scope(|scope| {
         let cluster = &cluster;
         let starts = [0, 1, 2].map(|node| scope.spawn(move || cluster.start_node(node, 0, &[])));

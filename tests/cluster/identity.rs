@@ -4,7 +4,6 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::num::NonZeroU64;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -16,34 +15,9 @@ use annulus::tls::authority::{Authority, Holder, Validity};
 use annulus::types::{NodeNumber, ProcessId};
 use rustix::process::Signal;
 use support::harness::{Reply, StopOnDrop, assert_serves, wait_until};
+use support::scratch::Scratch;
 
 use crate::cluster::nodes::{Cluster, joining, name};
-
-/// Files that are removed at the end.
-struct Files(PathBuf);
-
-impl Files {
-    fn new(purpose: &str) -> Self {
-        let directory = std::env::temp_dir().join(format!("annulus-{purpose}-{}", std::process::id()));
-        std::fs::create_dir_all(&directory).unwrap();
-        Self(directory)
-    }
-
-    fn path(&self, name: &str) -> String {
-        self.0.join(name).to_str().unwrap().to_owned()
-    }
-
-    fn write(&self, name: &str, text: &str) -> String {
-        std::fs::write(self.0.join(name), text).unwrap();
-        self.path(name)
-    }
-}
-
-impl Drop for Files {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -106,18 +80,18 @@ fn replay(cluster: &Cluster, identity: &Identity, handshake: &Handshake) {
 
 #[test]
 fn a_node_is_who_its_certificate_says() {
-    let files = Files::new("certificates");
+    let files = Scratch::new();
     let (ca, ca_key) = Authority::generate(valid(-1, 30));
     let authority = Authority::from_pem(&ca, &ca_key).expect("they belong together");
     let (other_ca, other_key) = Authority::generate(valid(-1, 30));
     let stranger = Authority::from_pem(&other_ca, &other_key).expect("they belong together");
     assert!(Authority::from_pem(&ca, &other_key).is_none());
-    let ca_path = files.write("ca.pem", &ca);
+    let ca_path = files.file("ca.pem", &ca);
     for node in 0..3 {
         let names = [name(node)];
         let (certificate, key) = authority.issue(&names, Holder::Node, valid(-1, 30)).unwrap();
-        files.write(&format!("{}.pem", name(node)), &certificate);
-        files.write(&format!("{}.key", name(node)), &key);
+        files.file(&format!("{}.pem", name(node)), &certificate);
+        files.file(&format!("{}.key", name(node)), &key);
     }
     let (certificate, key) = (files.path("%.pem"), files.path("%.key"));
     let cluster = Cluster::start_with_options(
@@ -190,37 +164,37 @@ fn exchange_identities(cluster: &mut Cluster, write_files: impl Fn(usize)) {
 
 #[test]
 fn certificates_and_their_authority_are_exchanged_while_clients_write() {
-    let files = Files::new("authorities");
+    let files = Scratch::new();
     let [old, new] = [(); 2].map(|()| Authority::generate(valid(-1, 30)));
     let issue = |(ca, ca_key): &(String, String)| {
         let authority = Authority::from_pem(ca, ca_key).expect("they belong together");
         for name in (0..3).map(name) {
             let issued = authority.issue(std::slice::from_ref(&name), Holder::Node, valid(-1, 30)).unwrap();
-            files.write(&format!("{name}.pem"), &issued.0);
-            files.write(&format!("{name}.key"), &issued.1);
+            files.file(&format!("{name}.pem"), &issued.0);
+            files.file(&format!("{name}.key"), &issued.1);
         }
     };
     issue(&old);
-    let (ca, certificate, key) = (files.write("ca.pem", &old.0), files.path("%.pem"), files.path("%.key"));
+    let (ca, certificate, key) = (files.file("ca.pem", &old.0), files.path("%.pem"), files.path("%.key"));
     let mut cluster =
         Cluster::start_with_options(3, &["--tls-cert", &certificate, "--tls-key", &key, "--tls-ca", &ca]);
     exchange_identities(&mut cluster, |step| match step {
-        0 => _ = files.write("ca.pem", &format!("{}{}", old.0, new.0)),
+        0 => _ = files.file("ca.pem", &format!("{}{}", old.0, new.0)),
         1 => issue(&new),
-        _ => _ = files.write("ca.pem", &new.0),
+        _ => _ = files.file("ca.pem", &new.0),
     });
 }
 
 #[test]
 fn a_secret_is_exchanged_while_clients_write() {
-    let files = Files::new("secret");
+    let files = Scratch::new();
     let [old, new] = ["o", "n"].map(|byte| byte.repeat(40));
-    let path = files.write("secret", &old);
+    let path = files.file("secret", &old);
     let mut cluster = Cluster::start_with_options(3, &["--cluster-secret-file", &path]);
     // First all accept the new one, then all use it, then none accepts the old one.
     let steps = [format!("{old}\n{new}\n"), format!("{new}\n{old}\n"), new.clone()];
-    exchange_identities(&mut cluster, |step| _ = files.write("secret", &steps[step]));
-    let old = files.write("old", &old);
+    exchange_identities(&mut cluster, |step| _ = files.file("secret", &steps[step]));
+    let old = files.file("old", &old);
     let seed = cluster.peers_at(0);
     let mut joining = joining(seed, &files.0.join("joining"));
     let mut joining = joining.args(["--cluster-secret-file", &old]).spawn().unwrap();

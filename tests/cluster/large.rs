@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, StopOnDrop, kill, request, wait_until};
+use support::harness::{Client, Process, Reply, StopOnDrop, request, wait_until};
 
 use crate::cluster::nodes::Cluster;
 
@@ -195,19 +195,18 @@ fn a_replica_that_lacks_long_values_is_repaired_and_recovers_them() {
     let mut cluster = Cluster::start_to_fail(3);
     let written = value(LIMIT, 3);
     let keys: Vec<String> = (0..3).map(|key| format!("key:{key}")).collect();
-    kill(cluster.nodes[2].child.id(), Signal::STOP);
+    cluster.nodes[2].signal(Signal::STOP);
     for key in &keys {
         let mut client = cluster.resp(0);
         wait_until("it is written", || call(&mut client, &[b"SET", key.as_bytes(), &written]) == Reply::ok());
     }
-    kill(cluster.nodes[2].child.id(), Signal::CONT);
+    cluster.nodes[2].signal(Signal::CONT);
     let mut client = cluster.resp(2);
     for key in &keys {
         let words: &[&[u8]] = &[b"AT", b"all", b"GET", key.as_bytes()];
         wait_until("all agree", || call(&mut client, words) == Reply::bulk(&written));
     }
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.restart(2);
     wait_until("it has recovered", || cluster.state(2) == "active");
     let mut client = cluster.resp(2);
@@ -219,8 +218,7 @@ fn a_replica_that_lacks_long_values_is_repaired_and_recovers_them() {
 #[test]
 fn the_longest_value_is_the_clusters_whatever_a_node_was_started_with() {
     let mut cluster = Cluster::start(3);
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.nodes[2] = cluster.start_node(2, 0, &["--value-max", "1MiB"]);
     cluster.logs(2, &["ignored --value-max", "cluster's=16777216"]);
     wait_until("it is back", || cluster.state(2) == "active");

@@ -12,6 +12,8 @@ use annulus::types::{Epoch, Stamp, Version, WallTime, WriterId};
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
 use support::needs::{Need, faketime};
+use support::programs::annulus_command;
+use support::scratch::Scratch;
 
 use crate::cluster::durability::damage::stop;
 use crate::cluster::forged::{Forger, assert_unharmed};
@@ -20,15 +22,13 @@ use crate::cluster::nodes::{Cluster, clock_bound, metadata_path, name, topology}
 const HOUR_S: i64 = 3600;
 
 /// The clocks of the machines that nodes run on: how far each is ahead of this one's is in a file.
-pub(crate) struct MachineClocks(PathBuf);
+pub(crate) struct MachineClocks(Scratch);
 
 impl MachineClocks {
     /// Clocks that are right, if they can be set.
-    fn new(purpose: &str) -> Option<Self> {
+    fn new() -> Option<Self> {
         Need::Faketime.is_met().then_some(())?;
-        let directory = std::env::temp_dir().join(format!("annulus-clocks-{purpose}-{}", std::process::id()));
-        std::fs::create_dir_all(&directory).expect("there is room");
-        let clocks = Self(directory);
+        let clocks = Self(Scratch::new());
         (0..5).for_each(|node| clocks.set(node, 0));
         Some(clocks)
     }
@@ -55,23 +55,15 @@ impl MachineClocks {
     }
 }
 
-impl Drop for MachineClocks {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 /// How far the time that a node uses is ahead of this machine's clock, in seconds.
 fn ahead_s(cluster: &Cluster, node: usize) -> i64 {
-    let Reply::List(time) = cluster.resp(node).call(&["TIME"]) else { panic!("TIME is a list") };
-    let Reply::Bulk(seconds) = &time[0] else { panic!("{time:?}") };
-    let seconds: i64 = str::from_utf8(seconds).expect("digits").parse().expect("seconds");
+    let seconds: i64 = cluster.resp(node).call(&["TIME"]).items().remove(0).text().parse().expect("seconds");
     seconds - (now().0 / 1000) as i64
 }
 
 #[test]
 fn the_time_of_a_standalone_node_goes_on_when_its_clock_is_set_back() {
-    let Some(clocks) = MachineClocks::new("standalone") else { return };
+    let Some(clocks) = MachineClocks::new() else { return };
     let process = Process::spawn(Process::command(&["--workers", "2"]).envs(clocks.environment(0)));
     let mut client = Client::connect(process.address);
     assert_eq!(client.call(&["SET", "early", "v", "EX", "60"]), Reply::ok());
@@ -99,12 +91,11 @@ fn assert_writes(cluster: &Cluster, during: Duration) {
 
 #[test]
 fn clocks_that_are_all_corrected_refuse_no_write_and_the_cluster_steps_forward() {
-    let Some(clocks) = MachineClocks::new("corrected") else { return };
+    let Some(clocks) = MachineClocks::new() else { return };
     let mut cluster = Cluster::start_with_clocks(3, clocks);
     (0..3).for_each(|node| cluster.clocks().set(node, HOUR_S));
     assert_writes(&cluster, Duration::from_millis(300));
-    cluster.nodes[1].signal(Signal::TERM);
-    cluster.nodes[1].exit();
+    cluster.nodes[1].end(Signal::TERM);
     cluster.restart(1);
     wait_until("it has its keys again", || cluster.state(1) == "active");
     assert_writes(&cluster, Duration::from_secs(1));
@@ -116,7 +107,7 @@ fn clocks_that_are_all_corrected_refuse_no_write_and_the_cluster_steps_forward()
 
 #[test]
 fn one_clock_that_is_wrong_is_shown_and_refuses_no_write() {
-    let Some(clocks) = MachineClocks::new("deviant") else { return };
+    let Some(clocks) = MachineClocks::new() else { return };
     let mut cluster = Cluster::start_with_clocks(3, clocks);
     cluster.clocks().set(1, HOUR_S);
     assert_writes(&cluster, Duration::from_secs(8));
@@ -194,8 +185,7 @@ fn a_refused_frame_leaves_the_clock_bound_where_it_is() {
 
 /// Stops the first node, and puts another clock bound on its disk.
 pub(crate) fn stop_and_set_clock_bound(cluster: &mut Cluster, bound: WallTime) {
-    cluster.nodes[0].signal(Signal::TERM);
-    cluster.nodes[0].exit();
+    cluster.nodes[0].end(Signal::TERM);
     let path = metadata_path(cluster, 0);
     let (mut metadata, sequence) = decode_metadata(&std::fs::read(&path).unwrap()).unwrap();
     metadata.clock_bound = bound;
@@ -210,8 +200,7 @@ fn a_clock_bound_far_ahead_is_an_error_with_a_way_out() {
     stop_and_set_clock_bound(&mut cluster, now().after(Duration::from_secs(3600)));
     let path = metadata_path(&cluster, 0);
     let directory = path.parent().unwrap();
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_annulus"));
-    command.args(["node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--id", "n1"]);
+    let mut command = annulus_command("node --listen 127.0.0.1:0 --peer-listen 127.0.0.1:0 --id n1");
     let output = command.arg("--data-dir").arg(directory).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success());
@@ -287,7 +276,7 @@ fn served(cluster: &Cluster, node: usize, command: &[&str]) -> Reply {
 
 #[test]
 fn saved_keys_have_their_last_values_and_can_be_changed_after_the_clock_bound_was_lowered() {
-    let Some(clocks) = MachineClocks::new("lowered") else { return };
+    let Some(clocks) = MachineClocks::new() else { return };
     let mut cluster = saving_cluster(clocks, 400 * 24 * HOUR_S);
     served(
         &cluster,
@@ -319,7 +308,7 @@ fn saved_keys_have_their_last_values_and_can_be_changed_after_the_clock_bound_wa
 
 #[test]
 fn two_nodes_that_restart_use_the_clock_that_is_right() {
-    let Some(clocks) = MachineClocks::new("restart") else { return };
+    let Some(clocks) = MachineClocks::new() else { return };
     let mut cluster = saving_cluster(clocks, 0);
     served(&cluster, 0, &["AT", "all", "SET", "lasting", "1", "EX", "3600"]);
     stop(&mut cluster, 2);

@@ -65,8 +65,7 @@ fn expired_values_make_room_for_new_ones_and_are_listed_nowhere() {
     wait_until("and told", || client.info_text("db0").is_some_and(|told| told.starts_with("keys=2000")));
     assert_eq!(keys(&mut client), 2_000);
     wait_until("all replicas have them", || (0..3).all(|node| values(&cluster, node) == 2_000));
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.restart(2);
     wait_until("it has recovered", || cluster.state(2) == "active");
     assert_eq!(values(&cluster, 2), 2_000);
@@ -135,10 +134,7 @@ fn a_flush_removes_what_has_expired_and_was_not_freed_yet() {
 
 /// What a request is refused with.
 fn refusal(client: &mut Client, words: &[&str]) -> String {
-    match client.call(words) {
-        Reply::Error(text) => text,
-        other => panic!("{}: {other:?}", words[0]),
-    }
+    client.call(words).error()
 }
 
 #[test]

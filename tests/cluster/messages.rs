@@ -6,13 +6,6 @@ use support::harness::{Client, Reply, request, wait_until};
 use crate::cluster::nodes::Cluster;
 use crate::node::messages::{assert_burst_arrives, says};
 
-/// Three nodes of two workers, each with links to both other nodes.
-fn linked() -> Cluster {
-    let cluster = Cluster::start_patient(3, 2);
-    wait_until("all are linked", || (0..3).all(|node| cluster.links(node) == 4));
-    cluster
-}
-
 fn subscriber(cluster: &Cluster, node: usize) -> Client {
     let mut client = cluster.resp(node);
     says(&mut client, "SUBSCRIBE c", "*3 $9 subscribe $1 c :1");
@@ -21,7 +14,7 @@ fn subscriber(cluster: &Cluster, node: usize) -> Client {
 
 #[test]
 fn every_node_knows_a_subscription_when_it_is_answered_and_again_after_a_restart() {
-    let mut cluster = linked();
+    let mut cluster = Cluster::start(3);
     let [a, b, c] = &mut [0, 1, 2].map(|node| cluster.resp(node));
     for _ in 0..20 {
         says(a, "SSUBSCRIBE s", "*3 $10 ssubscribe $1 s :1");
@@ -35,8 +28,7 @@ fn every_node_knows_a_subscription_when_it_is_answered_and_again_after_a_restart
     says(c, "PUBSUB CHANNELS;PUBSUB NUMSUB c;PUBSUB NUMPAT;PUBLISH c m", "*1 $1 c *2 $1 c :1 :1 :2");
     says(a, "", "*4 $8 pmessage $2 c* $1 c $1 m");
     says(b, "", "*3 $7 message $1 c $1 m");
-    cluster.nodes[1].signal(Signal::KILL);
-    cluster.nodes[1].exit();
+    cluster.nodes[1].end(Signal::KILL);
     wait_until("its subscriber is forgotten", || c.call(&["PUBSUB", "CHANNELS"]) == Reply::List(Vec::new()));
     cluster.restart(1);
     wait_until("it knows the pattern", || cluster.resp(1).call(&["PUBSUB", "NUMPAT"]) == Reply::Integer(1));
@@ -47,13 +39,13 @@ fn every_node_knows_a_subscription_when_it_is_answered_and_again_after_a_restart
 
 #[test]
 fn a_burst_reaches_the_subscribers_of_all_nodes_in_its_order() {
-    let cluster = linked();
+    let cluster = Cluster::start(3);
     assert_burst_arrives(cluster.resp(0), [0, 1, 1, 2].map(|node| subscriber(&cluster, node)).into());
 }
 
 #[test]
 fn a_node_that_hangs_holds_up_publishers_only_until_its_link_is_closed() {
-    let cluster = linked();
+    let cluster = Cluster::start(3);
     let _unreached = subscriber(&cluster, 2);
     cluster.nodes[2].signal(Signal::STOP);
     let (mut publisher, message) = (cluster.resp(0), "m".repeat(600_000));
@@ -66,7 +58,7 @@ fn a_node_that_hangs_holds_up_publishers_only_until_its_link_is_closed() {
 #[test]
 fn pushes_arrive_between_the_replies_of_a_pipeline() {
     const ROUNDS: usize = 100;
-    let cluster = linked();
+    let cluster = Cluster::start(3);
     let (mut client, mut publisher) = (cluster.resp(0), cluster.resp(1));
     client.call(&["HELLO", "3"]);
     says(&mut client, "SUBSCRIBE c", ">3 $9 subscribe $1 c :1");

@@ -63,7 +63,7 @@ fn the_time_of_each_operation_is_told_by_level_and_stage() {
 fn a_command_that_fails_for_several_keys_fails_once() {
     let cluster = Cluster::start(3);
     for node in [1, 2] {
-        kill(cluster.nodes[node].child.id(), Signal::KILL);
+        cluster.nodes[node].signal(Signal::KILL);
     }
     let mut client = cluster.resp(0);
     wait_until("the others are not asked any more", || cluster.links(0) == 0);
@@ -112,8 +112,7 @@ fn elections_deaths_and_recovery_are_told() {
     }
     let before = cluster.resp(other).info("leaders_elected");
     let clients = cluster.nodes[leader].address;
-    kill(cluster.nodes[leader].child.id(), Signal::KILL);
-    cluster.nodes[leader].exit();
+    cluster.nodes[leader].end(Signal::KILL);
     wait_until("another leads", || cluster.resp(other).info("leaders_elected") > before);
     wait_until("it is found dead", || cluster.resp(other).info("nodes_dead") == 1);
     assert!(cluster.resp(other).info("nodes_suspected") >= 1);
@@ -215,8 +214,7 @@ fn an_operator_sees_every_copy_of_a_key_and_the_recovery_of_other_nodes() {
     assert!(rest[2]["answers"] == false && rest[2]["stores"].is_null(), "{}", rest[2]);
     let received = |cluster: &Cluster| ask(cluster, 0, "/events")["received_permille"]["n3"].clone();
     assert!(received(&cluster).is_null(), "it has lacked nothing");
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.restart(2);
     wait_until("its recovery is known to others", || received(&cluster) == 1000);
 }

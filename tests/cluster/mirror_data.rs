@@ -8,15 +8,11 @@ use std::thread;
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client, Reply, request, wait_until};
+use support::harness::{Client, Reply, call, request, wait_until};
 
 use crate::cluster::mirror_operations::{has_all_keys, mirror, primary, roles, settle};
 use crate::cluster::nodes::Cluster;
 use crate::cluster::rolling::number_in;
-
-fn call(client: &mut Client, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>())
-}
 
 /// The sum of a field of INFO over all nodes.
 fn total(cluster: &Cluster, field: &str) -> u64 {
@@ -108,8 +104,7 @@ fn rolling_restarts_lose_no_popped_job() {
         let clients = clients.map(|(address, ends)| scope.spawn(move || push_and_pop(address, ends)));
         let restarts = scope.spawn(|| {
             for node in (0..3).cycle().take(3 * number_in("ROLLING_RESTARTS", 1)) {
-                cluster.nodes[node].signal(Signal::TERM);
-                assert_eq!(cluster.nodes[node].exit().0, Some(0));
+                assert_eq!(cluster.nodes[node].end(Signal::TERM), Some(0));
                 cluster.restart_at(node, addresses[node]);
                 settle(&cluster, node);
             }
@@ -221,8 +216,7 @@ fn all_members_that_die_at_once_come_back_whole_from_their_files() {
     for line in ["SELECT 3", "SET gone v", "FLUSHDB", "SET kept v"] {
         assert_eq!(call(&mut client, line), Reply::ok());
     }
-    cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
-    cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+    cluster.end(Signal::KILL, 0..cluster.nodes.len());
     (0..3).for_each(|node| cluster.restart(node));
     settle(&cluster, 0);
     has_all_keys(&cluster, 0);

@@ -144,8 +144,7 @@ fn a_node_of_the_other_layout_is_refused_and_one_without_a_layout_adopts_it() {
     cluster.nodes.push(Process::spawn(joining(seed, &directory).stderr(Stdio::null())));
     exits(&cluster, 0, "wait n2 --timeout 30", 0);
     assert_eq!(problems(&status(&cluster, 1)["health"]), ["members_even"]);
-    cluster.nodes[1].signal(Signal::TERM);
-    cluster.nodes[1].exit();
+    cluster.nodes[1].end(Signal::TERM);
     let (code, said) = refusal(joining(seed, &directory).args(["--layout", "ring"]));
     assert!(code != Some(0) && said.contains("are of a mirror"), "{said}");
 }
@@ -308,8 +307,7 @@ fn a_sixth_node_is_a_spare_that_does_not_vote_and_takes_a_seat_that_is_free() {
 fn the_directory_of_one_member_is_restored_or_becomes_a_new_mirror() {
     let mut cluster = mirror(3, &["--durability", "interval"]);
     let [first, second, _] = roles(&cluster);
-    cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
-    cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+    cluster.end(Signal::KILL, 0..cluster.nodes.len());
     let [own, other] = [first, second].map(|node| cluster.directory.join(name(node)).display().to_string());
     let empty = Process::start(&[]);
     let target = empty.address.to_string();

@@ -1,26 +1,21 @@
 //! Clients of a mirror's followers: they see one server, and no request of theirs runs twice.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use annulus::client::Operations;
-use annulus::tls::authority::{Authority, Holder, Validity};
+use annulus::tls::authority::Holder;
 use annulus::types::Level;
 use rustix::process::Signal;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use support::harness::{Client, DEADLINE, Reply, request, wait_until};
+use support::harness::{Client, Reply, call, request, wait_until};
+use support::scratch::Scratch;
 
-use crate::cluster::nodes::{Cluster, name, new_directory};
-
-const VALIDITY: Validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1 << 33) };
+use crate::cluster::nodes::{Cluster, name};
+use crate::node::tls::{Certificates, VALIDITY};
 
 /// A mirror of three whose nodes all serve.
 struct Mirror {
@@ -72,26 +67,6 @@ fn lines(all: &[&str]) -> Vec<u8> {
     all.iter().flat_map(|words| line(words)).collect()
 }
 
-#[track_caller]
-fn call(client: &mut Client, words: &str) -> Reply {
-    client.send(&line(words));
-    client.reply()
-}
-
-#[track_caller]
-fn text(reply: Reply) -> String {
-    let Reply::Bulk(bytes) = reply else { panic!("no text: {reply:?}") };
-    String::from_utf8(bytes).unwrap()
-}
-
-#[track_caller]
-fn number(reply: Reply) -> i64 {
-    match reply {
-        Reply::Integer(number) => number,
-        other => panic!("no number: {other:?}"),
-    }
-}
-
 #[test]
 fn a_session_goes_to_the_primary_with_its_first_request_about_keys() {
     let mirror = Mirror::start(&[]);
@@ -111,8 +86,8 @@ fn a_session_goes_to_the_primary_with_its_first_request_about_keys() {
         (call(&mut direct, "SELECT 3"), call(&mut direct, "GET key")),
         (Reply::ok(), Reply::bulk("value"))
     );
-    let id = number(call(&mut client, "CLIENT ID"));
-    let listed = text(call(&mut mirror.cluster.resp(mirror.other), &format!("CLIENT LIST ID {id}")));
+    let id = call(&mut client, "CLIENT ID").number();
+    let listed = call(&mut mirror.cluster.resp(mirror.other), &format!("CLIENT LIST ID {id}")).text();
     let address = format!(" addr={} ", client.stream.local_addr().unwrap());
     for field in [&address, " name=app ", " db=3 ", " resp=3 ", " lib-name=lib "] {
         assert!(listed.contains(field), "{field} is not in {listed}");
@@ -136,8 +111,8 @@ fn a_client_keeps_the_id_that_its_follower_has_told_it() {
     let mut clients = [0, 1, 2].map(|node| mirror.cluster.resp(node));
     let ids = clients.each_mut().map(|client| {
         let Reply::List(hello) = call(client, "HELLO") else { panic!("it is a list") };
-        let id = number(hello.into_iter().skip_while(|field| *field != Reply::bulk("id")).nth(1).unwrap());
-        assert_eq!(number(call(client, "CLIENT ID")), id);
+        let id = hello.into_iter().skip_while(|field| *field != Reply::bulk("id")).nth(1).unwrap().number();
+        assert_eq!(call(client, "CLIENT ID").number(), id);
         id
     });
     for (client, id) in clients.iter_mut().zip(ids) {
@@ -171,102 +146,62 @@ fn passed_clients_take_no_file_of_the_primary_and_each_gets_its_own_long_replies
     }
     for (number, client) in clients.iter_mut().enumerate().rev() {
         assert_eq!(client.reply(), Reply::ok());
-        (0..5).for_each(|_| assert!(text(client.reply()) == value(number), "{number}"));
+        (0..5).for_each(|_| assert!(client.reply().text() == value(number), "{number}"));
     }
     assert!(files() < before + 20, "{} files after {before}", files());
 }
 
-/// A client of a port with TLS, whose replies have one line each.
-struct TlsClient(BufReader<StreamOwned<ClientConnection, TcpStream>>);
-
-impl TlsClient {
-    fn connect(address: SocketAddr, ca: &str, presents: Option<(String, String)>) -> Self {
-        let mut trusted = RootCertStore::empty();
-        trusted.add(CertificateDer::from_pem_slice(ca.as_bytes()).unwrap()).unwrap();
-        #[expect(deprecated, reason = "it is the provider that nodes use")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let config = config.unwrap().with_root_certificates(trusted);
-        let config = match presents {
-            None => config.with_no_client_auth(),
-            Some((certificate, key)) => {
-                let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap();
-                let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-                config.with_client_auth_cert(vec![certificate], key).unwrap()
-            }
-        };
-        let socket = TcpStream::connect(address).unwrap();
-        socket.set_read_timeout(Some(DEADLINE)).unwrap();
-        let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
-        Self(BufReader::new(StreamOwned::new(session, socket)))
-    }
-
-    /// The reply, or the content of a bulk string; empty if the connection has ended.
-    fn call(&mut self, words: &str) -> String {
-        let _ = self.0.get_mut().write_all(&line(words));
-        let mut reply = String::new();
-        if self.0.read_line(&mut reply).is_ok() && reply.starts_with('$') {
-            reply.clear();
-            self.0.read_line(&mut reply).unwrap();
-        }
-        reply.trim_end().into()
-    }
-}
-
 /// A mirror whose nodes have their certificates in `directory`, and the authority with its certificate.
-fn certified_mirror(directory: &Path) -> (Mirror, Authority, String) {
-    let (ca, key) = Authority::generate(VALIDITY);
-    let authority = Authority::from_pem(&ca, &key).unwrap();
+fn certified_mirror(directory: &Path) -> (Mirror, Certificates) {
+    let certificates = Certificates::new();
     let write = |file: String, content: &str| {
         std::fs::write(directory.join(&file), content).unwrap();
         std::fs::set_permissions(directory.join(file), std::fs::Permissions::from_mode(0o600)).unwrap();
     };
     std::fs::create_dir_all(directory).unwrap();
-    write("ca.pem".into(), &ca);
+    write("ca.pem".into(), &certificates.ca);
     for node in (0..3).map(name) {
-        let (certificate, key) =
-            authority.issue(&[node.clone(), "localhost".into()], Holder::Node, VALIDITY).unwrap();
+        let (certificate, key) = certificates
+            .authority
+            .issue(&[node.clone(), "localhost".into()], Holder::Node, VALIDITY)
+            .unwrap();
         write(format!("{node}.pem"), &certificate);
         write(format!("{node}.key"), &key);
     }
     let [cert, key, trusted] =
         ["%.pem", "%.key", "ca.pem"].map(|file| directory.join(file).display().to_string());
-    (Mirror::start(&["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &trusted]), authority, ca)
+    (Mirror::start(&["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &trusted]), certificates)
 }
 
 /// The others are stopped meanwhile, so that the node cannot learn of the user before the clients have asked.
 #[test]
 fn a_starting_node_refuses_no_certificate_for_good() {
-    let directory = new_directory();
-    let (Mirror { mut cluster, primary, follower, other }, authority, ca) = certified_mirror(&directory);
+    let directory = Scratch::unused();
+    let (Mirror { mut cluster, primary, follower, other }, certificates) = certified_mirror(&directory);
     let address = SocketAddr::new(cluster.peers_at(follower).ip(), 7440);
-    cluster.nodes[follower].signal(Signal::TERM);
-    cluster.nodes[follower].exit();
+    cluster.nodes[follower].end(Signal::TERM);
     wait_until("it is set", || call(&mut cluster.resp(primary), "ACL SETUSER new on +@all") == Reply::ok());
     [primary, other].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::STOP));
     cluster.nodes[follower] = cluster.start_node(follower, 0, &["--tls-listen", &address.to_string()]);
-    let issue = |user: &str| authority.issue(&[user.into()], Holder::Client, VALIDITY).unwrap();
     let [mut new, mut unknown, mut guest] =
-        [Some("new"), Some("unknown"), None].map(|user| TlsClient::connect(address, &ca, user.map(issue)));
+        [Some("new"), Some("unknown"), None].map(|user| certificates.user_at(address, user));
     for (client, code) in [(&mut new, "-LOADING"), (&mut unknown, "-LOADING"), (&mut guest, "-NOAUTH")] {
-        for reply in ["ACL WHOAMI", "HELLO 3"].map(|words| client.call(words)) {
+        for reply in ["ACL WHOAMI", "HELLO 3"].map(|words| client.says(words)) {
             assert!(reply.starts_with(code), "{reply}");
         }
     }
     [primary, other].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::CONT));
-    wait_until("it is its user", || new.call("ACL WHOAMI") == "new");
-    wait_until("it must log in", || unknown.call("ACL WHOAMI").starts_with("-NOAUTH"));
-    std::fs::remove_dir_all(directory).unwrap();
+    wait_until("it is its user", || new.says("ACL WHOAMI") == "new");
+    wait_until("it must log in", || unknown.says("ACL WHOAMI").starts_with("-NOAUTH"));
 }
 
 #[test]
 fn a_client_keeps_its_user_and_never_gets_one_from_its_followers_certificate() {
-    let directory = new_directory();
-    let (mut mirror, authority, ca) = certified_mirror(&directory);
+    let directory = Scratch::unused();
+    let (mut mirror, certificates) = certified_mirror(&directory);
     let (follower, mut direct) = (mirror.follower, mirror.direct());
     let address = SocketAddr::new(mirror.cluster.peers_at(follower).ip(), 7440);
-    mirror.cluster.nodes[follower].signal(Signal::TERM);
-    mirror.cluster.nodes[follower].exit();
+    mirror.cluster.nodes[follower].end(Signal::TERM);
     mirror.cluster.nodes[follower] =
         mirror.cluster.start_node(follower, 0, &["--tls-listen", &address.to_string()]);
     let powerful = format!("{} on allkeys allcommands", name(follower));
@@ -274,19 +209,18 @@ fn a_client_keeps_its_user_and_never_gets_one_from_its_followers_certificate() {
         assert_eq!(call(&mut direct, &format!("ACL SETUSER {rules}")), Reply::ok());
     }
     wait_until_served(&mirror.cluster, follower);
-    let mut guest = TlsClient::connect(address, &ca, None);
-    wait_until("the follower knows the users", || guest.call("AUTH app secret") == "+OK");
+    let mut guest = certificates.user_at(address, None);
+    wait_until("the follower knows the users", || guest.says("AUTH app secret") == "+OK");
 
     let long = "v".repeat(8 << 20);
-    assert_eq!(guest.call(&format!("SET app:1 {long}")), "+OK");
-    assert!(guest.call("GET app:1") == long && guest.call("GET c:1").starts_with("-NOPERM"));
-    assert_eq!(guest.call("RESET"), "+RESET");
-    assert!(guest.call("GET app:1").starts_with("-NOAUTH"));
+    assert_eq!(guest.says(&format!("SET app:1 {long}")), "+OK");
+    assert!(guest.says("GET app:1") == long && guest.says("GET c:1").starts_with("-NOPERM"));
+    assert_eq!(guest.says("RESET"), "+RESET");
+    assert!(guest.says("GET app:1").starts_with("-NOAUTH"));
 
-    let certificate = authority.issue(&["certified".into()], Holder::Client, VALIDITY).unwrap();
-    let mut certified = TlsClient::connect(address, &ca, Some(certificate));
+    let mut certified = certificates.user_at(address, Some("certified"));
     let replies =
-        ["AUTH app secret", "SET app:1 1", "RESET", "ACL WHOAMI"].map(|words| certified.call(words));
+        ["AUTH app secret", "SET app:1 1", "RESET", "ACL WHOAMI"].map(|words| certified.says(words));
     assert_eq!(replies, ["+OK", "+OK", "+RESET", "certified"]);
 
     let mut plain = mirror.passed();
@@ -295,12 +229,11 @@ fn a_client_keeps_its_user_and_never_gets_one_from_its_followers_certificate() {
     assert_eq!(call(&mut direct, "ACL DELUSER app"), Reply::Integer(1));
     wait_until("the follower knows it", || call(&mut mirror.passed(), "ACL GETUSER app") == Reply::Null);
     assert_eq!(
-        (call(&mut plain, "GET app:2"), certified.call("SET c:1 1")),
+        (call(&mut plain, "GET app:2"), certified.says("SET c:1 1")),
         (Reply::bulk("1"), "+OK".into())
     );
     assert_eq!(call(&mut direct, "ACL DELUSER certified"), Reply::Integer(1));
-    assert_eq!(certified.call("GET c:1"), "");
-    std::fs::remove_dir_all(directory).unwrap();
+    assert_eq!(certified.says("GET c:1"), "");
 }
 
 #[test]
@@ -333,7 +266,7 @@ fn long_pipelines_and_values_pass_in_order_and_a_slow_reader_costs_the_follower_
 fn messages_invalidations_and_blocking_pops_cross_followers() {
     let mirror = Mirror::start(&[]);
     let (mut listener, mut other) = (mirror.passed(), mirror.cluster.resp(mirror.other));
-    let id = number(call(&mut listener, "CLIENT ID"));
+    let id = call(&mut listener, "CLIENT ID").number();
     call(&mut listener, "SUBSCRIBE __redis__:invalidate");
     call(&mut listener, "SUBSCRIBE news");
     assert_eq!(call(&mut other, &format!("CLIENT TRACKING ON REDIRECT {id}")), Reply::ok());
@@ -452,7 +385,7 @@ fn pop_while_stopping(mirror: &mut Mirror, through: usize, stopped: usize) {
         for count in 1.. {
             match client.next_reply() {
                 Some(Reply::Bulk(element)) => popped.push(element),
-                Some(Reply::List(mut items)) => popped.extend(items.pop().map(|it| text(it).into_bytes())),
+                Some(Reply::List(mut items)) => popped.extend(items.pop().map(|it| it.text().into_bytes())),
                 Some(_) => {}
                 None => break,
             }
@@ -466,13 +399,13 @@ fn pop_while_stopping(mirror: &mut Mirror, through: usize, stopped: usize) {
     let popped: Vec<Vec<u8>> = thread::scope(|scope| {
         let poppers = kinds.map(|words| (mirror.cluster.resp(through), words));
         let poppers = poppers.map(|(client, words)| scope.spawn(move || pop(client, words)));
-        wait_until("they pop", || number(call(&mut direct, "LLEN queue")) < ELEMENTS as i64 - 1000);
+        wait_until("they pop", || call(&mut direct, "LLEN queue").number() < ELEMENTS as i64 - 1000);
         mirror.cluster.nodes[stopped].signal(Signal::TERM);
         poppers.into_iter().flat_map(|popper| popper.join().unwrap()).collect()
     });
     assert_eq!((mirror.cluster.nodes[stopped].exit().0, blocked.rest()), (Some(0), Vec::new()));
     wait_until_served(&mirror.cluster, mirror.other);
-    let left = number(call(&mut mirror.cluster.resp(mirror.other), "LLEN queue")) as usize;
+    let left = call(&mut mirror.cluster.resp(mirror.other), "LLEN queue").number() as usize;
     assert!(left > 0, "the list was empty before the node stopped");
     assert_eq!((popped.len() + left, popped.iter().collect::<BTreeSet<_>>().len()), (ELEMENTS, popped.len()));
 }

@@ -1,10 +1,9 @@
 //! Keys that move: to nodes that come, to more and to fewer replicas, while nodes are killed; and what is given up.
 
-use std::process::{Command, Stdio};
-
 use annulus::types::{Stamp, WallTime};
 use rustix::process::Signal;
-use support::harness::{Client, Reply, kill, request, wait_until};
+use support::harness::{Client, Reply, kill, wait_until};
+use support::programs::{annulus_command, outcome};
 
 use crate::cluster::load::{judge, work_beside};
 use crate::cluster::nodes::{Cluster, name, topology};
@@ -13,14 +12,7 @@ pub(crate) const KEYS: usize = 400;
 
 /// Writes so many keys, with values of so many bytes.
 pub(crate) fn fill(client: &mut Client, keys: usize, bytes: usize) {
-    let value = "v".repeat(bytes);
-    for first in (0..keys).step_by(100) {
-        let keys = first..keys.min(first + 100);
-        for key in keys.clone() {
-            client.send(&request(&["SET", &format!("key:{key}"), &value]));
-        }
-        keys.for_each(|_| assert_eq!(client.reply(), Reply::ok()));
-    }
+    client.set_all((0..keys).map(|key| format!("key:{key}")), &[&"v".repeat(bytes)], 100);
 }
 
 /// Whether all of them are there, by what a node says.
@@ -42,16 +34,13 @@ pub(crate) fn operate(cluster: &Cluster, node: usize, arguments: &[&str]) -> (bo
 }
 
 fn operate_at(target: &str, arguments: &[&str]) -> (bool, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-    let output = command.arg("cluster").args(arguments).args(["--target", target]).output().expect("it runs");
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let (code, said) = outcome(annulus_command("cluster").args(arguments).args(["--target", target]));
+    (code == Some(0), said)
 }
 
 /// Kills a node, and waits until another takes it for dead.
 pub(crate) fn kill_and_wait(cluster: &mut Cluster, node: usize, other: usize) {
-    kill(cluster.nodes[node].child.id(), Signal::KILL);
-    cluster.nodes[node].exit();
+    cluster.nodes[node].end(Signal::KILL);
     wait_until("it is dead", || cluster.described(other, node).get("liveness") == "dead");
 }
 
@@ -88,8 +77,7 @@ fn replicas_become_more_as_nodes_come_and_fewer_or_more_as_is_said() {
         wait_until("it owns keys", || cluster.state(count - 1) == "active");
         assert_eq!(copies(&cluster), (count * KEYS) as i64, "each node holds each key");
     }
-    kill(cluster.nodes[0].child.id(), Signal::KILL);
-    cluster.nodes[0].exit();
+    cluster.nodes[0].end(Signal::KILL);
     wait_until("the others are linked", || cluster.links(1) == 2);
     assert_full(&mut cluster.resp(1), KEYS, 5);
     cluster.restart(0);
@@ -119,16 +107,15 @@ fn a_node_joins_though_it_and_the_leader_are_killed_meanwhile() {
     let served = work_beside(&cluster, &[stays], || {
         processes.push(cluster.start_node(3, 0, &["--join", &seed]));
         wait_until("keys begin to move to it", || state() == "joining");
-        kill(processes[0].child.id(), Signal::KILL);
-        processes[0].exit();
+        processes[0].end(Signal::KILL);
         wait_until("nothing moves to it", || state() == "unassigned");
         processes.push(cluster.start_node(3, 0, &[]));
         wait_until("keys begin to move to it again", || state() == "joining");
-        kill(processes[1].child.id(), Signal::STOP);
+        processes[1].signal(Signal::STOP);
         wait_until("nothing moves to it", || state() == "unassigned");
-        kill(processes[1].child.id(), Signal::CONT);
+        processes[1].signal(Signal::CONT);
         wait_until("keys begin to move to it once more", || state() == "joining");
-        kill(cluster.nodes[leader].child.id(), Signal::KILL);
+        cluster.nodes[leader].signal(Signal::KILL);
         wait_until("it owns keys", || state() == "active");
         processes.push(cluster.start_node(leader, 0, &[]));
         let back = || cluster.described(stays, leader).get("state") == "active";
@@ -149,8 +136,7 @@ fn what_only_a_dead_node_has_is_given_up_when_somebody_says_so() {
     let (done, said) = operate_at("127.0.0.1:1", &["recover", "--accept-loss"]);
     assert!(!done && said.contains("127.0.0.1:1 refused the connection"), "{said}");
     for node in 0..3 {
-        kill(cluster.nodes[node].child.id(), Signal::KILL);
-        cluster.nodes[node].exit();
+        cluster.nodes[node].end(Signal::KILL);
     }
     (0..2).for_each(|node| cluster.restart(node));
     for node in 0..2 {
@@ -184,13 +170,13 @@ fn what_only_a_dead_node_has_is_given_up_when_somebody_says_so() {
 fn a_node_whose_data_was_given_up_gets_it_back_when_it_turns_out_to_be_alive() {
     let cluster = Cluster::start_to_fail(3);
     fill(&mut cluster.resp(0), KEYS, 5);
-    kill(cluster.nodes[2].child.id(), Signal::STOP);
+    cluster.nodes[2].signal(Signal::STOP);
     wait_until("it is taken for dead", || cluster.described(0, 2).get("liveness") == "dead");
     let (done, said) = operate(&cluster, 0, &["recover", "--accept-loss", "--confirm-stopped", "n3"]);
     assert!(done, "{said}");
     wait_until("all know it", || (0..2).all(|node| cluster.described(node, 2).get("state") == "revoked"));
     assert_eq!(cluster.resp(1).call(&["SET", "key:1", "new"]), Reply::ok());
-    kill(cluster.nodes[2].child.id(), Signal::CONT);
+    cluster.nodes[2].signal(Signal::CONT);
     wait_until("it counts again", || (0..3).all(|node| cluster.described(node, 2).get("state") == "active"));
     assert_eq!(cluster.resp(2).call(&["GET", "key:1"]), Reply::bulk("new"));
     assert_eq!(cluster.resp(0).info("losses"), 0, "the others had everything");
@@ -295,8 +281,7 @@ fn an_order_that_a_leader_cannot_confirm_is_told_to_be_unknown() {
 fn without_a_leader_nothing_is_set_or_given_up_and_nothing_happens_later() {
     let mut cluster = Cluster::start_to_fail(3);
     for node in 0..2 {
-        kill(cluster.nodes[node].child.id(), Signal::KILL);
-        cluster.nodes[node].exit();
+        cluster.nodes[node].end(Signal::KILL);
     }
     wait_until("the others are dead", || {
         (0..2).all(|node| cluster.described(2, node).get("liveness") == "dead") && cluster.leader(2).is_none()
@@ -315,12 +300,9 @@ fn without_a_leader_nothing_is_set_or_given_up_and_nothing_happens_later() {
 
 /// Makes a stopped node a new cluster; returns whether it was done, and what was said.
 pub(crate) fn force_new_cluster(cluster: &Cluster, node: usize, more: &[&str]) -> (bool, String) {
-    let directory = cluster.directory.join(name(node));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-    command.args(["cluster", "recover", "--force-new-cluster", "--data-dir"]).arg(directory).args(more);
-    let output = command.stdin(Stdio::null()).output().expect("it runs");
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let mut command = annulus_command("cluster recover --force-new-cluster --data-dir");
+    let (code, said) = outcome(command.arg(cluster.directory.join(name(node))).args(more));
+    (code == Some(0), said)
 }
 
 #[test]
@@ -335,8 +317,7 @@ fn the_last_of_three_makes_a_new_cluster_which_others_join_anew_and_old_ones_do_
     let (done, said) = force_new_cluster(&cluster, 2, &["--yes"]);
     assert!(!done && said.contains("in use by another process"), "{said}");
     for node in 0..3 {
-        kill(cluster.nodes[node].child.id(), Signal::KILL);
-        cluster.nodes[node].exit();
+        cluster.nodes[node].end(Signal::KILL);
     }
     let (done, said) = force_new_cluster(&cluster, 2, &[]);
     assert!(!done && said.contains("Keys are lost") && said.contains("nothing was changed"), "{said}");
@@ -356,8 +337,7 @@ fn the_last_of_three_makes_a_new_cluster_which_others_join_anew_and_old_ones_do_
     cluster.restart(0);
     cluster.logs(0, &["another cluster"]);
     assert_eq!((id(&cluster, 0), cluster.resp(2).info("nodes")), (before, 1));
-    kill(cluster.nodes[0].child.id(), Signal::KILL);
-    cluster.nodes[0].exit();
+    cluster.nodes[0].end(Signal::KILL);
     let seed = cluster.peer(2).to_string();
     for node in 0..2 {
         std::fs::remove_dir_all(cluster.directory.join(name(node))).expect("it is there");

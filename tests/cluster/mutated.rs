@@ -271,7 +271,6 @@ fn mutated_messages_of_a_known_node_end_nothing_and_lose_nothing() {
         matches!(counter, Reply::Integer(found) if (counted.0..=counted.1).contains(&found)),
         "{counter:?}"
     );
-    let Reply::Bulk(value) = client.call(&["GET", "value"]) else { panic!("the value is lost") };
-    let value: i64 = String::from_utf8(value).unwrap().parse().unwrap();
+    let value: i64 = client.call(&["GET", "value"]).text().parse().unwrap();
     assert!((written.0..=written.1).contains(&value), "{value} of {written:?}");
 }

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use annulus::client::{Client as NativeClient, ClientOptions};
@@ -15,7 +15,10 @@ use annulus::message::consensus::{Change, PersistentState};
 use annulus::message::topology::Topology;
 use annulus::protocol::metadata::decode_metadata;
 use annulus::types::{Level, WallTime};
+use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
+use support::programs::annulus_command;
+use support::scratch::Scratch;
 
 use crate::cluster::machine_clocks::MachineClocks;
 
@@ -27,8 +30,8 @@ const PEER_PORT: u16 = 7500;
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Process>,
-    /// Where the nodes' metadata are.
-    pub(crate) directory: PathBuf,
+    /// Where the nodes' metadata and logs are. It comes after `nodes`, so that it is removed when they have ended.
+    pub(crate) directory: Scratch,
     /// A loopback address that no other cluster has.
     address: Ipv4Addr,
     /// The port of the first node for other nodes.
@@ -43,8 +46,7 @@ pub(crate) struct Cluster {
 
 /// The command that starts node `n2` with its metadata in `directory`, to join the cluster of the node at `seed`.
 pub(crate) fn joining(seed: SocketAddr, directory: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-    command.args(["node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--id", "n2", "--join"]);
+    let mut command = annulus_command("node --listen 127.0.0.1:0 --peer-listen 127.0.0.1:0 --id n2 --join");
     command.arg(seed.to_string()).arg("--data-dir").arg(directory);
     command
 }
@@ -69,7 +71,7 @@ impl Cluster {
     /// A cluster without nodes.
     fn new(options: &[&str]) -> Self {
         let (nodes, options) = (Vec::new(), options.iter().map(ToString::to_string).collect());
-        let (directory, address) = (new_directory(), new_address());
+        let (directory, address) = (Scratch::unused(), new_address());
         Self { nodes, directory, address, first_port: PEER_PORT, options, clocks: None, program: None }
     }
 
@@ -172,6 +174,12 @@ impl Cluster {
         self.first_port = 0;
         self.nodes.push(self.start_node(0, 0, more));
         self.first_port = self.peer(0).port();
+    }
+
+    /// Sends these nodes a signal at the same time, and waits until they have ended.
+    pub(crate) fn end(&mut self, signal: Signal, nodes: impl IntoIterator<Item = usize> + Clone) {
+        nodes.clone().into_iter().for_each(|node| self.nodes[node].signal(signal));
+        nodes.into_iter().for_each(|node| _ = self.nodes[node].exit());
     }
 
     /// Starts a node anew that has ended: it finds its metadata.
@@ -290,18 +298,6 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        // The processes end when they are dropped, and then nobody looks at it any more.
-        self.nodes.clear();
-        if std::thread::panicking() {
-            println!("the logs are in {}", self.directory.display());
-        } else {
-            let _ = std::fs::remove_dir_all(&self.directory);
-        }
-    }
-}
-
 /// What the node of a place is called.
 pub(crate) fn name(node: usize) -> String {
     format!("n{}", node + 1)
@@ -312,14 +308,6 @@ pub(crate) fn new_address() -> Ipv4Addr {
     static CLUSTERS: AtomicU8 = AtomicU8::new(1);
     let [_, _, high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, high | 1, low, CLUSTERS.fetch_add(1, Ordering::Relaxed))
-}
-
-pub(crate) fn new_directory() -> PathBuf {
-    static CLUSTERS: AtomicU32 = AtomicU32::new(1);
-    let number = CLUSTERS.fetch_add(1, Ordering::Relaxed);
-    let directory = std::env::temp_dir().join(format!("annulus-cluster-{}-{number}", std::process::id()));
-    assert!(!Path::exists(&directory), "{} is left of something else", directory.display());
-    directory
 }
 
 /// Where a node's metadata are.

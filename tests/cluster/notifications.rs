@@ -10,12 +10,6 @@ use crate::cluster::nodes::Cluster;
 use crate::node::messages::says;
 use crate::node::notifications::{assert_expiry_is_announced, hears, listening};
 
-fn ring() -> Cluster {
-    let cluster = Cluster::start_patient(3, 2);
-    wait_until("all are linked", || (0..3).all(|node| cluster.links(node) == 4));
-    cluster
-}
-
 /// Writes one key through all nodes in turn, in each of the ways that a write can take.
 fn assert_each_node_hears_each_event_once(cluster: &Cluster) {
     let mut subscribers = [0, 1, 2].map(|node| listening(cluster.resp(node), "EA"));
@@ -36,7 +30,7 @@ fn assert_each_node_hears_each_event_once(cluster: &Cluster) {
 
 #[test]
 fn each_node_of_a_ring_hears_each_event_once_and_in_order() {
-    assert_each_node_hears_each_event_once(&ring());
+    assert_each_node_hears_each_event_once(&Cluster::start(3));
 }
 
 #[test]

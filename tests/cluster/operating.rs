@@ -3,12 +3,15 @@
 mod former_names;
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::Command;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
+use annulus::local::relay;
 use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::{Reply, wait_until};
+use support::mocks::serve;
+use support::programs::{annulus_command, outcome};
 
 use crate::cluster::metrics::ask;
 use crate::cluster::moves::{fill, kill_and_wait};
@@ -16,10 +19,8 @@ use crate::cluster::nodes::Cluster;
 
 /// Runs `annulus cluster`; returns its exit code and all that it has printed.
 pub(crate) fn run_at(target: SocketAddr, line: &str) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-    command.arg("cluster").args(line.split(' ')).args(["--target", &target.to_string()]);
-    let output = command.output().unwrap();
-    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    let (code, said) = outcome(&mut annulus_command(&format!("cluster {line} --target {target}")));
+    (code.unwrap(), said)
 }
 
 fn run(cluster: &Cluster, node: usize, line: &str) -> (i32, String) {
@@ -61,8 +62,7 @@ fn a_node_that_is_stopped_killed_or_empty_is_not_shown_as_active_by_any_node() {
     fill(&mut cluster.resp(0), 500, 10);
     let shown = |cluster: &Cluster, by: usize| status(cluster, by)["nodes"][2]["state"].clone();
     for signal in [Signal::TERM, Signal::KILL] {
-        cluster.nodes[2].signal(signal);
-        cluster.nodes[2].exit();
+        cluster.nodes[2].end(signal);
         assert_eq!([shown(&cluster, 0), shown(&cluster, 1)], ["unreachable"; 2]);
         assert!(exits(&cluster, 0, "ok-to-stop n2", 3).contains("n3 is unreachable"));
         assert!(exits(&cluster, 0, "wait --timeout 1", 3).contains("n3 is"));
@@ -137,8 +137,7 @@ fn the_status_the_console_and_the_metrics_have_one_verdict() {
 fn a_loss_of_writes_is_part_of_the_verdict() {
     let mut cluster = Cluster::start(3);
     fill(&mut cluster.resp(0), 10, 10);
-    cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
-    cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+    cluster.end(Signal::KILL, 0..cluster.nodes.len());
     (0..3).for_each(|node| cluster.restart(node));
     exits(&cluster, 0, "wait --timeout 60", 0);
     assert_eq!(problems(&status(&cluster, 1)["health"]), ["writes_lost"]);
@@ -236,27 +235,14 @@ fn changes_are_audited_with_their_user_client_and_outcome() {
 
 /// A server that passes the native protocol on to a node, and answers every Redis command with `reply`.
 fn impostor(node: SocketAddr, reply: &'static [u8]) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    let serve = move |mut client: TcpStream| -> std::io::Result<u64> {
+    serve(move |_, mut client| {
         let mut first = [0];
         client.peek(&mut first)?;
         if first == *b"*" {
-            let _ = client.read(&mut [0; 4096])?;
-            return client.write_all(reply).map(|()| 0);
+            return client.read(&mut [0; 4096]).and_then(|_| client.write_all(reply));
         }
-        let mut node = TcpStream::connect(node)?;
-        let (mut from, mut to) = (node.try_clone()?, client.try_clone()?);
-        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        std::io::copy(&mut client, &mut node)
-    };
-    std::thread::spawn(move || {
-        listener
-            .incoming()
-            .map_while(Result::ok)
-            .for_each(|client| _ = std::thread::spawn(move || serve(client)));
-    });
-    address
+        relay(client, node, Duration::ZERO, |_| {})
+    })
 }
 
 #[test]

@@ -1,40 +1,22 @@
 //! Small changes of large values: what they cost on the wire, and replicas that have missed some.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
+use annulus::local::relay;
 use rustix::process::Signal;
 use support::harness::{Reply, StopOnDrop, wait_until};
+use support::mocks::serve;
 
 use crate::cluster::nodes::Cluster;
 
 /// Passes connections on to `target`, and counts their bytes in both directions. Returns where it listens.
-fn relay(target: SocketAddr, bytes: &Arc<AtomicU64>) -> SocketAddr {
-    let (listener, bytes) = (TcpListener::bind((target.ip(), 0)).unwrap(), Arc::clone(bytes));
-    let pass_on = move |mut from: TcpStream, mut to: TcpStream| {
-        let (bytes, mut buffer) = (Arc::clone(&bytes), vec![0; 64 << 10]);
-        to.set_nodelay(true).unwrap();
-        std::thread::spawn(move || {
-            while let Ok(count @ 1..) = from.read(&mut buffer) {
-                bytes.fetch_add(count as u64, Ordering::Relaxed);
-                if to.write_all(&buffer[..count]).is_err() {
-                    break;
-                }
-            }
-            to.shutdown(Shutdown::Both)
-        });
-    };
-    let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for near in listener.incoming().flatten() {
-            let Ok(far) = TcpStream::connect(target) else { continue };
-            pass_on(near.try_clone().unwrap(), far.try_clone().unwrap());
-            pass_on(far, near);
-        }
-    });
-    address
+fn counting_relay(target: SocketAddr, bytes: &Arc<AtomicU64>) -> SocketAddr {
+    let bytes = Arc::clone(bytes);
+    let count = move |count: usize| _ = bytes.fetch_add(count as u64, Ordering::Relaxed);
+    serve(move |_, near| relay(near, target, Duration::ZERO, count))
 }
 
 #[test]
@@ -43,7 +25,7 @@ fn a_byte_of_a_large_value_takes_as_little_between_nodes_as_one_of_a_small_value
     const CHANGES: u64 = 50;
     let (mut cluster, bytes) = (Cluster::found(), Arc::new(AtomicU64::new(0)));
     for node in 1..3 {
-        let address = relay(cluster.peers_at(node), &bytes).to_string();
+        let address = counting_relay(cluster.peers_at(node), &bytes).to_string();
         cluster.add(node, &["--peer-advertise", &address]);
     }
     let mut client = cluster.resp(0);
@@ -100,8 +82,7 @@ fn a_killed_node_catches_up_with_large_values_that_never_rest() {
                 }
             });
         }
-        cluster.nodes[2].signal(Signal::KILL);
-        cluster.nodes[2].exit();
+        cluster.nodes[2].end(Signal::KILL);
         cluster.restart(2);
         wait_until("it is back", || cluster.state(2) == "active");
         for (key, count) in KEYS.into_iter().zip(&counts) {

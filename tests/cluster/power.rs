@@ -1,12 +1,13 @@
 //! All nodes of a cluster lose power at the same moment of a recorded run: with `--durability always`, everything that
 //! a client was told is done is there afterwards.
 
-use std::process::Command;
 use std::sync::atomic::AtomicBool;
 
 use rustix::process::Signal;
-use support::harness::{Reply, StopOnDrop, program, wait_for_count, wait_until};
+use support::harness::{Reply, StopOnDrop, wait_for_count, wait_until};
 use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, try_states};
+use support::programs::annulus_command;
+use support::scratch::Scratch;
 
 use crate::cluster::nodes::{Cluster, name};
 
@@ -24,8 +25,7 @@ fn nor_does_it_after_the_setting_was_changed_while_the_nodes_ran() {
 
 /// Starts nodes with this setting, has them save always, and tries what their disks may have after a loss of power.
 fn lose_power(durability: &str) {
-    let name_of_run = format!("annulus-cluster-power-{durability}-{}", std::process::id());
-    let directory = std::env::temp_dir().join(name_of_run);
+    let directory = Scratch::unused();
     let Some(recorder) = recorder(&directory) else { return };
     let mut cluster = Cluster::start_program(3, &recorder, &["--durability", durability]);
     for node in 0..3 {
@@ -52,8 +52,7 @@ fn lose_power(durability: &str) {
         (ended_us, histories.collect::<Vec<_>>())
     });
     let end = |cluster: &mut Cluster| {
-        cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
-        cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+        cluster.end(Signal::KILL, 0..cluster.nodes.len());
     };
     end(&mut cluster);
     let roots: Vec<_> = (0..3).map(|node| cluster.directory.join(name(node))).collect();
@@ -68,7 +67,7 @@ fn lose_power(durability: &str) {
     try_states(3, begun_us..ended_us, crash, |at_us| {
         for root in &roots {
             // To the node, its files are on another disk now.
-            let adopted = Command::new(program("annulus")).args(["inspect", "--adopt"]).arg(root).output();
+            let adopted = annulus_command("inspect --adopt").arg(root).output();
             assert!(adopted.is_ok_and(|output| output.status.success()));
         }
         (0..3).for_each(|node| cluster.restart(node));
@@ -77,5 +76,4 @@ fn lose_power(durability: &str) {
         assert_eq!(cluster.resp(0).info("losses"), 0);
         end(&mut cluster);
     });
-    std::fs::remove_dir_all(&directory).expect("it is there");
 }

@@ -1,7 +1,7 @@
 //! Transactions and scripts through a cluster.
 
 use rustix::process::Signal;
-use support::harness::{Reply, kill, request, wait_until};
+use support::harness::{Reply, request, wait_until};
 
 use crate::cluster::nodes::Cluster;
 use crate::node::long_programs::{a_loop_over_scan_ends, a_queue_is_emptied};
@@ -87,7 +87,7 @@ fn scripts_are_found_through_every_node_after_theirs_has_died() {
     cluster.resp(0).call(&["EVAL", evaluated, "0"]);
     let by_sha = ["EVALSHA", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "0"];
     wait_until("the evaluated script is found", || cluster.resp(1).call(&by_sha) == Reply::Integer(1));
-    kill(cluster.nodes[0].child.id(), Signal::KILL);
+    cluster.nodes[0].signal(Signal::KILL);
     wait_until("the others have noticed", || {
         [1, 2].into_iter().all(|node| cluster.described(node, 0).number("links") == 0)
     });

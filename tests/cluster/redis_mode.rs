@@ -20,7 +20,7 @@ const KEYS: usize = 200;
 /// For each thing by which clients recognize Redis Cluster, whether a node shows it.
 fn signs(client: &mut Client) -> Vec<bool> {
     let mut signs = vec![
-        items(client.call(&["HELLO", "2"])).contains(&Reply::bulk("cluster")),
+        client.call(&["HELLO", "2"]).items().contains(&Reply::bulk("cluster")),
         client.info_text("redis_mode").unwrap() == "cluster",
         client.info("cluster_enabled") == 1,
     ];
@@ -31,15 +31,10 @@ fn signs(client: &mut Client) -> Vec<bool> {
     signs
 }
 
-fn items(reply: Reply) -> Vec<Reply> {
-    let Reply::List(items) = reply else { panic!("no list: {reply:?}") };
-    items
-}
-
 fn set_mode(cluster: &Cluster, mode: &str) {
     exits(cluster, 1, &format!("settings redis-mode {mode}"), 0);
     for node in 0..cluster.nodes.len() {
-        let told = || items(cluster.resp(node).call(&["CONFIG", "GET", "cluster-redis-mode"]));
+        let told = || cluster.resp(node).call(&["CONFIG", "GET", "cluster-redis-mode"]).items();
         wait_until("it is set", || told()[1] == Reply::bulk(mode));
     }
 }
@@ -48,10 +43,10 @@ fn set_mode(cluster: &Cluster, mode: &str) {
 fn scanned(client: &mut Client) -> Vec<Reply> {
     let (mut cursor, mut keys) = (b"0".to_vec(), Vec::new());
     loop {
-        let [Reply::Bulk(next), page] = &items(client.call(&[&b"SCAN"[..], &cursor]))[..] else {
+        let [Reply::Bulk(next), page] = &client.call(&[&b"SCAN"[..], &cursor]).items()[..] else {
             panic!("no page")
         };
-        keys.extend(items(page.clone()));
+        keys.extend(page.clone().items());
         if next == b"0" {
             return keys;
         }
@@ -64,8 +59,7 @@ fn a_ring_becomes_one_server_and_stays_so_after_a_restart() {
     let mut cluster = Cluster::start(3);
     assert_eq!(signs(&mut cluster.resp(2)), [true; 8]);
     set_mode(&cluster, "standalone");
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.restart(2);
     wait_until("it is back", || cluster.state(2) == "active");
     for node in 0..3 {
@@ -110,13 +104,13 @@ fn the_nodes_of_a_sharded_ring_count_each_key_and_subscriber_once() {
     let whole = (r#"["c", :1]"#, r#"["c"]"#);
     converse(&mut clients[1], &[("DBSIZE", ":200"), ("PUBSUB NUMSUB c", whole.0)]);
     set_mode(&cluster, "sharded");
-    let (slots, mut listed, mut counted) = (items(clients[0].call(&["CLUSTER", "SLOTS"])), 0, 0);
+    let (slots, mut listed, mut counted) = (clients[0].call(&["CLUSTER", "SLOTS"]).items(), 0, 0);
     for (node, client) in clients.iter_mut().enumerate() {
-        let [Reply::Integer(first), Reply::Integer(last), _] = items(slots[node].clone())[..] else {
+        let [Reply::Integer(first), Reply::Integer(last), _] = slots[node].clone().items()[..] else {
             panic!("no slots")
         };
         let keys = scanned(client);
-        assert_eq!(items(client.call(&["KEYS", "*"])), keys);
+        assert_eq!(client.call(&["KEYS", "*"]).items(), keys);
         for key in &keys {
             let Reply::Bulk(key) = key else { panic!("no key: {key:?}") };
             let slot = client.call(&[&b"CLUSTER"[..], b"KEYSLOT", key]);

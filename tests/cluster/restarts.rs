@@ -10,8 +10,7 @@ use crate::cluster::nodes::Cluster;
 use crate::cluster::rolling::number_in;
 
 fn stop(cluster: &mut Cluster, node: usize) {
-    cluster.nodes[node].signal(Signal::TERM);
-    assert_eq!(cluster.nodes[node].exit().0, Some(0));
+    assert_eq!(cluster.nodes[node].end(Signal::TERM), Some(0));
 }
 
 #[test]

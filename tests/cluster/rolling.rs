@@ -4,13 +4,16 @@
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use annulus::client::{Client, ClusterClient, Error, Operations};
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client as RespClient, Reply, StopOnDrop, request, wait_until};
+use support::harness::{Client as RespClient, Process, Reply, StopOnDrop, request, wait_until};
+use support::mocks::closed;
+use support::programs::annulus_command;
+use support::scratch::Scratch;
 
 use crate::cluster::guide::run_rolling_restart;
 use crate::cluster::moves::fill;
@@ -82,8 +85,7 @@ pub(crate) fn restart_each(cluster: &mut Cluster) {
         for (node, &address) in addresses.iter().enumerate() {
             let before = done.load(Ordering::Relaxed);
             wait_until("clients work", || done.load(Ordering::Relaxed) > before + 200);
-            cluster.nodes[node].signal(Signal::TERM);
-            cluster.nodes[node].exit();
+            cluster.nodes[node].end(Signal::TERM);
             println!("node {node} has ended after {:?}", started.elapsed());
             cluster.restart_at(node, address);
             wait_until("it is whole", || {
@@ -136,8 +138,7 @@ fn the_loop_of_the_guide_loses_no_key_without_durability() {
         // A killed node cannot finish what others need of it: then only the loop protects the keys.
         let signal = if run % 2 == 0 { Signal::TERM } else { Signal::KILL };
         run_rolling_restart(3, &["--target".into(), target.clone()], |node| {
-            cluster.nodes[node].signal(signal);
-            cluster.nodes[node].exit();
+            cluster.nodes[node].end(signal);
             cluster.restart_at(node, addresses[node]);
         });
         assert_eq!(missing_keys(&mut cluster.resp(run % 3), keys), 0, "after run {run}");
@@ -149,8 +150,7 @@ fn the_loop_of_the_guide_loses_no_key_without_durability() {
 impl Cluster {
     /// Ends these nodes, and starts them anew where the others do not expect them: `ports_on` further, with `more`.
     fn move_nodes(&mut self, nodes: &[usize], ports_on: u16, more: &[&str]) {
-        nodes.iter().for_each(|&node| self.nodes[node].signal(Signal::TERM));
-        nodes.iter().for_each(|&node| _ = self.nodes[node].exit());
+        self.end(Signal::TERM, nodes.iter().copied());
         nodes.iter().for_each(|&node| self.nodes[node] = self.start_node(node, ports_on, more));
     }
 
@@ -194,8 +194,7 @@ fn clients_are_told_the_name_that_a_node_advertises() {
     let mut cluster = Cluster::start(3);
     let address = cluster.nodes[1].address;
     let name = format!("localhost:{}", address.port());
-    cluster.nodes[1].signal(Signal::TERM);
-    cluster.nodes[1].exit();
+    cluster.nodes[1].end(Signal::TERM);
     cluster.nodes[1] = cluster.start_node(1, 0, &["--listen", &address.to_string(), "--advertise", &name]);
     wait_until("it is back", || cluster.is_whole());
     let mut client = cluster.resp(0);
@@ -217,53 +216,39 @@ fn clients_are_told_the_name_that_a_node_advertises() {
 
 /// A process that is to join.
 struct Joining {
-    child: Child,
-    directory: PathBuf,
+    process: Process,
+    _directory: Scratch,
 }
 
 impl Joining {
     /// Starts node `n2`, with these options too, to join through one address and listen for clients at the other;
     /// `prepare` sees its directory before.
     fn start(
-        purpose: &str,
         (seed, clients): (SocketAddr, SocketAddr),
         more: &[&str],
         prepare: impl FnOnce(&PathBuf),
     ) -> Self {
-        let directory = std::env::temp_dir().join(format!("annulus-{purpose}-{}", std::process::id()));
-        std::fs::create_dir_all(&directory).unwrap();
+        let directory = Scratch::new();
         prepare(&directory);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-        command.args(["node", "--id", "n2", "--peer-listen", "127.0.0.1:0", "--join", &seed.to_string()]);
-        command.args(["--listen", &clients.to_string(), "--data-dir"]).arg(&directory);
-        let child = command.args(more).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        Self { child, directory }
+        let mut command = annulus_command(&format!("node --id n2 --peer-listen 127.0.0.1:0 --join {seed}"));
+        command.args(["--listen", &clients.to_string(), "--data-dir"]).arg(&*directory).args(more);
+        Self {
+            process: Process::launch(command.stdout(Stdio::null()).stderr(Stdio::piped())),
+            _directory: directory,
+        }
     }
 
     /// Waits for a line of its log that has these words.
     fn logs(&mut self, words: &str) -> String {
-        let log = BufReader::new(self.child.stderr.as_mut().unwrap());
+        let log = BufReader::new(self.process.child.stderr.as_mut().unwrap());
         log.lines().map_while(Result::ok).find(|line| line.contains(words)).expect("it says why")
     }
-}
-
-impl Drop for Joining {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = std::fs::remove_dir_all(&self.directory);
-    }
-}
-
-/// An address at which no process listens.
-fn closed() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
 #[test]
 fn a_node_that_waits_tells_its_clients_why() {
     let (seed, clients) = (closed(), closed());
-    let _joining = Joining::start("loading", (seed, clients), &[], |_| {});
+    let _joining = Joining::start((seed, clients), &[], |_| {});
     let mut answer = String::new();
     wait_until("it says what it waits for", || {
         if TcpStream::connect(clients).is_ok() {
@@ -280,9 +265,9 @@ fn a_directory_that_takes_no_metadata_is_found_out_before_the_cluster_is_asked()
     let seed = TcpListener::bind("127.0.0.1:0").unwrap();
     seed.set_nonblocking(true).unwrap();
     let in_the_way = |directory: &PathBuf| std::fs::create_dir(directory.join("metadata.new")).unwrap();
-    let mut joining = Joining::start("no-room", (seed.local_addr().unwrap(), closed()), &[], in_the_way);
+    let mut joining = Joining::start((seed.local_addr().unwrap(), closed()), &[], in_the_way);
     joining.logs("cannot write the metadata");
-    assert_eq!(joining.child.wait().unwrap().code(), Some(2));
+    assert_eq!(joining.process.child.wait().unwrap().code(), Some(2));
     assert!(seed.accept().is_err(), "it asked all the same");
 }
 
@@ -295,8 +280,7 @@ fn a_node_whose_cluster_never_opened_joins_another() {
     let error = RespClient::connect(alone.address).call(&["GET", "key"]).error();
     assert!(error.starts_with("LOADING "), "{error}");
     assert_eq!(RespClient::connect(alone.address).info("loading"), 1);
-    alone.signal(Signal::TERM);
-    alone.exit();
+    alone.end(Signal::TERM);
     cluster.add(2, &[]);
     wait_until("it owns keys", || cluster.state(2) == "active");
     assert_eq!(cluster.resp(2).info("loading"), 0);
@@ -308,7 +292,7 @@ fn a_node_whose_cluster_never_opened_joins_another() {
 fn a_node_that_says_that_it_is_where_another_is_is_not_let_in() {
     let cluster = Cluster::start(1);
     let taken = cluster.nodes[0].address.to_string();
-    let mut joining = Joining::start("taken", (cluster.peer(0), closed()), &["--advertise", &taken], |_| {});
+    let mut joining = Joining::start((cluster.peer(0), closed()), &["--advertise", &taken], |_| {});
     joining.logs(&format!("the address {taken} is that of the node n1, which is not dead"));
     assert_eq!(cluster.resp(0).call(&["SET", "key", "value"]), Reply::ok());
     assert_eq!(cluster.resp(0).info("nodes"), 1);

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,9 +14,10 @@ use rustix::process::Signal;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use support::harness::{Client, Process, Reply, request, wait_until};
+use support::harness::{Client, Process, Reply, call, request, wait_until};
+use support::scratch::Scratch;
 
-use crate::cluster::nodes::{Cluster, joining, new_directory};
+use crate::cluster::nodes::{Cluster, joining};
 
 const LISTEN: [&str; 2] = ["--sentinel-listen", "127.0.0.1:0"];
 const SENTINEL: &str = "listening for clients of Sentinel on ";
@@ -28,18 +28,11 @@ fn logged_address(log: &str, words: &str) -> Option<SocketAddr> {
 }
 
 /// A directory for the files and the log of one node.
-struct Home(PathBuf);
+struct Home(Scratch);
 
 impl Home {
     fn new() -> Self {
-        let directory = new_directory();
-        fs::create_dir_all(&directory).unwrap();
-        Self(directory)
-    }
-
-    fn write(&self, name: &str, text: &str) -> String {
-        fs::write(self.0.join(name), text).unwrap();
-        self.0.join(name).to_str().unwrap().to_owned()
+        Self(Scratch::new())
     }
 
     fn log(&self) -> File {
@@ -59,18 +52,8 @@ impl Home {
     }
 }
 
-impl Drop for Home {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
 fn sentinel_of(cluster: &Cluster, node: usize) -> Client {
     Client::connect(logged_address(&cluster.log(node), SENTINEL).unwrap())
-}
-
-fn ask(client: &mut Client, command: &str) -> Reply {
-    client.call(&command.split(' ').collect::<Vec<_>>())
 }
 
 /// Asserts the bytes of the replies to a command. In `expected`, a bar stands for CR LF.
@@ -81,17 +64,8 @@ fn assert_bytes(client: &mut Client, command: &str, expected: &str) {
     assert_eq!(String::from_utf8(received).unwrap().replace("\r\n", "|"), expected, "{command}");
 }
 
-fn list(reply: Reply) -> Vec<Reply> {
-    let Reply::List(items) = reply else { panic!("no list: {reply:?}") };
-    items
-}
-
 fn texts(reply: Reply) -> Vec<String> {
-    let text = |item| match item {
-        Reply::Bulk(bytes) => String::from_utf8(bytes).unwrap(),
-        other => panic!("no text: {other:?}"),
-    };
-    list(reply).into_iter().map(text).collect()
+    reply.items().into_iter().map(Reply::text).collect()
 }
 
 fn fields(reply: Reply) -> BTreeMap<String, String> {
@@ -100,7 +74,7 @@ fn fields(reply: Reply) -> BTreeMap<String, String> {
 
 /// The address that a Sentinel names, if any.
 fn named(sentinel: &mut Client) -> Option<SocketAddr> {
-    let reply = ask(sentinel, "SENTINEL get-master-addr-by-name mymaster");
+    let reply = call(sentinel, "SENTINEL get-master-addr-by-name mymaster");
     (reply != Reply::Null).then(|| texts(reply).join(":").parse().unwrap())
 }
 
@@ -144,7 +118,7 @@ fn a_standalone_node_names_itself_in_both_versions_of_the_protocol() {
     let (mut client, port) = (Client::connect(address), node.address.port().to_string());
     let own = format!("*2|$9|127.0.0.1|${}|{port}|", port.len());
     for (version, null, map) in [("2", "*-1|", "*20|"), ("3", "_|", "%10|")] {
-        let greeting = list(client.call(&["HELLO", version]));
+        let greeting = client.call(&["HELLO", version]).items();
         assert_eq!(greeting[8..10], ["mode", "sentinel"].map(Reply::bulk));
         assert_bytes(&mut client, "SENTINEL get-master-addr-by-name jobs", &own);
         assert_bytes(&mut client, "sentinel GET-PRIMARY-ADDR-BY-NAME jobs", &own);
@@ -154,11 +128,11 @@ fn a_standalone_node_names_itself_in_both_versions_of_the_protocol() {
         assert_bytes(&mut client, "ROLE", "*2|$8|sentinel|*1|$4|jobs|");
         assert_bytes(&mut client, "SENTINEL masters", &format!("*1|{map}"));
         let words = Reply::List((0..20).map(|_| client.reply()).collect());
-        let master = fields(ask(&mut client, "SENTINEL master jobs"));
+        let master = fields(call(&mut client, "SENTINEL master jobs"));
         assert_eq!(fields(words), master);
         let shown = ["name", "ip", "port", "flags", "num-other-sentinels"].map(|name| master[name].as_str());
         assert_eq!(shown, ["jobs", "127.0.0.1", &port, "master", "0"]);
-        assert_eq!(ask(&mut client, "SENTINEL myid"), Reply::bulk(&master["runid"]));
+        assert_eq!(call(&mut client, "SENTINEL myid"), Reply::bulk(&master["runid"]));
         assert_eq!(master["runid"].len(), 40);
     }
     let listed = format!("name=jobs,status=ok,address={},slaves=0,sentinels=1", node.address);
@@ -205,7 +179,7 @@ fn other_requests_are_answered_as_by_sentinel_or_refused_in_words() {
     for (command, words) in
         [("GET key", "only tells where to connect"), ("SENTINEL failover mymaster", "switch-over")]
     {
-        assert!(ask(&mut client, command).error().contains(words), "{command}");
+        assert!(call(&mut client, command).error().contains(words), "{command}");
     }
     client.send(b"QUIT\r\nPING\r\n");
     assert_eq!(client.rest(), b"+OK\r\n");
@@ -219,15 +193,15 @@ fn subscriptions_are_confirmed_and_bounded() {
     assert_bytes(&mut client, "SUBSCRIBE a b", "*3|$9|subscribe|$1|a|:1|*3|$9|subscribe|$1|b|:2|");
     assert_bytes(&mut client, "PSUBSCRIBE *", "*3|$10|psubscribe|$1|*|:3|");
     assert_bytes(&mut client, "PING", "*2|$4|pong|$0||");
-    assert!(ask(&mut client, "ROLE").error().starts_with("ERR Can't execute 'role': only"));
+    assert!(call(&mut client, "ROLE").error().starts_with("ERR Can't execute 'role': only"));
     let many: Vec<String> = (0..62).map(|number| number.to_string()).collect();
     for names in [many.join(" "), "x".repeat(129)] {
-        assert!(ask(&mut client, &format!("SUBSCRIBE {names}")).error().contains("64 subscriptions"));
+        assert!(call(&mut client, &format!("SUBSCRIBE {names}")).error().contains("64 subscriptions"));
     }
     assert_bytes(&mut client, "UNSUBSCRIBE", "*3|$11|unsubscribe|$1|a|:2|*3|$11|unsubscribe|$1|b|:1|");
     assert_bytes(&mut client, "UNSUBSCRIBE", "*3|$11|unsubscribe|$-1|:1|");
     assert_bytes(&mut client, "PUNSUBSCRIBE *", "*3|$12|punsubscribe|$1|*|:0|");
-    ask(&mut client, "HELLO 3");
+    call(&mut client, "HELLO 3");
     assert_bytes(&mut client, "SUBSCRIBE a", ">3|$9|subscribe|$1|a|:1|");
     assert_bytes(&mut client, "PING", "+PONG|");
     assert_bytes(&mut client, "ROLE", "*2|$8|sentinel|*1|$8|mymaster|");
@@ -236,11 +210,11 @@ fn subscriptions_are_confirmed_and_bounded() {
 #[test]
 fn the_port_has_a_password_of_its_own_that_is_slow_to_guess_and_can_be_renewed() {
     let home = Home::new();
-    let (own, data) = (home.write("own", "watch\n"), home.write("data", "keys\n"));
+    let (own, data) = (home.0.file("own", "watch\n"), home.0.file("data", "keys\n"));
     let (node, address) = home.start(&["--sentinel-password-file", &own, "--password-file", &data]);
     let mut client = Client::connect(address);
     for command in ["PING", "SENTINEL masters", "SUBSCRIBE +switch-master", "INFO", "HELLO 3"] {
-        assert!(ask(&mut client, command).error().starts_with("NOAUTH"), "{command}");
+        assert!(call(&mut client, command).error().starts_with("NOAUTH"), "{command}");
     }
     let begun = Instant::now();
     client.send(b"AUTH keys\r\nHELLO 3 AUTH other watch\r\nPING\r\n");
@@ -248,20 +222,22 @@ fn the_port_has_a_password_of_its_own_that_is_slow_to_guess_and_can_be_renewed()
         assert!(client.reply().error().starts_with(code));
     }
     assert!(begun.elapsed() >= Duration::from_secs(1), "each wrong password takes half a second");
-    assert_eq!(ask(&mut client, "AUTH watch"), Reply::ok());
-    assert!(ask(&mut Client::connect(node.address), "AUTH watch").error().starts_with("WRONGPASS"));
+    assert_eq!(call(&mut client, "AUTH watch"), Reply::ok());
+    assert!(call(&mut Client::connect(node.address), "AUTH watch").error().starts_with("WRONGPASS"));
 
-    home.write("own", "renewed\n");
+    home.0.file("own", "renewed\n");
     node.signal(Signal::HUP);
     let mut later = Client::connect(address);
-    wait_until("it is renewed", || matches!(ask(&mut later, "HELLO 3 AUTH default renewed"), Reply::List(_)));
+    wait_until("it is renewed", || {
+        matches!(call(&mut later, "HELLO 3 AUTH default renewed"), Reply::List(_))
+    });
     assert_eq!([&mut client, &mut later].map(named), [Some(node.address); 2]);
 }
 
 #[test]
 fn options_that_expose_the_port_or_have_no_effect_are_refused() {
     let home = Home::new();
-    let (data, empty) = (home.write("data", "keys\n"), home.write("empty", ""));
+    let (data, empty) = (home.0.file("data", "keys\n"), home.0.file("empty", ""));
     let local = LISTEN.join(" ");
     for (options, expected) in [
         (format!("--sentinel-listen 0.0.0.0:0 --password-file {data}"), "name a --sentinel-password-file"),
@@ -318,7 +294,7 @@ fn clients_with_tls_are_sent_to_the_port_with_tls() {
     let authority = Authority::from_pem(&ca, &key).unwrap();
     let (certificate, key) = authority.issue(&["localhost".into()], Holder::Node, validity).unwrap();
     let files = [("cert", &certificate), ("key", &key), ("ca", &ca)];
-    let files = files.map(|(name, text)| format!("--tls-{name}={}", home.write(name, text)));
+    let files = files.map(|(name, text)| format!("--tls-{name}={}", home.0.file(name, text)));
     let (_node, address) =
         home.start(&["--sentinel-tls", "--tls-listen", "127.0.0.1:0", &files[0], &files[1], &files[2]]);
     let mut trusted = RootCertStore::empty();
@@ -344,12 +320,11 @@ fn clients_with_tls_are_sent_to_the_port_with_tls() {
 fn a_node_that_has_not_joined_answers_and_names_no_master() {
     let (home, silent_seed) = (Home::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     let mut command = joining(silent_seed.local_addr().unwrap(), &home.0.join("n2"));
-    let child = command.args(LISTEN).stderr(home.log()).spawn().unwrap();
-    let _node = Process { child, address: silent_seed.local_addr().unwrap() };
+    let _node = Process::launch(command.args(LISTEN).stderr(home.log()));
     let mut client = Client::connect(home.address(SENTINEL));
     assert_eq!(named(&mut client), None);
     assert_bytes(&mut client, "SENTINEL masters", "*0|");
-    assert!(ask(&mut client, "SENTINEL master mymaster").error().contains("starting"));
+    assert!(call(&mut client, "SENTINEL master mymaster").error().contains("starting"));
 }
 
 #[test]
@@ -358,15 +333,14 @@ fn a_ring_names_a_node_that_serves_until_it_dies() {
     assert_eq!(agreed(&cluster, &[0, 1, 2]), 0);
     assert_is_master(&mut cluster.resp(0));
     let (mut by_name, mut by_pattern) = (subscriber(&cluster, 1), sentinel_of(&cluster, 2));
-    ask(&mut by_pattern, "HELLO 3");
+    call(&mut by_pattern, "HELLO 3");
     assert_bytes(&mut by_pattern, "PSUBSCRIBE +sw*", ">3|$10|psubscribe|$4|+sw*|:1|");
-    cluster.nodes[0].signal(Signal::KILL);
-    cluster.nodes[0].exit();
+    cluster.nodes[0].end(Signal::KILL);
     for subscriber in [&mut by_name, &mut by_pattern] {
         // On a busy machine, a false suspicion can cause further switches.
         while next_switch(subscriber) != [0, 1].map(|node| cluster.nodes[node].address) {}
     }
-    let others = list(ask(&mut sentinel_of(&cluster, 1), "SENTINEL replicas mymaster"));
+    let others = call(&mut sentinel_of(&cluster, 1), "SENTINEL replicas mymaster").items();
     let dead = fields(others[0].clone());
     assert_eq!([&dead["name"], &dead["flags"]], [&cluster.nodes[0].address.to_string(), "s_down,slave"]);
     assert_eq!(others.len(), 2);
@@ -378,7 +352,7 @@ fn a_ring_names_a_node_that_serves_until_it_dies() {
     let mut alone = sentinel_of(&cluster, 1);
     wait_until("a node without a majority names none", || named(&mut alone).is_none());
     assert_eq!(
-        ask(&mut alone, "SENTINEL ckquorum mymaster").error(),
+        call(&mut alone, "SENTINEL ckquorum mymaster").error(),
         "NOQUORUM this node reaches only 1 of 3 nodes"
     );
 }
@@ -391,15 +365,14 @@ fn each_node_lists_the_sentinel_ports_of_the_others_also_after_a_restart() {
         let expected = expected.map(|address| format!("{address} sentinel"));
         let mut sentinel = sentinel_of(&cluster, 0);
         wait_until("the others are listed", || {
-            let listed = list(ask(&mut sentinel, "SENTINEL sentinels mymaster")).into_iter().map(fields);
+            let listed = call(&mut sentinel, "SENTINEL sentinels mymaster").items().into_iter().map(fields);
             let listed: Vec<_> =
                 listed.map(|it| format!("{}:{} {}", it["ip"], it["port"], it["flags"])).collect();
             listed.len() == 2 && expected.iter().all(|it| listed.contains(it))
         });
         agreed(&cluster, &[0, 1, 2]);
-        assert_eq!(fields(ask(&mut sentinel, "SENTINEL master mymaster"))["num-other-sentinels"], "2");
-        cluster.nodes[2].signal(Signal::KILL);
-        cluster.nodes[2].exit();
+        assert_eq!(fields(call(&mut sentinel, "SENTINEL master mymaster"))["num-other-sentinels"], "2");
+        cluster.nodes[2].end(Signal::KILL);
         cluster.restart(2);
         wait_until("it listens", || logged_address(&cluster.log(2), SENTINEL).is_some());
     }
@@ -427,7 +400,7 @@ fn a_mirror_names_its_primary_and_announces_the_next_one() {
         wait_until("it is the primary", || cluster.resp(new).info("mirror_is_primary") == 1);
         assert_eq!(agreed(&cluster, &others), new);
         cluster.nodes[old].exit();
-        assert_eq!(ask(&mut cluster.resp(new), "GET key"), Reply::bulk("kept"));
+        assert_eq!(call(&mut cluster.resp(new), "GET key"), Reply::bulk("kept"));
         cluster.restart(old);
     }
     // ROLE needs no primary.

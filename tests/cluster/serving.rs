@@ -60,7 +60,7 @@ fn one_key_given_twice_is_changed_once_by_what_was_given_last() {
     let cluster = Cluster::start_to_fail(3);
     let mut client = cluster.resp(0);
     // A paused replica is asked again, when the others have gone on.
-    kill(cluster.nodes[2].child.id(), Signal::STOP);
+    cluster.nodes[2].signal(Signal::STOP);
     for round in 0..50 {
         let (first, last) = (format!("{round}:first"), format!("{round}:last"));
         assert_eq!(client.call(&["MSET", "k", &first, "other", "v", "k", &last]), Reply::ok());
@@ -127,7 +127,7 @@ fn a_client_chooses_how_many_replicas_it_waits_for() {
     }
 
     // Two of three copies are left: enough for a quorum, not for all.
-    kill(cluster.nodes[2].child.id(), Signal::KILL);
+    cluster.nodes[2].signal(Signal::KILL);
     let unmet = |reply: Reply| {
         let Reply::Error(error) = reply else { return false };
         assert!(error.starts_with("UNAVAILABLE ") || error.starts_with("TIMEOUT "), "{error}");
@@ -142,7 +142,7 @@ fn a_client_chooses_how_many_replicas_it_waits_for() {
     assert_eq!(client.call(&["AT", "quorum", "GET", "k"]), Reply::bulk("y"));
 
     // One is left, which is not enough for a quorum.
-    kill(cluster.nodes[1].child.id(), Signal::KILL);
+    cluster.nodes[1].signal(Signal::KILL);
     wait_until("it is not waited for", || {
         client.call(&["AT", "quorum", "GET", "k"]).error().starts_with("UNAVAILABLE ")
     });
@@ -330,7 +330,7 @@ fn a_read_overtakes_a_replica_that_is_slow() {
     for key in &keys {
         assert_eq!(client.call(&["AT", "all", "SET", key, "value"]), Reply::ok());
     }
-    kill(cluster.nodes[2].child.id(), Signal::STOP);
+    cluster.nodes[2].signal(Signal::STOP);
     let mut elapsed: Vec<Duration> = keys
         .iter()
         .map(|key| {
@@ -358,7 +358,7 @@ fn what_is_too_much_at_once_waits_for_its_turn_and_is_not_refused() {
     const REQUESTS: usize = 512;
     let cluster = Cluster::start_with_workers(3, 1);
     for node in [1, 2] {
-        kill(cluster.nodes[node].child.id(), Signal::STOP);
+        cluster.nodes[node].signal(Signal::STOP);
     }
     let mut clients: Vec<Client> = (0..CONNECTIONS).map(|_| cluster.resp(0)).collect();
     for (number, client) in clients.iter_mut().enumerate() {
@@ -380,7 +380,7 @@ fn what_is_too_much_at_once_waits_for_its_turn_and_is_not_refused() {
         (0..REQUESTS).for_each(|_| begun(client.reply()));
     }
     for node in [1, 2] {
-        kill(cluster.nodes[node].child.id(), Signal::CONT);
+        cluster.nodes[node].signal(Signal::CONT);
     }
     cluster.serves_again(0);
 }

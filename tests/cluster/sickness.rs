@@ -82,8 +82,7 @@ fn a_rebalance_that_cannot_end_is_cancelled() {
 fn rounds_follow_each_other_closely_if_another_node_than_their_driver_is_crowded() {
     let mut cluster = Cluster::start_with_options(3, &OPTIONS[2..]);
     for node in 1..3 {
-        cluster.nodes[node].signal(Signal::TERM);
-        cluster.nodes[node].exit();
+        cluster.nodes[node].end(Signal::TERM);
         cluster.nodes[node] = cluster.start_node(node, 0, &OPTIONS[..2]);
         wait_until("it has recovered", || cluster.state(node) == "active");
     }

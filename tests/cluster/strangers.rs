@@ -4,8 +4,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::num::NonZeroU64;
-use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use annulus::config::settings;
@@ -21,7 +20,8 @@ use annulus::protocol::handshake::{
 use annulus::protocol::peer::encode_proposal;
 use annulus::types::{ClusterId, Epoch, NodeNumber, ProcessId, Stamp, WallTime};
 use rustix::process::Signal;
-use support::harness::{Reply, assert_serves, wait_until};
+use support::harness::{Process, Reply, assert_serves, wait_until};
+use support::scratch::Scratch;
 
 use crate::cluster::forged::{Forger, assert_unharmed, join_request, joiner};
 use crate::cluster::machine_clocks::now;
@@ -127,20 +127,20 @@ fn silence_at_the_port_for_nodes_ends_in_time() {
 
 /// A node that is to join, through a process of this test.
 struct Joining {
-    child: Child,
+    process: Process,
     log: Box<dyn Iterator<Item = String>>,
     seed: TcpListener,
-    directory: PathBuf,
+    _directory: Scratch,
 }
 
 impl Joining {
-    fn start(purpose: &str) -> Self {
+    fn start() -> Self {
         let seed = TcpListener::bind("127.0.0.1:0").unwrap();
-        let directory = std::env::temp_dir().join(format!("annulus-{purpose}-{}", std::process::id()));
+        let directory = Scratch::unused();
         let mut command = joining(seed.local_addr().unwrap(), &directory);
-        let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let log = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
-        Self { child, log: Box::new(log), seed, directory }
+        let mut process = Process::launch(command.stdout(Stdio::null()).stderr(Stdio::piped()));
+        let log = BufReader::new(process.child.stderr.take().unwrap()).lines().map_while(Result::ok);
+        Self { process, log: Box::new(log), seed, _directory: directory }
     }
 
     /// Welcomes it as a node of a cluster; returns the link.
@@ -159,16 +159,8 @@ impl Joining {
     /// Waits for a line of its log that has these words, and sees that it runs on.
     fn logs(&mut self, words: &str) -> String {
         let line = self.log.find(|line| line.contains(words)).expect("it says why");
-        assert_eq!(self.child.try_wait().unwrap(), None, "it tries on");
+        assert_eq!(self.process.child.try_wait().unwrap(), None, "it tries on");
         line
-    }
-}
-
-impl Drop for Joining {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = std::fs::remove_dir_all(&self.directory);
     }
 }
 
@@ -190,7 +182,7 @@ fn send_to(stream: &mut TcpStream, said: &ControlMessage) {
 
 #[test]
 fn a_node_that_is_told_a_topology_without_itself_is_not_let_in_and_says_why() {
-    let mut joining = Joining::start("left-out");
+    let mut joining = Joining::start();
     let mut stream = joining.welcome();
     let ControlMessage::Request { id, command } = receive(&mut stream) else {
         panic!("it asks to be let in")

@@ -3,14 +3,16 @@
 mod forming;
 mod zones;
 
-use std::net::TcpListener;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use annulus::message::control::{ChangeResponse, ControlMessage};
 use annulus::types::NodeNumber;
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, kill, wait_until};
+use support::harness::{Client, Process, Reply, call, kill, wait_until};
+use support::mocks::closed;
+use support::programs::annulus_command;
+use support::scratch::Scratch;
 
 use crate::cluster::forged::Forger;
 use crate::cluster::nodes::{Cluster, joining, name};
@@ -21,9 +23,8 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// Starts a node that is to fail; returns its exit code and what it says.
 fn fails(cluster: &Cluster, id: &str, directory: &str, more: &[&str]) -> (Option<i32>, String) {
     let directory = cluster.directory.join(directory);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-    command.args(["node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--id", id]);
-    command.arg("--data-dir").arg(directory).args(more);
+    let mut command = annulus_command("node --listen 127.0.0.1:0 --peer-listen 127.0.0.1:0");
+    command.args(["--id", id, "--data-dir"]).arg(directory).args(more);
     let output = command.stdin(Stdio::null()).output().expect("it runs");
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
@@ -33,8 +34,7 @@ fn when_the_leader_is_killed_another_leads_and_the_others_serve_on() {
     let mut cluster = Cluster::start_to_fail(3);
     let leader = cluster.leader(0).expect("a node leads");
     let term = cluster.resp(0).info("term");
-    kill(cluster.nodes[leader].child.id(), Signal::KILL);
-    cluster.nodes[leader].exit();
+    cluster.nodes[leader].end(Signal::KILL);
     let started = Instant::now();
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     for &node in &others {
@@ -53,8 +53,7 @@ fn when_the_leader_is_killed_another_leads_and_the_others_serve_on() {
 fn a_leader_that_is_told_to_stop_hands_over_first() {
     let mut cluster = Cluster::start_to_fail(3);
     let leader = cluster.leader(0).expect("a node leads");
-    cluster.nodes[leader].signal(Signal::TERM);
-    assert_eq!(cluster.nodes[leader].exit().0, Some(0));
+    assert_eq!(cluster.nodes[leader].end(Signal::TERM), Some(0));
     let other = (leader + 1) % 3;
     // It knows already, or hears within a message's time: no election had to be waited for.
     let started = Instant::now();
@@ -67,8 +66,7 @@ fn a_node_keeps_its_number_and_gets_another_life() {
     let mut cluster = Cluster::start_to_fail(3);
     let before = cluster.described(0, 2);
     let epoch = cluster.resp(0).info("epoch");
-    kill(cluster.nodes[2].child.id(), Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.restart_elsewhere(2);
     wait_until("its life is known", || {
         cluster.described(0, 2).number("incarnation") > before.number("incarnation")
@@ -88,8 +86,7 @@ fn a_cluster_whose_nodes_were_all_killed_begins_again_empty_and_says_so() {
     assert_eq!(cluster.resp(0).call(&["SET", "key", "value"]), Reply::ok());
     let id = cluster.resp(0).info_text("cluster_id");
     for node in &mut cluster.nodes {
-        kill(node.child.id(), Signal::KILL);
-        node.exit();
+        node.end(Signal::KILL);
     }
     // Not one after the other: each needs a majority to be let in again.
     (0..3).for_each(|node| cluster.restart(node));
@@ -108,8 +105,7 @@ fn five_nodes_do_without_two_voters() {
     let mut cluster = Cluster::start_to_fail(5);
     let leader = cluster.leader(0).expect("a node leads");
     for node in [leader, (leader + 1) % 5] {
-        kill(cluster.nodes[node].child.id(), Signal::KILL);
-        cluster.nodes[node].exit();
+        cluster.nodes[node].end(Signal::KILL);
     }
     let left = (leader + 2) % 5;
     wait_until("another leads", || cluster.leader(left).is_some_and(|other| other != leader));
@@ -149,8 +145,7 @@ fn a_name_is_one_nodes_until_that_one_is_dead_and_replaced() {
     assert!(code == Some(2) && said.contains("loses writes"), "{said}");
     let (code, said) = fails(&cluster, "n9", "nine", &stopped("n9"));
     assert!(code == Some(2) && said.contains("no node n9 to replace"), "{said}");
-    kill(cluster.nodes[2].child.id(), Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     std::fs::remove_dir_all(cluster.directory.join(name(2))).unwrap();
     // It waits until the one that it replaces is known to be dead.
     cluster.nodes[2] = cluster.start_node(2, 0, &stopped("n3"));
@@ -178,8 +173,7 @@ fn metadata_are_one_nodes_and_one_processes() {
     let (code, said) = fails(&cluster, "n1", "n1", &[]);
     assert!(code == Some(1) && said.contains("in use by another process"), "{said}");
     let mut cluster = cluster;
-    kill(cluster.nodes[0].child.id(), Signal::KILL);
-    cluster.nodes[0].exit();
+    cluster.nodes[0].end(Signal::KILL);
     let (code, said) = fails(&cluster, "n2", "n1", &[]);
     assert!(code == Some(2) && said.contains("are of the node n1"), "{said}");
     for copy in ["n1/metadata", "n1/metadata.copy"] {
@@ -194,18 +188,12 @@ fn metadata_are_one_nodes_and_one_processes() {
 
 #[test]
 fn a_node_that_is_to_join_waits_and_can_be_stopped_meanwhile() {
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = closed.local_addr().unwrap();
-    drop(closed);
-    let directory = std::env::temp_dir().join(format!("annulus-waiting-{}", std::process::id()));
-    let child = joining(address, &directory).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-    let mut process = Process { child, address: ([127, 0, 0, 1], 1).into() };
+    let directory = Scratch::unused();
+    let mut process = Process::launch(joining(closed(), &directory).stderr(Stdio::null()));
     wait_until("it has begun", || directory.join("lock").exists());
     assert_eq!(process.child.try_wait().unwrap(), None);
-    process.signal(Signal::TERM);
-    assert_eq!(process.exit().0, Some(0));
+    assert_eq!(process.end(Signal::TERM), Some(0));
     assert!(!directory.join("metadata").exists(), "it made no cluster of its own");
-    std::fs::remove_dir_all(&directory).unwrap();
 }
 
 #[test]
@@ -238,8 +226,7 @@ fn the_survivor_of_two_nodes_is_recovered_with_a_replacement_of_the_other() {
         assert_eq!(cluster.resp(0).call(&["SET", "key", "value"]), Reply::ok());
         let left = 1 - lost;
         for node in (0..2).filter(|node| both_died || *node == lost) {
-            kill(cluster.nodes[node].child.id(), Signal::KILL);
-            cluster.nodes[node].exit();
+            cluster.nodes[node].end(Signal::KILL);
         }
         std::fs::remove_dir_all(cluster.directory.join(name(lost))).unwrap();
         if both_died {
@@ -265,11 +252,9 @@ fn nodes_that_joined_and_died_keep_no_other_from_coming_back() {
     for node in 3..6 {
         cluster.add(node, &[]);
         wait_until("it was let in", || cluster.resp(0).info_text(&format!("node_{}", name(node))).is_some());
-        kill(cluster.nodes[node].child.id(), Signal::KILL);
-        cluster.nodes[node].exit();
+        cluster.nodes[node].end(Signal::KILL);
     }
-    kill(cluster.nodes[2].child.id(), Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     cluster.restart(2);
     wait_until("it takes part", || cluster.state(2) == "active");
     cluster.serves_again(2);
@@ -283,8 +268,7 @@ fn settings_that_differ_between_nodes_are_told_with_the_status() {
     // A node is alive for the gossip before it answers the request for its report.
     wait_until("the status has the settings of the new node", || {
         let target = cluster.nodes[0].address.to_string();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-        let output = command.args(["cluster", "status", "--target", &target]).output().unwrap();
+        let output = annulus_command("cluster status --target").arg(target).output().unwrap();
         response = String::from_utf8(output.stdout).unwrap();
         response.contains("connections-max differs")
     });
@@ -293,10 +277,6 @@ fn settings_that_differ_between_nodes_are_told_with_the_status() {
         line.contains("n1 ") && line.ends_with("n3 100") && !response.contains("workers differs"),
         "{response}"
     );
-}
-
-fn call(client: &mut Client, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>())
 }
 
 #[test]
@@ -314,8 +294,7 @@ fn a_user_made_through_one_node_is_known_to_all_and_outlives_the_leader() {
     };
     (0..3).for_each(|node| is_limited(&cluster, node));
     let leader = cluster.leader(0).expect("a node leads");
-    kill(cluster.nodes[leader].child.id(), Signal::KILL);
-    cluster.nodes[leader].exit();
+    cluster.nodes[leader].end(Signal::KILL);
     let other = (leader + 1) % 3;
     is_limited(&cluster, other);
     wait_until("another leads", || cluster.leader(other).is_some_and(|now| now != leader));

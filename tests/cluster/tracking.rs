@@ -1,20 +1,13 @@
 //! Client-side caching through any node of a cluster.
 
 use rustix::process::Signal;
-use support::harness::{Client, Reply, wait_until};
+use support::harness::{Client, Reply};
 
 use crate::cluster::nodes::Cluster;
 use crate::node::messages::says;
 use crate::node::tracking::{
     EVERYTHING, assert_caches_follow, assert_collections_are_tracked, invalidates, tracking,
 };
-
-/// Nodes of two workers, each with links to all other nodes.
-fn linked(nodes: usize) -> Cluster {
-    let cluster = Cluster::start_patient(nodes, 2);
-    wait_until("all are linked", || (0..nodes).all(|node| cluster.links(node) == 2 * (nodes as u64 - 1)));
-    cluster
-}
 
 /// Asserts that the next invalidation of a client is that of a key which is written for this purpose.
 #[track_caller]
@@ -26,7 +19,7 @@ fn is_told_nothing(reader: &mut Client, writer: &mut Client, key: &str) {
 
 #[test]
 fn changes_through_any_node_invalidate_keys_and_late_copies_do_not() {
-    let cluster = linked(3);
+    let cluster = Cluster::start(3);
     let (reader, writer) = (&mut tracking(cluster.resp(0), ""), &mut cluster.resp(1));
     for round in 0..20 {
         says(writer, &format!("SET early:{round} 1"), "+OK");
@@ -54,13 +47,13 @@ fn changes_through_any_node_invalidate_keys_and_late_copies_do_not() {
 
 #[test]
 fn collections_are_invalidated_by_changes_and_not_by_reads() {
-    let cluster = linked(3);
+    let cluster = Cluster::start(3);
     assert_collections_are_tracked(cluster.resp(1), cluster.resp(2));
 }
 
 #[test]
 fn a_client_with_noloop_is_not_told_of_its_own_sets() {
-    let cluster = linked(3);
+    let cluster = Cluster::start(3);
     let (reader, writer) = (&mut tracking(cluster.resp(0), "NOLOOP"), &mut cluster.resp(1));
     says(reader, "GET k;AT all SET k 1;AT all SET k 2 EX 100", "_ +OK +OK");
     is_told_nothing(reader, writer, "mark");
@@ -74,7 +67,7 @@ fn a_client_with_noloop_is_not_told_of_its_own_sets() {
 
 #[test]
 fn caches_follow_concurrent_writes_also_on_nodes_without_a_replica() {
-    let cluster = linked(5);
+    let cluster = Cluster::start(5);
     let readers =
         [(0, ""), (1, ""), (4, "BCAST")].map(|(node, options)| tracking(cluster.resp(node), options));
     assert_caches_follow((1..4).map(|node| cluster.resp(node)).collect(), readers.into());
@@ -82,11 +75,10 @@ fn caches_follow_concurrent_writes_also_on_nodes_without_a_replica() {
 
 #[test]
 fn a_node_that_loses_its_links_invalidates_everything() {
-    let mut cluster = linked(3);
+    let mut cluster = Cluster::start(3);
     let reader = &mut tracking(cluster.resp(0), "");
     for node in cluster.nodes.iter_mut().rev() {
-        node.signal(Signal::TERM);
-        node.exit();
+        node.end(Signal::TERM);
     }
     says(reader, "", EVERYTHING);
 }

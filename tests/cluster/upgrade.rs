@@ -28,8 +28,7 @@ fn nodes_are_upgraded_one_by_one_and_go_back_until_all_use_a_newer_protocol() {
     for program in [None, Some(former.to_owned())] {
         let address = cluster.nodes[2].address;
         cluster.program = program;
-        cluster.nodes[2].signal(Signal::TERM);
-        cluster.nodes[2].exit();
+        cluster.nodes[2].end(Signal::TERM);
         cluster.restart_at(2, address);
         wait_until("it is whole", || (0..3).all(|node| cluster.described(node, 2).get("state") == "active"));
     }
@@ -43,8 +42,7 @@ fn nodes_are_upgraded_one_by_one_and_go_back_until_all_use_a_newer_protocol() {
     if newest == protocol {
         return restart_each(&mut cluster);
     }
-    cluster.nodes[2].signal(Signal::TERM);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::TERM);
     let refused = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| cluster.start_node(2, 0, &[])));
     assert!(refused.is_err(), "it cannot read what the newer release has written");
     cluster.logs(2, &[&format!("the cluster used version {newest} of the protocol between nodes")]);
@@ -117,8 +115,7 @@ fn the_members_of_a_mirror_are_upgraded_under_writes_through_all_of_them() {
     {
         let address = cluster.nodes[node].address;
         cluster.program = is_former.then(|| former.clone());
-        cluster.nodes[node].signal(Signal::TERM);
-        cluster.nodes[node].exit();
+        cluster.nodes[node].end(Signal::TERM);
         cluster.restart_at(node, address);
         serve_under(&cluster, primary);
     }

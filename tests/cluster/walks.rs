@@ -22,15 +22,9 @@ fn fill(client: &mut Client) -> BTreeSet<String> {
 
 /// A page of SCAN: where to go on, and the keys.
 fn page(client: &mut Client, cursor: &str) -> (String, Vec<String>) {
-    let reply = client.call(&["SCAN", cursor, "COUNT", "100"]);
-    let Reply::List(parts) = &reply else { panic!("{reply:?}") };
-    let [Reply::Bulk(next), Reply::List(keys)] = parts.as_slice() else { panic!("{reply:?}") };
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-    let keys = keys.iter().map(|key| match key {
-        Reply::Bulk(key) => text(key),
-        other => panic!("{other:?}"),
-    });
-    (text(next), keys.collect())
+    let parts = client.call(&["SCAN", cursor, "COUNT", "100"]).items();
+    let [next, keys] = <[Reply; 2]>::try_from(parts).unwrap();
+    (next.text(), keys.items().into_iter().map(Reply::text).collect())
 }
 
 #[test]
@@ -61,8 +55,7 @@ fn keys_that_stay_are_all_seen_though_a_node_dies_on_the_way() {
         seen.extend(keys);
         pages += 1;
         if pages == 5 {
-            cluster.nodes[1].signal(Signal::KILL);
-            cluster.nodes[1].exit();
+            cluster.nodes[1].end(Signal::KILL);
         }
         if pages == 10 {
             // Any node goes on from any other's cursor.
@@ -228,9 +221,7 @@ fn an_mset_that_is_done_in_part_says_so() {
         let mut client = cluster.resp(1);
         let exist = |part: &[String]| {
             let part: Vec<&str> = part.iter().map(String::as_str).collect();
-            let Reply::Integer(found) = client.call(&[&["EXISTS"], part.as_slice()].concat()) else {
-                panic!("a number")
-            };
+            let found = client.call(&[&["EXISTS"], part.as_slice()].concat()).number();
             found
         };
         names.chunks(100).map(exist).sum::<i64>()

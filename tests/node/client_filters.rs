@@ -1,6 +1,6 @@
 //! The filters of CLIENT LIST and CLIENT KILL.
 
-use support::harness::{Client, Reply, node, wait_until};
+use support::harness::{Client, node, wait_until};
 
 use crate::node::messages::says;
 use crate::node::programs::converse;
@@ -8,8 +8,7 @@ use crate::node::programs::converse;
 /// The names of the connections that CLIENT LIST shows with these options.
 fn listed(client: &mut Client, options: &str) -> String {
     let words: Vec<&str> = ["CLIENT", "LIST"].into_iter().chain(options.split(' ')).collect();
-    let Reply::Bulk(list) = client.call(&words) else { panic!("{options} is refused") };
-    let list = String::from_utf8(list).unwrap();
+    let list = client.call(&words).text();
     let mut names: Vec<&str> = list.split(' ').filter_map(|field| field.strip_prefix("name=")).collect();
     names.sort_unstable();
     names.concat()

@@ -131,8 +131,7 @@ fn a_client_is_idle_since_it_last_sent_or_got_something() {
     let (mut idle, mut busy) = (Client::connect(node.address()), Client::connect(node.address()));
     assert_eq!(idle.call(&["CLIENT", "SETNAME", "idle"]), Reply::ok());
     wait_until("a second has passed", || {
-        let Reply::Bulk(list) = busy.call(&["CLIENT", "LIST"]) else { panic!("it is a text") };
-        let list = String::from_utf8(list).expect("it is UTF-8");
+        let list = busy.call(&["CLIENT", "LIST"]).text();
         let (of_idle, of_busy) = list.lines().partition::<Vec<_>, _>(|line| line.contains(" name=idle "));
         assert!(of_busy[0].contains(" idle=0 ") && of_idle.len() == 1, "{list}");
         of_idle[0].contains(" idle=1 ")

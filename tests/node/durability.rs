@@ -14,17 +14,17 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, program, request, wait_until};
+use support::harness::{Client, Process, Reply, request, wait_until};
 use support::needs::Need;
+use support::programs::annulus_command;
+use support::scratch::Scratch;
 
 /// A directory that is removed with its owner.
-pub(crate) struct Directory(PathBuf);
+pub(crate) struct Directory(Scratch);
 
 impl Directory {
-    pub(crate) fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("annulus-durability-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        Self(path)
+    pub(crate) fn new() -> Self {
+        Self(Scratch::unused())
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -36,21 +36,14 @@ impl Directory {
     }
 }
 
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 pub(crate) fn end(mut process: Process, signal: Signal) {
-    process.signal(signal);
-    process.exit();
+    process.end(signal);
 }
 
 #[test]
 fn every_kind_of_change_is_there_after_each_end() {
     for durability in ["interval", "always"] {
-        let directory = Directory::new(durability);
+        let directory = Directory::new();
         let long = "v".repeat(3 << 20);
         for signal in [Signal::KILL, Signal::TERM, Signal::KILL] {
             let process = directory.start(durability);
@@ -132,14 +125,13 @@ fn count_until_killed(process: Process, before: &BTreeMap<String, i64>) -> BTree
 #[test]
 fn nothing_that_was_acknowledged_is_lost_when_a_node_is_killed_under_load() {
     for durability in ["interval", "always"] {
-        let directory = Directory::new(&format!("load-{durability}"));
+        let directory = Directory::new();
         let mut told = BTreeMap::<String, i64>::new();
         for _ in 0..5 {
             let process = directory.start(durability);
             let mut client = Client::connect(process.address);
             for (key, last) in &mut told {
-                let Reply::Bulk(sum) = client.call(&["GET", key.as_str()]) else { panic!("{key} is lost") };
-                let sum: i64 = String::from_utf8(sum).unwrap().parse().unwrap();
+                let sum: i64 = client.call(&["GET", key.as_str()]).text().parse().unwrap();
                 // What was in a pipeline may have been done too.
                 assert!((*last..*last + 9).contains(&sum), "{durability}: {key} is {sum}, and was {last}");
                 *last = sum;
@@ -152,7 +144,7 @@ fn nothing_that_was_acknowledged_is_lost_when_a_node_is_killed_under_load() {
 
 #[test]
 fn values_are_not_forgotten_by_mistake() {
-    let directory = Directory::new("unused");
+    let directory = Directory::new();
     let process = directory.start("always");
     assert_eq!(Client::connect(process.address).call(&["SET", "k", "v"]), Reply::ok());
     let path = directory.path().to_str().unwrap();
@@ -185,7 +177,7 @@ const WITH_DISK: &str = "mount -t tmpfs -o size=170m tmpfs \"$0\" && exec \"$@\"
 
 #[test]
 fn a_full_disk_refuses_values_until_there_is_space() {
-    let directory = Directory::new("full");
+    let directory = Directory::new();
     std::fs::create_dir_all(directory.path()).unwrap();
     let place = directory.path().to_str().unwrap();
     let in_namespace = |program: &[&str]| {
@@ -239,12 +231,12 @@ fn a_full_disk_refuses_values_until_there_is_space() {
 }
 
 fn inspect(directory: &Directory, more: &[&str]) -> Output {
-    Command::new(program("annulus")).arg("inspect").args(more).arg(directory.path()).output().unwrap()
+    annulus_command("inspect").args(more).arg(directory.path()).output().unwrap()
 }
 
 #[test]
 fn saved_values_can_be_checked_and_stored_elsewhere() {
-    let directory = Directory::new("inspect");
+    let directory = Directory::new();
     assert!(String::from_utf8_lossy(&inspect(&directory, &[]).stderr).contains("No such file"));
     let process = directory.start("always");
     let mut client = Client::connect(process.address);
@@ -281,7 +273,7 @@ fn saved_values_can_be_checked_and_stored_elsewhere() {
 
 #[test]
 fn a_log_whose_beginning_is_damaged_or_of_another_format_is_refused_and_kept() {
-    let directory = Directory::new("beginning");
+    let directory = Directory::new();
     let process = directory.start("always");
     assert_eq!(Client::connect(process.address).call(&["SET", "key", "value"]), Reply::ok());
     end(process, Signal::KILL);
@@ -314,7 +306,7 @@ fn whichever_file_is_damaged_or_missing_the_rest_is_kept_if_the_loss_is_accepted
         ("snapshot-", None, &["a", "b", "c"]),
     ];
     for (kind, byte, left) in damages {
-        let directory = Directory::new("salvage");
+        let directory = Directory::new();
         let process = directory.start("none");
         let mut client = Client::connect(process.address);
         assert_eq!(client.call(&["SET", "a", "1"]), Reply::ok());
@@ -354,7 +346,7 @@ fn whichever_file_is_damaged_or_missing_the_rest_is_kept_if_the_loss_is_accepted
 
 #[test]
 fn files_that_rot_or_vanish_while_the_node_runs_are_replaced() {
-    let directory = Directory::new("scrub");
+    let directory = Directory::new();
     let process = directory.start("always");
     let mut client = Client::connect(process.address);
     assert_eq!(client.call(&["SET", "key", "value"]), Reply::ok());

@@ -40,9 +40,7 @@ pub(crate) fn assert_billing_works(client: &mut Client) {
             ("FCALL_RO move 2 from to 10", "-ERR Can not execute a script with write flag"),
         ],
     );
-    let Reply::List(found) = client.call(&["FUNCTION", "LIST", "LIBRARYNAME", "bill*", "WITHCODE"]) else {
-        panic!("no list")
-    };
+    let found = client.call(&["FUNCTION", "LIST", "LIBRARYNAME", "bill*", "WITHCODE"]).items();
     assert!(matches!(&found[..], [Reply::List(fields)] if fields[7] == Reply::bulk(BILLING)), "{found:?}");
 }
 
@@ -219,7 +217,7 @@ fn functions_follow_rules_transactions_tracking_and_pauses_as_scripts_do() {
 
 #[test]
 fn libraries_return_after_a_crash_and_from_every_kind_of_backup() {
-    let (directory, scratch) = (Directory::new("functions"), Scratch::new());
+    let (directory, scratch) = (Directory::new(), Scratch::new());
     let first = directory.start("always");
     let client = &mut Client::connect(first.address);
     load(client, "deleted", "", "return 1");

@@ -3,8 +3,8 @@
 use std::time::SystemTime;
 
 use support::harness::{Client, Process, Reply, node, wait_until};
+use support::scratch::Scratch;
 
-use crate::cluster::nodes::new_directory;
 use crate::node::programs::converse;
 
 /// The names of the fields that INFO has for these sections.
@@ -45,7 +45,7 @@ fn a_node_has_the_fields_that_dashboards_read() {
 
 #[test]
 fn the_writes_of_all_workers_count_until_a_snapshot() {
-    let directory = new_directory();
+    let directory = Scratch::unused();
     let now_s = || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let (before_s, process) = (now_s(), Process::start(&["--data-dir", directory.to_str().unwrap()]));
     let clients = &mut [(); 4].map(|()| Client::connect(process.address));
@@ -66,7 +66,6 @@ fn the_writes_of_all_workers_count_until_a_snapshot() {
     assert_eq!(client.info("rdb_last_save_time"), client.info("snapshot_timestamp_seconds"));
     assert_eq!(client.info_text("rdb_last_bgsave_status").as_deref(), Some("ok"));
     drop(process);
-    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[test]

@@ -3,15 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use support::harness::{Client, Process, Reply, StopOnDrop, request, wait_until};
+use support::harness::{Client, Process, Reply, StopOnDrop, call, request, wait_until};
 
 use crate::node::blocking::Site;
 
 const ELEMENTS: i64 = 80_000;
-
-fn call(client: &mut Client, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>())
-}
 
 /// Sends a command with the words of `each` for every element, in which `#` stands for its number.
 fn fill(client: &mut Client, command: &str, each: &str) {

@@ -3,13 +3,12 @@
 mod all_or_none;
 mod cache;
 
-use std::process::{Command, Stdio};
-
 use annulus::client::{Client as NativeClient, Error, Operations};
 use annulus::config::{Password, StoreConfig, WorkerCount};
 use annulus::message::Refusal;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, assert_serves, node, request, wait_until};
+use support::scratch::Scratch;
 
 #[test]
 fn the_last_connection_is_served_and_the_next_is_told_why_not() {
@@ -169,8 +168,7 @@ fn small_requests_are_served_while_half_requests_hold_all_that_there_is() {
 
 #[test]
 fn what_clients_do_wrong_is_logged_with_its_reason() {
-    let directory = std::env::temp_dir().join(format!("annulus-told-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).unwrap();
+    let directory = Scratch::new();
     let (password, log) = (directory.join("password"), directory.join("log"));
     std::fs::write(&password, "secret").unwrap();
     let process = Process::start_logging(
@@ -186,7 +184,6 @@ fn what_clients_do_wrong_is_logged_with_its_reason() {
     // Half a million answers are more than it may leave unread.
     client.send(&request(&["GET", "k"]).repeat(500_000));
     wait_until("it is logged", || logged("it sends without reading"));
-    std::fs::remove_dir_all(&directory).unwrap();
 }
 
 #[test]
@@ -302,11 +299,9 @@ fn a_cache_takes_every_write_and_its_process_stays_small() {
 /// At the limit of open files connections wait; the log is not flooded, and they are served when others leave.
 #[test]
 fn out_of_descriptors_is_survived() {
-    let folder = std::env::temp_dir().join(format!("annulus-descriptors-{}", std::process::id()));
+    let folder = Scratch::unused();
     let log = std::fs::File::create(&folder).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-    command.args(["node", "--listen", "127.0.0.1:0", "--workers", "2"]).stderr(Stdio::from(log));
-    let process = Process::spawn(&mut command);
+    let process = Process::start_logging(&[], log.into());
     process.limit_open_files(60);
     let mut first = Client::connect(process.address);
     assert_eq!(first.call(&["PING"]), Reply::Simple("PONG".into()));
@@ -326,12 +321,11 @@ fn out_of_descriptors_is_survived() {
         client.send(&request(&["PING"]));
         assert_eq!(client.reply(), Reply::Simple("PONG".into()));
     }
-    std::fs::remove_file(&folder).unwrap();
 }
 
 #[test]
 fn a_connection_takes_over_nothing_but_the_slot_of_one_that_was_closed_for_it() {
-    let password = std::env::temp_dir().join(format!("annulus-password-{}", std::process::id()));
+    let password = Scratch::unused();
     std::fs::write(&password, "secret").unwrap();
     let process = Process::start(&["--password-file", password.to_str().unwrap(), "--workers", "1"]);
     let mut observer = Client::connect(process.address);
@@ -348,7 +342,6 @@ fn a_connection_takes_over_nothing_but_the_slot_of_one_that_was_closed_for_it() 
     process.signal(Signal::CONT);
     assert!(matches!(next.reply(), Reply::Error(text) if text.starts_with("NOAUTH")));
     assert_eq!(observer.call(&["PING"]), Reply::Simple("PONG".into()));
-    std::fs::remove_file(&password).unwrap();
 }
 
 /// Values that are set, of 500 bytes: some 60 MB.
@@ -361,15 +354,8 @@ const STAYS_BYTES: u64 = 16 << 20;
 const STAYS_AFTER_EXPIRY_BYTES: u64 = 32 << 20;
 
 fn fill(client: &mut Client, more: &[&str]) {
-    let value = "v".repeat(500);
-    for first in (0..KEYS).step_by(500) {
-        let requests = (first..first + 500).flat_map(|key| {
-            let name = format!("key:{key:07}");
-            request(&[&["SET", &name, &value], more].concat())
-        });
-        client.send(&requests.collect::<Vec<u8>>());
-        (0..500).for_each(|_| assert_eq!(client.reply(), Reply::ok()));
-    }
+    let keys = (0..KEYS).map(|key| format!("key:{key:07}"));
+    client.set_all(keys, &[&[&*"v".repeat(500)], more].concat(), 500);
 }
 
 #[test]

@@ -62,8 +62,7 @@ fn a_slow_pattern_ends_with_the_node_and_with_a_kill() {
     let mut client = begin(&process, &[b"KEYS", &slow_pattern()]);
     let mut observer = Client::connect(process.address);
     let id = {
-        let Reply::Bulk(list) = observer.call(&["CLIENT", "LIST"]) else { panic!("a text") };
-        let list = String::from_utf8(list).unwrap();
+        let list = observer.call(&["CLIENT", "LIST"]).text();
         let line = list.lines().find(|line| line.contains("cmd=keys")).expect("it is listed");
         line.strip_prefix("id=").unwrap().split(' ').next().unwrap().to_owned()
     };
@@ -71,8 +70,7 @@ fn a_slow_pattern_ends_with_the_node_and_with_a_kill() {
     assert_eq!(client.next_reply(), None);
     wait_until("it is given up", || observer.info("unfinished_commands") == 0);
     let _client = begin(&process, &[b"KEYS", &slow_pattern()]);
-    process.signal(Signal::TERM);
-    assert_eq!(process.exit().0, Some(0));
+    assert_eq!(process.end(Signal::TERM), Some(0));
 }
 
 #[test]
@@ -120,9 +118,7 @@ fn commands_on_many_keys_do_the_same_over_several_turns_as_at_once() {
     let Reply::List(keys) = client.call(&["KEYS", "many:*"]) else { panic!("a list") };
     let keys: BTreeSet<String> = keys.iter().map(|key| format!("{key:?}")).collect();
     assert_eq!(keys.len(), KEYS);
-    let Reply::List(page) = client.call(&["SCAN", "0", "COUNT", "100000", "TYPE", "list"]) else {
-        panic!("a page")
-    };
+    let page = client.call(&["SCAN", "0", "COUNT", "100000", "TYPE", "list"]).items();
     assert_eq!(page[1], Reply::List(vec![]));
     assert!(matches!(client.call(&["RANDOMKEY"]), Reply::Bulk(key) if key.starts_with(b"many:")));
     // Without an answer as well.

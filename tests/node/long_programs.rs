@@ -136,8 +136,7 @@ fn a_count_of_keys_waits_for_a_script_that_has_told_the_time() {
 fn a_node_stops_while_a_script_runs() {
     let mut process = Process::start(&["--program-time-max", "0"]);
     let _running = begin_endless(&process);
-    process.signal(rustix::process::Signal::TERM);
-    assert_eq!(process.exit().0, Some(0));
+    assert_eq!(process.end(rustix::process::Signal::TERM), Some(0));
 }
 
 #[test]
@@ -167,8 +166,7 @@ fn a_script_on_a_helper_counts_with_its_whole_time() {
     let process = Process::start(&["--program-time-max", "200"]);
     let mut client = Client::connect(process.address);
     assert!(client.call(&["EVAL", ENDLESS, "1", "k"]).error().starts_with("ERR nothing was changed"));
-    let Reply::Bulk(info) = client.call(&["INFO", "commandstats", "latencystats"]) else { panic!("no text") };
-    let info = String::from_utf8(info).unwrap();
+    let info = client.call(&["INFO", "commandstats", "latencystats"]).text();
     let figure = |line: &str, name: &str| -> f64 {
         let line = info.lines().find_map(|it| it.strip_prefix(line)).unwrap_or_else(|| panic!("{info}"));
         line.split(',').find_map(|it| it.strip_prefix(name)).unwrap().parse().unwrap()

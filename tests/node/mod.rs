@@ -40,7 +40,7 @@ mod serving;
 mod slow;
 mod stop;
 pub(crate) mod strings;
-mod tls;
+pub(crate) mod tls;
 pub(crate) mod tracking;
 mod turns;
 mod unix;

@@ -93,7 +93,7 @@ fn a_node_without_durability_never_claims_to_have_saved() {
 
 #[test]
 fn what_was_saved_or_swapped_is_there_after_a_crash_and_after_shutdown() {
-    let directory = Directory::new("operating");
+    let directory = Directory::new();
     let first = directory.start("interval");
     let client = &mut Client::connect(first.address);
     assert_snapshots_are_written(client);

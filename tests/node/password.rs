@@ -9,6 +9,7 @@ use annulus::protocol::preamble::{Greeting, Preamble, encode_preamble};
 use annulus::server::RunningNode;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, frame, node, request, wait_until};
+use support::scratch::Scratch;
 
 fn guarded() -> RunningNode {
     node(|config| config.password = Password::new(b"secret"))
@@ -138,7 +139,7 @@ fn what_the_keys_are_hashed_with_is_told_after_the_password_alone() {
 
 #[test]
 fn another_password_takes_effect_when_its_file_is_read_again() {
-    let path = std::env::temp_dir().join(format!("annulus-hangup-{}", std::process::id()));
+    let path = Scratch::unused();
     let write = |text: &str| std::fs::write(&path, text).unwrap();
     write("former");
     let node = Process::start(&["--password-file", path.to_str().unwrap()]);
@@ -154,5 +155,4 @@ fn another_password_takes_effect_when_its_file_is_read_again() {
     write("");
     node.signal(Signal::HUP);
     assert!(takes("latter"));
-    std::fs::remove_file(path).unwrap();
 }

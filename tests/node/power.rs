@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, StopOnDrop, wait_for_count, wait_until};
 use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, try_states};
+use support::scratch::Scratch;
 
 const WRITERS: usize = 6;
 
@@ -29,11 +30,7 @@ fn nor_a_durable_one_under_interval() {
 /// Starts a node with this setting, has it save always unless commands have a `prefix`, and tries what the disk may
 /// have after a loss of power.
 fn lose_power(durability: &str, prefix: &[&str]) {
-    let directory = std::env::temp_dir().join(format!(
-        "annulus-power-{durability}{}-{}",
-        prefix.len(),
-        std::process::id()
-    ));
+    let directory = Scratch::unused();
     let (lived, crashed) = (directory.join("lived"), directory.join("crashed"));
     let Some(program) = recorder(&directory) else { return };
     std::fs::create_dir_all(&lived).expect("there is space");
@@ -63,8 +60,7 @@ fn lose_power(durability: &str, prefix: &[&str]) {
         let histories = writers.into_iter().map(|writer| writer.join().expect("it is served"));
         (ended_us, histories.collect::<Vec<_>>())
     });
-    process.signal(Signal::KILL);
-    process.exit();
+    process.end(Signal::KILL);
     let recording = Recording::read(&directory, process.child.id(), &lived);
     let crash = |at_us, random: &mut _| recording.crash(at_us, random, &crashed);
     try_states(30, begun_us..ended_us, crash, |at_us| {
@@ -72,5 +68,4 @@ fn lose_power(durability: &str, prefix: &[&str]) {
         let mut client = Client::connect(process.address);
         histories.iter().for_each(|history| history.assert_kept(at_us, &mut client));
     });
-    std::fs::remove_dir_all(&directory).expect("it is there");
 }

@@ -2,13 +2,15 @@
 //! reports its state to systemd.
 
 use std::os::unix::net::UnixDatagram;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Duration;
 
 use support::harness::{Process, assert_serves, wait_until};
+use support::programs::annulus_command;
+use support::scratch::Scratch;
 
 fn run(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_annulus")).arg("node").args(arguments).output().unwrap()
+    annulus_command("node").args(arguments).output().unwrap()
 }
 
 #[track_caller]
@@ -65,16 +67,12 @@ fn an_address_of_another_machine_cannot_be_listened_on() {
 
 #[test]
 fn a_service_manager_is_told_what_a_node_does() {
-    let path = std::env::temp_dir().join(format!("annulus-notify-{}", std::process::id()));
+    let path = Scratch::unused();
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-    let mut node = Command::new(env!("CARGO_BIN_EXE_annulus"))
-        .args(["node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--id", "n1", "--data-dir"])
-        .arg(path.with_extension("data"))
-        .env("NOTIFY_SOCKET", &path)
-        .env("WATCHDOG_USEC", "30000")
-        .spawn()
-        .unwrap();
+    let mut command = annulus_command("node --listen 127.0.0.1:0 --peer-listen 127.0.0.1:0 --id n1");
+    command.arg("--data-dir").arg(path.with_extension("data"));
+    let mut node = command.env("NOTIFY_SOCKET", &*path).env("WATCHDOG_USEC", "30000").spawn().unwrap();
     let mut seen = Vec::new();
     let mut wait_for = |state: &str| {
         let mut message = [0; 256];

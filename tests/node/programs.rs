@@ -299,8 +299,7 @@ fn the_list_of_clients_shows_who_is_in_a_transaction() {
     let node = node(|_| {});
     let (mut queuing, mut other) = (Client::connect(node.address()), Client::connect(node.address()));
     converse(&mut queuing, &[("MULTI", "+OK"), ("GET a", "+QUEUED"), ("PING", "+QUEUED")]);
-    let Reply::Bulk(list) = other.call(&["CLIENT", "LIST"]) else { panic!("no list") };
-    let list = String::from_utf8(list).unwrap();
+    let list = other.call(&["CLIENT", "LIST"]).text();
     let lines_with =
         |words: [&str; 2]| list.lines().filter(|line| words.iter().all(|it| line.contains(it))).count();
     assert_eq!([[" flags=x ", " multi=2 "], [" flags=N ", " multi=-1 "]].map(lines_with), [1, 1], "{list}");
@@ -378,7 +377,7 @@ fn a_string_beyond_the_limit_of_a_script_is_refused_before_it_is_built() {
 
 #[test]
 fn transactions_and_loaded_scripts_survive_a_kill() {
-    let directory = Directory::new("programs");
+    let directory = Directory::new();
     let process = directory.start("always");
     let mut client = Client::connect(process.address);
     converse(&mut client, &[("SET old 1", "+OK"), ("SCRIPT|LOAD|return 1", "\"e0e1")]);

@@ -22,12 +22,8 @@ fn entries(operator: &mut Client) -> Vec<BTreeMap<String, String>> {
         Reply::Integer(number) => number.to_string(),
         other => panic!("{other:?} is no field"),
     };
-    let fields = |entry: &Reply| match entry {
-        Reply::List(fields) => fields.chunks(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect(),
-        other => panic!("{other:?} is no entry"),
-    };
-    let Reply::List(entries) = operator.call(&["ACL", "LOG", "100"]) else { panic!("it is a list") };
-    entries.iter().rev().map(fields).collect()
+    let fields = |entry: Reply| entry.items().chunks(2).map(|it| (text(&it[0]), text(&it[1]))).collect();
+    operator.call(&["ACL", "LOG", "100"]).items().into_iter().rev().map(fields).collect()
 }
 
 fn summaries(operator: &mut Client) -> Vec<String> {

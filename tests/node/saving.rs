@@ -12,7 +12,7 @@ fn the_setting_is_changed_while_a_node_runs_if_it_saves() {
     let other = Process::start(&[]);
     let refused = asked(&mut Client::connect(other.address), "always").error();
     assert!(refused.contains("start it with --durability"), "{refused}");
-    let directory = Directory::new("setting");
+    let directory = Directory::new();
     let process = directory.start("interval");
     let mut client = Client::connect(process.address);
     assert!(asked(&mut client, "no").error().contains("always, everysec"));
@@ -31,7 +31,7 @@ fn saving_begins_and_ends_while_a_node_runs() {
     let set = |client: &mut Client, name: &str, value: &str| client.call(&["CONFIG", "SET", name, value]);
     let other = Process::start(&[]);
     assert!(set(&mut Client::connect(other.address), "appendonly", "yes").error().contains("--data-dir"));
-    let directory = Directory::new("switch");
+    let directory = Directory::new();
     let process = directory.start("none");
     let mut client = Client::connect(process.address);
     assert!(client.call(&["AT", "quorum", "DURABLE", "SET", "early", "0"]).error().contains("--durability"));
@@ -67,7 +67,7 @@ fn saving_begins_and_ends_while_a_node_runs() {
 
 #[test]
 fn a_snapshot_rests_for_clients_only_while_it_is_ahead_of_the_log() {
-    let directory = Directory::new("pace");
+    let directory = Directory::new();
     let process = directory.start("none");
     let mut client = Client::connect(process.address);
     let value = "v".repeat(64 << 10);
@@ -92,7 +92,7 @@ fn a_snapshot_rests_for_clients_only_while_it_is_ahead_of_the_log() {
 
 #[test]
 fn a_durable_write_is_refused_or_kept_if_the_setting_is_lowered_and_raised_at_once() {
-    let directory = Directory::new("waver");
+    let directory = Directory::new();
     let mut process = directory.start("interval");
     for round in ["1", "2", "3", "4"] {
         let (mut client, mut other) = (Client::connect(process.address), Client::connect(process.address));

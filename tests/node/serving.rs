@@ -5,18 +5,8 @@ use std::time::Duration;
 use annulus::client::Operations;
 use support::harness::{Client, Reply, node, request, wait_until};
 
-fn text(reply: Reply) -> String {
-    match reply {
-        Reply::Bulk(bytes) => String::from_utf8(bytes).unwrap(),
-        other => panic!("no text: {other:?}"),
-    }
-}
-
 fn id(client: &mut Client) -> i64 {
-    match client.call(&["CLIENT", "ID"]) {
-        Reply::Integer(id) => id,
-        other => panic!("no id: {other:?}"),
-    }
+    client.call(&["CLIENT", "ID"]).number()
 }
 
 #[test]
@@ -25,14 +15,14 @@ fn client_list_tells_of_the_connections_of_all_workers() {
     let mut clients: Vec<Client> = (0..6).map(|_| Client::connect(node.address())).collect();
     let ids: Vec<i64> = clients.iter_mut().map(id).collect();
     clients[3].call(&["CLIENT", "SETNAME", "third"]);
-    let list = text(clients[0].call(&["CLIENT", "LIST"]));
+    let list = clients[0].call(&["CLIENT", "LIST"]).text();
     for id in &ids {
         assert_eq!(list.lines().filter(|line| line.starts_with(&format!("id={id} "))).count(), 1, "{list}");
     }
     assert_eq!(list.lines().filter(|line| line.contains(" name=third ")).count(), 1);
-    let some = text(clients[0].call(&["CLIENT", "LIST", "ID", &ids[1].to_string(), &ids[4].to_string()]));
+    let some = clients[0].call(&["CLIENT", "LIST", "ID", &ids[1].to_string(), &ids[4].to_string()]).text();
     assert_eq!(some.lines().count(), 2, "{some}");
-    assert_eq!(text(clients[0].call(&["CLIENT", "LIST", "TYPE", "pubsub"])), "");
+    assert_eq!(clients[0].call(&["CLIENT", "LIST", "TYPE", "pubsub"]).text(), "");
 }
 
 #[test]
@@ -163,9 +153,7 @@ fn latency_histograms_are_of_all_workers() {
     for client in &mut clients {
         client.call(&["GET", "k"]);
     }
-    let Reply::List(told) = clients[0].call(&["LATENCY", "HISTOGRAM", "get", "nosuch"]) else {
-        panic!("a list")
-    };
+    let told = clients[0].call(&["LATENCY", "HISTOGRAM", "get", "nosuch"]).items();
     assert_eq!(told[0], Reply::bulk("get"));
     let Reply::List(get) = &told[1] else { panic!("a map") };
     assert_eq!(get[1], Reply::Integer(4));

@@ -137,8 +137,7 @@ fn one_huge_pipeline_does_not_starve_the_others() {
         });
         // By the node's own count, so that a busy machine changes nothing: commands of each turn, ours among them.
         let mut look = || {
-            let Reply::Bulk(text) = modest.call(&["INFO", "stats"]) else { panic!("INFO is a text") };
-            let text = String::from_utf8(text).unwrap();
+            let text = modest.call(&["INFO", "stats"]).text();
             let number = |field: &str| {
                 let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
                 line.unwrap().parse::<u64>().unwrap()

@@ -151,6 +151,5 @@ fn signals_that_mean_something_to_other_servers_end_no_node() {
         process.signal(signal);
         assert_eq!(client.call(&["PING"]), Reply::Simple("PONG".into()), "{signal:?}");
     }
-    process.signal(Signal::TERM);
-    assert_eq!(process.exit().0, Some(0));
+    assert_eq!(process.end(Signal::TERM), Some(0));
 }

@@ -18,17 +18,18 @@ use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
-use support::harness::{Process, Reply, node, request, wait_until};
+use support::harness::{Process, Reply, node, read_more, request, wait_until};
+use support::scratch::Scratch;
 
-const VALIDITY: Validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1 << 33) };
+pub(crate) const VALIDITY: Validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1 << 33) };
 
-struct Certificates {
-    authority: Authority,
-    ca: String,
+pub(crate) struct Certificates {
+    pub(crate) authority: Authority,
+    pub(crate) ca: String,
 }
 
 impl Certificates {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (ca, key) = Authority::generate(VALIDITY);
         Self { authority: Authority::from_pem(&ca, &key).expect("they belong together"), ca }
     }
@@ -61,6 +62,12 @@ impl Certificates {
         self.connect(node, Some(self.issue(name, Holder::Client)))
     }
 
+    /// A client of any port, with the certificate of a user or with none.
+    pub(crate) fn user_at(&self, address: SocketAddr, user: Option<&str>) -> Client {
+        let presents = user.map(|user| self.issue(user, Holder::Client));
+        Client::open(address, &self.settings(presents, ALL_KX_GROUPS))
+    }
+
     fn connect(&self, node: &RunningNode, presents: Option<(String, String)>) -> Client {
         Client::open(node.tls_address().expect("it has one"), &self.settings(presents, ALL_KX_GROUPS))
     }
@@ -90,7 +97,7 @@ impl Certificates {
     }
 }
 
-struct Client {
+pub(crate) struct Client {
     stream: StreamOwned<ClientConnection, TcpStream>,
     received: Vec<u8>,
 }
@@ -99,19 +106,15 @@ struct Client {
 struct TlsProcess {
     process: Process,
     address: SocketAddr,
-    directory: std::path::PathBuf,
+    directory: Scratch,
 }
 
 impl TlsProcess {
     fn start(certificates: &Certificates) -> Self {
-        let directory = std::env::temp_dir().join(format!("annulus-tls-{}", fastrand::u64(..)));
-        std::fs::create_dir(&directory).unwrap();
+        let directory = Scratch::new();
         let ((certificate, key), ca) = (certificates.issue("localhost", Holder::Node), &certificates.ca);
-        let files =
-            [("cert", &certificate), ("key", &key), ("ca", ca), ("client-ca", ca)].map(|(name, text)| {
-                std::fs::write(directory.join(name), text).unwrap();
-                format!("--tls-{name}={}", directory.join(name).display())
-            });
+        let files = [("cert", &certificate), ("key", &key), ("ca", ca), ("client-ca", ca)]
+            .map(|(name, text)| format!("--tls-{name}={}", directory.file(name, text)));
         let options = ["--workers", "1", "--tls-listen", "127.0.0.1:0"];
         let log = std::fs::File::create(directory.join("log")).unwrap();
         let process =
@@ -126,12 +129,6 @@ impl TlsProcess {
     }
 }
 
-impl Drop for TlsProcess {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.directory);
-    }
-}
-
 impl Client {
     fn open(address: SocketAddr, settings: &Arc<ClientConfig>) -> Self {
         let socket = TcpStream::connect(address).unwrap();
@@ -141,17 +138,14 @@ impl Client {
     }
 
     fn reply(&mut self) -> std::io::Result<Reply> {
-        let mut chunk = vec![0; 100_000];
-        loop {
-            let whole = if self.received.is_empty() { None } else { Reply::decode(&self.received) };
-            if let Some((reply, length)) = whole {
-                self.received.drain(..length);
-                return Ok(reply);
-            }
-            match self.stream.read(&mut chunk)? {
-                0 => return Err(std::io::ErrorKind::UnexpectedEof.into()),
-                count => self.received.extend_from_slice(&chunk[..count]),
-            }
+        Reply::take(&mut self.received, &mut |received| read_more(&mut self.stream, received))
+    }
+
+    /// Sends a line, and returns the reply, or the content of a bulk string; nothing if the connection has ended.
+    pub(crate) fn says(&mut self, line: &str) -> String {
+        match self.call(&line.split(' ').collect::<Vec<_>>()) {
+            Ok(text @ Reply::Bulk(_)) => text.text(),
+            other => other.map(|reply| format!("{reply:?}")).unwrap_or_default(),
         }
     }
 

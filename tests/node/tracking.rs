@@ -32,13 +32,8 @@ fn is_told(client: &mut Client, keys: &[&str]) {
 
 /// The flags of a client in CLIENT INFO.
 fn flags(client: &mut Client) -> String {
-    let Reply::Bulk(line) = client.call(&["CLIENT", "INFO"]) else { panic!("it is a text") };
-    String::from_utf8(line)
-        .unwrap()
-        .split(' ')
-        .find_map(|field| field.strip_prefix("flags="))
-        .unwrap()
-        .to_owned()
+    let line = client.call(&["CLIENT", "INFO"]).text();
+    line.split(' ').find_map(|field| field.strip_prefix("flags=")).unwrap().to_owned()
 }
 
 /// A cache in front of a connection that tracks.

@@ -220,8 +220,7 @@ fn what_is_written_in_one_turn_is_bounded_over_all_clients() {
     clients.iter_mut().for_each(|client| assert_eq!(client.call(&["PING"]), Reply::Simple("PONG".into())));
     // Turns, and bytes written, as of one moment.
     let mut counts = || {
-        let Reply::Bulk(text) = observer.call(&["INFO", "everything"]) else { panic!("it is a text") };
-        let text = String::from_utf8(text).expect("it is text");
+        let text = observer.call(&["INFO", "everything"]).text();
         ["event_loop_turns:", "total_net_output_bytes:"].map(|field| {
             let value = text.lines().find_map(|line| line.strip_prefix(field)).expect("it is told");
             value.parse::<u64>().expect("a number")
@@ -281,11 +280,7 @@ fn questions_that_many_ask_at_once_are_answered_over_several_turns() {
 /// Runs requests, and fails if the process takes a second of processor time for them: to copy as much takes several,
 /// and each takes microseconds, a busy machine or not.
 fn assert_cheap(process: &Process, run: impl FnOnce()) {
-    let cpu_ms = || {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.child.id())).expect("it runs");
-        let fields: Vec<&str> = stat.rsplit_once(") ").expect("a name").1.split(' ').collect();
-        10 * (fields[11].parse::<u64>().expect("a number") + fields[12].parse::<u64>().expect("a number"))
-    };
+    let cpu_ms = || 10 * process.cpu_ticks();
     let before = cpu_ms();
     run();
     let spent = cpu_ms() - before;

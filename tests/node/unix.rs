@@ -18,11 +18,6 @@ fn start(more: &[&str]) -> (Process, String, Scratch) {
     (Process::start(&[&["--unix-listen", &path], more].concat()), path, scratch)
 }
 
-fn text(reply: Reply) -> String {
-    let Reply::Bulk(bytes) = reply else { panic!("no text: {reply:?}") };
-    String::from_utf8(bytes).unwrap()
-}
-
 fn mode(path: &str) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
@@ -51,7 +46,7 @@ fn replies_that_overfill_the_socket_arrive() {
     client.send(&request(&["GET", "k"]).repeat(3));
     // The client reads only when the node has found the socket full.
     let mut other = Client::unix(&path);
-    wait_until("output waits", || text(other.call(&["CLIENT", "LIST"])).contains("events=rw"));
+    wait_until("output waits", || other.call(&["CLIENT", "LIST"]).text().contains("events=rw"));
     (0..3).for_each(|_| assert_eq!(client.reply(), Reply::bulk(&value)));
 }
 
@@ -60,7 +55,7 @@ fn its_clients_are_listed_monitored_and_killed_under_the_names_that_redis_gives_
     let (node, path, _scratch) = start(&["--workers", "1"]);
     let (mut local, mut admin, name) =
         (Client::unix(&path), Client::connect(node.address), format!("{path}:0"));
-    let line = text(local.call(&["CLIENT", "INFO"]));
+    let line = local.call(&["CLIENT", "INFO"]).text();
     assert!(line.contains(&format!(" addr={name} laddr={name} ")) && line.contains(" flags=U "), "{line}");
     let mut monitor = Client::connect(node.address);
     assert_eq!(monitor.call(&["MONITOR"]), Reply::ok());
@@ -70,7 +65,7 @@ fn its_clients_are_listed_monitored_and_killed_under_the_names_that_redis_gives_
     assert!(shown.ends_with(&format!("[0 unix:{path}] \"GET\" \"k\"")), "{shown}");
     assert!(format!("{:?}", admin.call(&["SLOWLOG", "GET"])).contains(&name));
     local.send(&request(&["BLPOP", "list", "0"]));
-    wait_until("it blocks", || text(admin.call(&["CLIENT", "LIST"])).contains(" flags=bU "));
+    wait_until("it blocks", || admin.call(&["CLIENT", "LIST"]).text().contains(" flags=bU "));
     assert_eq!(admin.call(&["CLIENT", "KILL", "LADDR", &name]), Reply::Integer(1));
     local.rest();
     let mut gone = Client::unix(&path);
@@ -101,8 +96,7 @@ fn passwords_users_and_the_limit_of_connections_hold() {
 fn the_file_is_private_replaced_after_a_kill_and_removed_at_a_stop() {
     let (mut node, path, _scratch) = start(&[]);
     assert_eq!(mode(&path), 0o600);
-    node.signal(Signal::KILL);
-    node.exit();
+    node.end(Signal::KILL);
     assert!(
         NativeClient::connect_unix(&path)
             .unwrap_err()
@@ -111,8 +105,7 @@ fn the_file_is_private_replaced_after_a_kill_and_removed_at_a_stop() {
     );
     let mut node = Process::start(&["--unix-listen", &path]);
     assert_eq!(Client::unix(&path).call(&["SET", "k", "v"]), Reply::ok());
-    node.signal(Signal::TERM);
-    assert_eq!(node.exit().0, Some(0));
+    assert_eq!(node.end(Signal::TERM), Some(0));
     assert!(!Path::new(&path).exists());
 }
 
@@ -121,8 +114,7 @@ fn a_node_that_stops_leaves_the_socket_that_another_has_made_in_the_place_of_its
     let (mut first, path, _scratch) = start(&[]);
     fs::remove_file(&path).unwrap();
     let _second = Process::start(&["--unix-listen", &path]);
-    first.signal(Signal::TERM);
-    assert_eq!(first.exit().0, Some(0));
+    assert_eq!(first.end(Signal::TERM), Some(0));
     assert_eq!(Client::unix(&path).call(&["SET", "k", "v"]), Reply::ok());
 }
 

@@ -10,6 +10,7 @@ use annulus::protocol::preamble::{Preamble, encode_preamble};
 use annulus::server::RunningNode;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use support::harness::{Client, Process, Reply, StopOnDrop, frame, node, request, wait_until};
+use support::scratch::Scratch;
 
 /// A client of `node` that is logged in.
 fn client(node: &RunningNode, user: &str, password: &str) -> Client {
@@ -149,7 +150,7 @@ fn hello_logs_a_user_in_and_reset_out() {
 
 #[test]
 fn rules_that_would_be_read_differently_are_refused() {
-    let directory = std::env::temp_dir().join(format!("annulus-rules-{}", std::process::id()));
+    let directory = Scratch::unused();
     let start = || node(|config| config.data_dir = Some(directory.clone()));
     let first = start();
     let mut admin = Client::connect(first.address());
@@ -168,7 +169,6 @@ fn rules_that_would_be_read_differently_are_refused() {
     let second = start();
     assert_eq!(Client::connect(second.address()).call(&["ACL", "LIST"]), before);
     second.stop().unwrap();
-    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn a_native_client_logs_in_with_a_name() {
 
 #[test]
 fn users_outlive_a_node_with_a_directory() {
-    let directory = std::env::temp_dir().join(format!("annulus-users-{}", std::process::id()));
+    let directory = Scratch::unused();
     let start = || node(|config| config.data_dir = Some(directory.clone()));
     let first = start();
     let mut admin = Client::connect(first.address());

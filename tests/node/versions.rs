@@ -58,7 +58,7 @@ pub(crate) fn versions_are_told_and_compared(address: SocketAddr, before: &str) 
 
 #[test]
 fn a_standalone_node_tells_and_compares_versions() {
-    let directory = Directory::new("versions");
+    let directory = Directory::new();
     let process = directory.start("interval");
     for before in ["", "AT one", "AT linearizable DURABLE"] {
         versions_are_told_and_compared(process.address, before);

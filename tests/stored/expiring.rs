@@ -61,8 +61,7 @@ fn fields_expire_after_a_crash_and_after_a_restore() {
     fill_with_expiring_fields(&mut Client::connect(node.address));
     assert_says(&at(&node, &["backup", &scratch.path("backup")]), 0, "keys");
     assert!(has_format(scratch.path("backup"), b"ANNULUSA"));
-    node.signal(Signal::KILL);
-    node.exit();
+    node.end(Signal::KILL);
     let (restarted, restored) = (start_in(&scratch), Process::start(&[]));
     assert_says(&at(&restored, &["restore", &scratch.path("backup")]), 0, "restored");
     for node in [restarted, restored] {

@@ -56,11 +56,6 @@ fn free_address() -> SocketAddr {
     TcpListener::bind((Ipv4Addr::new(127, 128 | high, middle, low), 0)).unwrap().local_addr().unwrap()
 }
 
-fn text(reply: Reply) -> String {
-    let Reply::Bulk(bytes) = reply else { panic!("no text: {reply:?}") };
-    String::from_utf8(bytes).unwrap()
-}
-
 impl Survey {
     fn run(&self, words: &str) -> Output {
         let mut command = Command::new(&self.program);
@@ -148,12 +143,12 @@ impl Survey {
         let mut client = Client::connect(node.address);
         for (kind, request, step) in [("command", "COMMAND LIST", 1), ("config", "CONFIG GET *", 2)] {
             if let Reply::List(items) = client.call(&request.split(' ').collect::<Vec<_>>()) {
-                let names = items.into_iter().step_by(step).map(text);
+                let names = items.into_iter().step_by(step).map(Reply::text);
                 self.names.extend(names.map(|name| format!("{kind} {role} {name}")));
             }
         }
         for (name, value) in
-            text(client.call(&["INFO", "everything"])).lines().filter_map(|it| it.split_once(':'))
+            client.call(&["INFO", "everything"]).text().lines().filter_map(|it| it.split_once(':'))
         {
             // These lines come and go with what the node has done lately.
             if !["cmdstat_", "errorstat_", "levelstat_", "latency_", "job_"]

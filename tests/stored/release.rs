@@ -1,14 +1,10 @@
 //! Only a release calls itself one.
 
-use std::process::Command;
-
-use support::harness::program;
+use support::programs::annulus_command;
 
 #[test]
 fn a_build_with_unreleased_changes_has_a_suffix_in_its_version() {
-    let output =
-        String::from_utf8(Command::new(program("annulus")).arg("--version").output().unwrap().stdout);
-    let output = output.unwrap();
+    let output = String::from_utf8(annulus_command("--version").output().unwrap().stdout).unwrap();
     let version = output.trim().strip_prefix("annulus ").unwrap();
     let sections = include_str!("../../CHANGELOG.md").split("\n## ").skip(1);
     let mut headings =

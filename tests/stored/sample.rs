@@ -5,12 +5,12 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use annulus::message::consensus::Metadata;
 use annulus::protocol::metadata::decode_metadata;
 use serde_json::Value;
-use support::harness::{Client, Process, Reply, program, wait_until};
+use support::harness::{Client, Process, Reply, wait_until};
+use support::programs::annulus_command;
 
 /// The nodes of the cluster in each sample.
 pub(crate) const NODES: [usize; 4] = [1, 2, 3, 4];
@@ -71,8 +71,7 @@ impl Sample {
 
     /// Runs a command that must succeed, and returns its output.
     pub(crate) fn run(&self, words: &[&str]) -> String {
-        let mut command = Command::new(program("annulus"));
-        let output = command.args(words).current_dir(&self.directory).stdin(Stdio::null()).output().unwrap();
+        let output = annulus_command("").args(words).current_dir(&self.directory).output().unwrap();
         assert!(output.status.success(), "{words:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }

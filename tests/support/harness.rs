@@ -5,7 +5,7 @@
 //! It judges nothing: tests do.
 
 use std::fmt::Debug;
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -142,40 +142,81 @@ impl Reply {
         }
     }
 
-    /// The reply at the beginning of `bytes` and its length; `None` if it is not whole.
-    pub fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
-        let line_end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
-        let line = std::str::from_utf8(&bytes[1..line_end]).expect("lines are text");
-        let at = line_end + 2;
-        let number = || line.parse::<i64>().expect("a number");
-        let counted = |count: i64| {
-            let end = at + usize::try_from(count).expect("a length");
-            let body = bytes.get(at..end + 2)?;
-            assert!(body.ends_with(b"\r\n"), "a bulk string ends with CR LF");
-            Some((body[..body.len() - 2].to_vec(), end + 2))
-        };
-        let list = |count: i64| {
-            let (mut items, mut at) = (Vec::new(), at);
-            for _ in 0..count {
-                let (item, length) = Self::decode(&bytes[at..])?;
-                items.push(item);
-                at += length;
-            }
-            Some((Self::List(items), at))
-        };
-        match bytes[0] {
-            b'+' => Some((Self::Simple(line.into()), at)),
-            b'-' => Some((Self::Error(line.into()), at)),
-            b':' => Some((Self::Integer(number()), at)),
-            b'_' => Some((Self::Null, at)),
-            b'$' | b'*' if number() == -1 => Some((Self::Null, at)),
-            b'$' => counted(number()).map(|(bytes, end)| (Self::Bulk(bytes), end)),
-            b'=' => counted(number()).map(|(bytes, end)| (Self::Bulk(bytes[4..].to_vec()), end)),
-            b'*' | b'~' | b'>' => list(number()),
-            b'%' => list(2 * number()),
-            other => panic!("no reply begins with {:?}", char::from(other)),
-        }
+    /// The text of a bulk string; anything else fails the test.
+    #[track_caller]
+    pub fn text(self) -> String {
+        let Self::Bulk(bytes) = self else { panic!("no text: {self:?}") };
+        String::from_utf8(bytes).expect("it is UTF-8")
     }
+
+    /// The items of a list; anything else fails the test.
+    #[track_caller]
+    pub fn items(self) -> Vec<Self> {
+        let Self::List(items) = self else { panic!("no list: {self:?}") };
+        items
+    }
+
+    /// An integer; anything else fails the test.
+    #[track_caller]
+    pub fn number(self) -> i64 {
+        let Self::Integer(number) = self else { panic!("no number: {self:?}") };
+        number
+    }
+
+    /// Takes the first reply from `received`, to which `fill` adds bytes while some are missing.
+    pub fn take(received: &mut Vec<u8>, fill: &mut Fill<'_>) -> io::Result<Self> {
+        let mut taken = 0;
+        Self::parse(received, &mut taken, fill).inspect(|_| _ = received.drain(..taken))
+    }
+
+    /// Parses the reply that begins `at`, and moves `at` behind it. No element is parsed twice, however it arrives.
+    fn parse(bytes: &mut Vec<u8>, at: &mut usize, fill: &mut Fill<'_>) -> io::Result<Self> {
+        let line_end = loop {
+            match bytes[*at..].windows(2).position(|pair| pair == b"\r\n") {
+                Some(length) => break *at + length,
+                None => fill(bytes)?,
+            }
+        };
+        let (kind, line) = (bytes[*at], str::from_utf8(&bytes[*at + 1..line_end]).expect("lines are text"));
+        *at = line_end + 2;
+        Ok(match (kind, line.parse::<i64>()) {
+            (b'+', _) => Self::Simple(line.into()),
+            (b'-', _) => Self::Error(line.into()),
+            (b':', Ok(number)) => Self::Integer(number),
+            (b'$' | b'*', Ok(-1)) | (b'_', _) => Self::Null,
+            (b'$' | b'=', Ok(length @ 0..)) => {
+                *at += length as usize + 2;
+                while bytes.len() < *at {
+                    fill(bytes)?;
+                }
+                let body = bytes[line_end + 2..*at].strip_suffix(b"\r\n").expect("a string ends with CR LF");
+                Self::bulk(if kind == b'=' { &body["txt:".len()..] } else { body })
+            }
+            (b'*' | b'~' | b'>' | b'%', Ok(count)) => {
+                let count = if kind == b'%' { 2 * count } else { count };
+                Self::List((0..count).map(|_| Self::parse(bytes, at, fill)).collect::<Result<_, _>>()?)
+            }
+            _ => panic!("no reply begins with {}{line}", char::from(kind)),
+        })
+    }
+}
+
+/// Adds further bytes of a connection to those that were received.
+type Fill<'a> = dyn FnMut(&mut Vec<u8>) -> io::Result<()> + 'a;
+
+/// Reads once, and appends to `received`. The end of the stream is an error.
+pub fn read_more(stream: &mut dyn Read, received: &mut Vec<u8>) -> io::Result<()> {
+    let mut chunk = [0; 64 << 10];
+    match stream.read(&mut chunk)? {
+        0 => Err(ErrorKind::UnexpectedEof.into()),
+        count => received.write_all(&chunk[..count]),
+    }
+}
+
+/// Sends a command whose words are separated by single spaces, and returns its reply.
+#[track_caller]
+pub fn call(client: &mut Client, line: &str) -> Reply {
+    client.call(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// The bytes of a RESP request.
@@ -251,19 +292,13 @@ impl Client {
     /// Reads once; `false` at the end, however it came.
     #[track_caller]
     fn fill(&mut self) -> bool {
+        self.forget_taken();
+        unless_ended(read_more(&mut self.stream, &mut self.buffer)).is_some()
+    }
+
+    fn forget_taken(&mut self) {
         if self.taken > 1 << 20 {
-            self.buffer.drain(..self.taken);
-            self.taken = 0;
-        }
-        let mut chunk = [0; 64 << 10];
-        match self.stream.read(&mut chunk) {
-            Ok(0) => false,
-            Ok(count) => {
-                self.buffer.extend_from_slice(&chunk[..count]);
-                true
-            }
-            Err(error) if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => false,
-            Err(error) => panic!("no answer: {error}"),
+            self.buffer.drain(..std::mem::take(&mut self.taken));
         }
     }
 
@@ -280,17 +315,12 @@ impl Client {
     /// The next reply; `None` at the end of the connection, which must come between replies.
     #[track_caller]
     pub fn next_reply(&mut self) -> Option<Reply> {
-        loop {
-            if let Some((reply, length)) = Reply::decode_some(&self.buffer[self.taken..]) {
-                self.taken += length;
-                return Some(reply);
-            }
-            if !self.fill() {
-                let rest = &self.buffer[self.taken..];
-                assert!(rest.is_empty(), "cut off in a reply of which {} bytes came", rest.len());
-                return None;
-            }
-        }
+        self.forget_taken();
+        let (start, mut fill) = (self.taken, |bytes: &mut Vec<u8>| read_more(&mut self.stream, bytes));
+        let reply = unless_ended(Reply::parse(&mut self.buffer, &mut self.taken, &mut fill));
+        let came = self.buffer.len() - start;
+        assert!(reply.is_some() || came == 0, "cut off in a reply of which {came} bytes came");
+        reply
     }
 
     #[track_caller]
@@ -302,6 +332,15 @@ impl Client {
     pub fn call<A: AsRef<[u8]>>(&mut self, arguments: &[A]) -> Reply {
         self.send(&request(arguments));
         self.reply()
+    }
+
+    /// Sets keys in pipelines of `depth` commands, each of which must succeed. `rest` is the value and any options.
+    pub fn set_all(&mut self, keys: impl Iterator<Item = String>, rest: &[&str], depth: usize) {
+        for keys in keys.collect::<Vec<_>>().chunks(depth) {
+            let sets: Vec<_> = keys.iter().map(|key| request(&[&["SET", key], rest].concat())).collect();
+            self.send(&sets.concat());
+            keys.iter().for_each(|_| assert_eq!(self.reply(), Reply::ok()));
+        }
     }
 
     /// Reads to the end of the connection; fails if it does not end.
@@ -325,8 +364,7 @@ impl Client {
     #[track_caller]
     pub fn info_text(&mut self, field: &str) -> Option<String> {
         self.try_send(&request(&["INFO", "everything"]));
-        let Reply::Bulk(text) = self.next_reply()? else { panic!("INFO is a text") };
-        let text = String::from_utf8(text).expect("INFO is UTF-8");
+        let text = self.next_reply()?.text();
         let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
         value.map(ToString::to_string)
     }
@@ -358,9 +396,13 @@ impl Client {
     }
 }
 
-impl Reply {
-    fn decode_some(bytes: &[u8]) -> Option<(Self, usize)> {
-        if bytes.is_empty() { None } else { Self::decode(bytes) }
+/// What was read, or `None` at the end of the connection. Any other error fails the test.
+#[track_caller]
+fn unless_ended<T>(read: io::Result<T>) -> Option<T> {
+    let endings = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
+    match read {
+        Err(error) if !endings.contains(&error.kind()) => panic!("no answer: {error}"),
+        read => read.ok(),
     }
 }
 
@@ -414,6 +456,11 @@ impl Process {
         command
     }
 
+    /// Starts a command without waiting for a node to listen, so the address is not known.
+    pub fn launch(command: &mut Command) -> Self {
+        Self { child: command.spawn().expect("it starts"), address: ([127, 0, 0, 1], 0).into() }
+    }
+
     /// Starts a command that ends up as a node.
     pub fn spawn(command: &mut Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary starts");
@@ -427,6 +474,19 @@ impl Process {
 
     pub fn signal(&self, signal: rustix::process::Signal) {
         kill(self.child.id(), signal);
+    }
+
+    /// Sends a signal, and waits for the end; returns the exit code.
+    pub fn end(&mut self, signal: rustix::process::Signal) -> Option<i32> {
+        self.signal(signal);
+        self.exit().0
+    }
+
+    /// The processor time so far, in hundredths of a second.
+    pub fn cpu_ticks(&self) -> u64 {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).expect("it runs");
+        let fields = stat.rsplit_once(") ").expect("it has a name").1.split(' ');
+        fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().expect("a number")).sum()
     }
 
     /// Lowers the limit of open files, as if the rest were taken by something else: at its start a node fits its

@@ -8,8 +8,12 @@ pub mod decoders;
 pub mod disk;
 pub mod harness;
 pub mod histories;
+pub mod mocks;
 pub mod needs;
 pub mod power;
+pub mod programs;
+pub mod scratch;
+#[path = "../../tools/small_disk.rs"]
 pub mod small_disk;
 pub mod workload;
 

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use crate::harness::program;
+use crate::small_disk::SmallDisk;
 
 /// Prints its input, which ends when the test program does.
 const REPORTER: &str = r#"lines=$(sort -u); printf 'NOT CHECKED by the tests above:\n%s\n\n' "$lines" >&2"#;
@@ -64,6 +65,18 @@ impl Need {
             Self::Strace => "strace, and the right to trace",
             Self::Valkey => "valkey-server 9 on the PATH, which tests/differential/install_valkey installs",
         }
+    }
+}
+
+impl SmallDisk {
+    /// Mounts a disk of so many MiB; `None` if the test must be skipped.
+    pub fn mount(mib: u64) -> Option<Self> {
+        Need::Namespaces.is_met().then(|| Self::try_mount(mib).expect("the disk is mounted"))
+    }
+
+    /// Takes all of the free space, or fails the test.
+    pub fn fill(&self) {
+        self.try_fill().expect("the disk fills");
     }
 }
 

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
+use support::harness::{Client, Process};
 use support::needs::Need;
 
 const BATCHES: usize = 500;
@@ -22,8 +22,7 @@ const FIRST: &[u8] = b"*2\r\n$4\r\nECHO\r\n$5\r\nFIRST\r\n";
 const LAST: &[u8] = b"*2\r\n$4\r\nECHO\r\n$4\r\nLAST\r\n";
 
 struct Traced {
-    strace: Child,
-    stdout: BufReader<ChildStdout>,
+    strace: Process,
     log: PathBuf,
 }
 
@@ -31,26 +30,14 @@ impl Traced {
     /// A node under strace.
     fn start() -> Self {
         let log = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("syscalls-{}", std::process::id()));
-        let mut strace = Command::new("strace")
-            .args(["-f", "-s", "64", "-o"])
-            .arg(&log)
-            .arg(env!("CARGO_BIN_EXE_annulus"))
-            .args(["node", "--listen", "127.0.0.1:0", "--workers", "1"])
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("strace ran a moment ago");
-        let stdout = BufReader::new(strace.stdout.take().expect("piped"));
-        Self { strace, stdout, log }
+        let mut command = Command::new("strace");
+        command.args(["-f", "-s", "64", "-o"]).arg(&log).arg(env!("CARGO_BIN_EXE_annulus"));
+        command.args(["node", "--listen", "127.0.0.1:0", "--workers", "1"]);
+        Self { strace: Process::spawn(&mut command), log }
     }
 
     fn connect(&mut self) -> TcpStream {
-        let mut line = String::new();
-        self.stdout.read_line(&mut line).expect("the node prints its address");
-        let address = line.trim().strip_prefix("listening on ").expect("its one line");
-        let stream = TcpStream::connect(address).expect("the node listens");
-        stream.set_nodelay(true).expect("a socket");
-        stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a socket");
-        stream
+        Client::connect(self.strace.address).stream
     }
 
     /// Stops the node, and returns what was traced.
@@ -60,19 +47,11 @@ impl Traced {
         let id = log.split(' ').next().and_then(|id| id.parse().ok());
         let node = id.and_then(rustix::process::Pid::from_raw).expect("lines begin with a process id");
         rustix::process::kill_process(node, rustix::process::Signal::TERM).expect("the node runs");
-        let status = self.strace.wait().expect("strace ends with the node");
+        let status = self.strace.child.wait().expect("strace ends with the node");
         assert!(status.success(), "a clean stop: {status}");
         let log = fs::read_to_string(&self.log).expect("a trace");
         fs::remove_file(&self.log).expect("a trace");
         log
-    }
-}
-
-impl Drop for Traced {
-    fn drop(&mut self) {
-        // Ended already, unless the test failed.
-        let _ = self.strace.kill();
-        let _ = self.strace.wait();
     }
 }
 

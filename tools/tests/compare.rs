@@ -9,11 +9,10 @@ use annulus_tools::servers::{Scratch, Setup};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use support::harness::{program, wait_until};
+use support::programs::command_of;
 
 fn compare(line: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus-compare"));
-    command.args(line.split(' '));
-    command
+    command_of("annulus-compare", line)
 }
 
 fn errors(output: &Output) -> String {

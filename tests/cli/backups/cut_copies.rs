@@ -27,8 +27,7 @@ fn write_and_end(scratch: &Scratch, signal: Signal) -> String {
     let time = now_ms() + 5;
     wait_until("the time has passed", || now_ms() > time + 5);
     (1..10).for_each(set);
-    node.signal(signal);
-    node.exit();
+    node.end(signal);
     time.to_string()
 }
 

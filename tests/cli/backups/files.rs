@@ -8,7 +8,8 @@ use std::process::{Command, Output, Stdio};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use support::harness::{Client, Process, Reply, kill, request, wait_until};
+use support::harness::{Client, Process, Reply, kill, wait_until};
+use support::programs::{annulus_command, spawn_piped};
 
 use crate::cli::annulus;
 use crate::cli::targets::{Scratch, assert_says, at};
@@ -18,14 +19,7 @@ fn json_of(output: &Output) -> Value {
 }
 
 fn fill(node: &Process, keys: usize, value: &str) {
-    let mut client = Client::connect(node.address);
-    for first in (0..keys).step_by(100) {
-        let keys = first..keys.min(first + 100);
-        client.send(
-            &keys.clone().flat_map(|key| request(&["SET", &format!("key:{key}"), value])).collect::<Vec<_>>(),
-        );
-        keys.for_each(|_| assert_eq!(client.reply(), Reply::ok()));
-    }
+    Client::connect(node.address).set_all((0..keys).map(|key| format!("key:{key}")), &[value], 100);
 }
 
 #[track_caller]
@@ -123,8 +117,8 @@ fn an_interrupted_backup_leaves_no_file() {
     ] {
         // A backup that has ended before its signal shows nothing, and is made again.
         wait_until("a backup is interrupted", || {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-            command.arg("backup").args(words).args(["--target", &node.address.to_string()]);
+            let mut command = annulus_command("backup");
+            command.args(words).args(["--target", &node.address.to_string()]);
             let mut backup = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
             let open_files = format!("/proc/{}/fd", backup.id());
             let is_writing = || {
@@ -155,9 +149,8 @@ fn a_backup_with_a_long_value_goes_through_pipes() {
     for (output, input) in [("-", "/dev/stdin"), ("/dev/stdout", "-")] {
         let backup = at(&source, &["backup", output]);
         assert!(backup.status.success() && String::from_utf8_lossy(&backup.stderr).contains("1 keys"));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-        command.args(["restore", input, "--target", &target.address.to_string()]);
-        let mut restore = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
+        let mut restore =
+            spawn_piped(&mut annulus_command(&format!("restore {input} --target {}", target.address)));
         restore.stdin.take().expect("it was piped").write_all(&backup.stdout).expect("it reads");
         assert_says(&restore.wait_with_output().expect("it ends"), 0, "1 keys restored");
         assert_eq!(call(&target, "GETRANGE long 68000000 -1"), Reply::bulk("end"));
@@ -200,8 +193,7 @@ fn read_only_directories_of_standalone_nodes_are_merged_with_their_removals() {
         let mut node = Process::start(&["--data-dir", &new, "--durability", "always"]);
         lines.iter().for_each(|line| assert!(!matches!(call(&node, line), Reply::Error(_)), "{line}"));
         assert_says(&annulus(&["inspect", &new]), 1, "in use");
-        node.signal(Signal::TERM);
-        node.exit();
+        node.end(Signal::TERM);
     };
     live(&["MSET flushed 1 removed 1 changed 1"]);
     assert!(Command::new("cp").args(["-R", &new, &old]).status().expect("it runs").success());

@@ -1,11 +1,11 @@
 //! Some keys of a node's directory are restored without memory for the others.
 
 use std::fs;
-use std::process::{Command, Stdio};
 use std::time::UNIX_EPOCH;
 
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
+use support::programs::{annulus_command, spawn_piped};
 
 use crate::cli::targets::{Scratch, assert_says};
 use crate::node::programs::converse;
@@ -15,9 +15,8 @@ const DATA_MIB: u64 = 96;
 /// Restores one key, and returns the output. The peak of its memory is read while it runs.
 #[track_caller]
 fn restore_in_little_memory(target: &Process, arguments: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-    command.args(["restore", "--replace", "--target", &target.address.to_string()]).args(arguments);
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
+    let mut command = annulus_command(&format!("restore --replace --target {}", target.address));
+    let mut child = spawn_piped(command.args(arguments));
     let mut peak_kib = 0;
     wait_until("it ends", || {
         let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
@@ -51,8 +50,7 @@ fn one_key_of_a_directory_takes_no_memory_for_the_other_values() {
         restore_in_little_memory(&target, &[&directory, "--until", &time.to_string(), "--match", key]);
     }
     assert_eq!(restored.call(&["GETRANGE", "1", "-2", "-1"]), Reply::bulk("v+"));
-    node.signal(Signal::TERM);
-    node.exit();
+    node.end(Signal::TERM);
     restore_in_little_memory(&target, &[&directory, &directory, "--match", "[12]"]);
     assert_eq!(restored.call(&["GETRANGE", "1", "-2", "-1"]), Reply::bulk("+-"));
     let said = restore_in_little_memory(&target, &[&directory, "--database", "3", "--skip-other"]);

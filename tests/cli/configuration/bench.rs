@@ -5,11 +5,12 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use annulus::tls::TlsOptions;
-use support::harness::{Client, Reply, kill, wait_until};
+use support::harness::{Client, Process, Reply, wait_until};
+use support::scratch::Scratch;
 
 use crate::cli::free_port;
 
@@ -23,19 +24,17 @@ pub(super) const OF_AUTHORITY: &str = "basicConstraints=critical,CA:TRUE";
 pub(super) const P256: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 
 /// The directory, which is also the home directory of its processes. It is removed at the end.
-pub(super) struct Bench(pub(super) PathBuf);
+pub(super) struct Bench(pub(super) Scratch);
 
 /// A process, which is killed at the end.
 pub(super) struct Node {
-    child: Child,
+    process: Process,
     log: PathBuf,
 }
 
 impl Bench {
-    pub(super) fn new(purpose: &str) -> Self {
-        let directory = std::env::temp_dir().join(format!("annulus-bench-{purpose}-{}", std::process::id()));
-        fs::create_dir_all(&directory).expect("there is room");
-        Self(directory)
+    pub(super) fn new() -> Self {
+        Self(Scratch::new())
     }
 
     /// Replaces a file at once, with one that only its owner may read.
@@ -56,9 +55,9 @@ impl Bench {
         let output = File::options().create(true).append(true).open(&log).expect("there is room");
         let line = line.replace("annulus ", &format!("exec '{}' ", env!("CARGO_BIN_EXE_annulus")));
         let mut command = Command::new("bash");
-        command.args(["-c", &line]).current_dir(&self.0).env("HOME", &self.0).stdin(Stdio::null());
+        command.args(["-c", &line]).current_dir(&self.0).env("HOME", &*self.0).stdin(Stdio::null());
         command.stdout(output.try_clone().expect("it is open")).stderr(output);
-        Node { child: command.spawn().expect("there is a shell"), log }
+        Node { process: Process::launch(&mut command), log }
     }
 
     /// Runs such a line; returns its exit code and its output.
@@ -139,12 +138,6 @@ impl Bench {
         let mut line = String::new();
         std::io::BufRead::read_line(&mut std::io::BufReader::new(stream), &mut line)?;
         Ok(line.trim_end().to_owned())
-    }
-}
-
-impl Drop for Bench {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
@@ -229,22 +222,16 @@ impl Node {
     }
 
     pub(super) fn ends(&mut self) -> i32 {
-        let ended =
-            annulus::local::ask(Duration::from_secs(30), || self.child.try_wait().expect("it is ours"));
+        let ended = annulus::local::ask(Duration::from_secs(30), || {
+            self.process.child.try_wait().expect("it is ours")
+        });
         ended
             .and_then(|status| status.code())
             .unwrap_or_else(|| panic!("it has no exit code: {}", self.log()))
     }
 
     pub(super) fn stop(mut self) {
-        kill(self.child.id(), rustix::process::Signal::TERM);
+        self.process.signal(rustix::process::Signal::TERM);
         assert_eq!(self.ends(), 0, "{}", self.log());
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

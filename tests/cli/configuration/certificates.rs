@@ -6,8 +6,8 @@ use super::bench::{Bench, Node, OF_ANYONE, OF_AUTHORITY, OF_NODE, P256, certifie
 
 const P521: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes -subj /CN=app";
 
-fn with_authority(purpose: &str) -> Bench {
-    let bench = Bench::new(purpose);
+fn with_authority() -> Bench {
+    let bench = Bench::new();
     bench.authority("ca");
     bench
 }
@@ -26,7 +26,7 @@ fn joining(bench: &Bench, name: &str, seed: &Node) -> Node {
 
 #[test]
 fn a_certificate_without_a_purpose_makes_no_new_node_but_a_member_keeps_its_place() {
-    let bench = with_authority("purposes");
+    let bench = with_authority();
     for name in ["n1", "n2", "app"] {
         bench.issue(name, "ca", OF_ANYONE);
     }
@@ -45,7 +45,7 @@ fn a_certificate_without_a_purpose_makes_no_new_node_but_a_member_keeps_its_plac
 
 #[test]
 fn an_authority_for_clients_makes_users_and_no_nodes() {
-    let bench = with_authority("separate");
+    let bench = with_authority();
     bench.issue("n1", "ca", OF_NODE);
     bench.issue("default", "ca", OF_NODE);
     // The hardest case: it is below the authority of the nodes, and its certificates are for servers too.
@@ -63,7 +63,7 @@ fn an_authority_for_clients_makes_users_and_no_nodes() {
 
 #[test]
 fn chains_in_any_order_and_several_common_names_work() {
-    let bench = with_authority("chains");
+    let bench = with_authority();
     bench.issue("middle", "ca", OF_AUTHORITY);
     bench.issue("n1", "middle", OF_NODE);
     bench.assert_refused(&format!("--id n1 --data-dir n1 {}", certified("n1")), "intermediate ones");
@@ -79,7 +79,7 @@ fn chains_in_any_order_and_several_common_names_work() {
 
 #[test]
 fn the_error_says_why_a_certificate_of_a_node_cannot_be_used() {
-    let bench = with_authority("unusable");
+    let bench = with_authority();
     bench.issue("n1", "ca", OF_NODE);
     bench.issue("client", "ca", "extendedKeyUsage=clientAuth");
     bench.issue_with("v1", "ca", &format!("{P256} -subj /CN=n1"), "");
@@ -104,7 +104,7 @@ fn the_error_says_why_a_certificate_of_a_node_cannot_be_used() {
 
 #[test]
 fn the_log_says_why_a_client_is_refused() {
-    let bench = with_authority("refused");
+    let bench = with_authority();
     bench.issue("n1", "ca", OF_NODE);
     bench.issue("stranger", "ca", OF_ANYONE);
     bench.issue_with("v1", "ca", &format!("{P256} -subj /CN=default"), "");

@@ -6,7 +6,7 @@ use super::bench::{Bench, http};
 
 #[test]
 fn secrets_are_read_however_an_editor_has_saved_them() {
-    let bench = Bench::new("secrets");
+    let bench = Bench::new();
     let utf16: Vec<u8> = "\u{feff}secret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in ["\u{feff}secret\r\n".as_bytes(), b"secret\n\n", b"\nsecret\r\n \r\n", &utf16] {
         bench.write("secret", content);
@@ -29,7 +29,7 @@ fn secrets_are_read_however_an_editor_has_saved_them() {
 
 #[test]
 fn nodes_with_and_without_a_byte_order_mark_in_their_secret_form_a_cluster() {
-    let bench = Bench::new("marks");
+    let bench = Bench::new();
     let secret = "s".repeat(32);
     bench.write("plain", &secret);
     bench.write("marked", format!("\u{feff}{secret}\r\n\r\n"));
@@ -43,7 +43,7 @@ fn nodes_with_and_without_a_byte_order_mark_in_their_secret_form_a_cluster() {
 
 #[test]
 fn paths_follow_the_conventions_of_the_shell() {
-    let bench = Bench::new("paths");
+    let bench = Bench::new();
     bench.write("password", "secret");
     bench.write(
         "node.toml",
@@ -62,7 +62,7 @@ fn paths_follow_the_conventions_of_the_shell() {
 
 #[test]
 fn no_file_is_read_without_a_bound() {
-    let bench = Bench::new("bounds");
+    let bench = Bench::new();
     for options in [
         "--config /dev/zero",
         "--password-file /dev/zero",
@@ -77,7 +77,7 @@ fn no_file_is_read_without_a_bound() {
 
 #[test]
 fn an_option_and_its_setting_take_the_same_texts() {
-    let bench = Bench::new("texts");
+    let bench = Bench::new();
     let cases = [
         ("memory-policy", "maxmemory-policy", "Volatile-TTL", "volatile"),
         ("log-level", "loglevel", "VERBOSE", "debug"),
@@ -113,7 +113,7 @@ fn huge_pages_are_asked_for_as_when_the_option_was_a_flag() {
     use annulus::config::HugePages;
     use clap::Parser;
 
-    let bench = Bench::new("huge");
+    let bench = Bench::new();
     let file = bench.0.join("node.toml");
     let chosen = |arguments: &[&str]| {
         let Command::Node(node) = Cli::parse_from([&["annulus", "node"], arguments].concat()).command else {

@@ -8,7 +8,7 @@ use super::bench::Bench;
 
 #[test]
 fn connections_of_any_kind_leave_the_descriptors_that_files_need() {
-    let bench = Bench::new("descriptors");
+    let bench = Bench::new();
     let options = "--id n1 --data-dir n1 --bootstrap-expect 1 --workers 16 --listen 127.0.0.1:0 \
                    --peer-listen 127.0.0.1:0 --http-listen 127.0.0.1:0";
     let node = bench.spawn(&format!("ulimit -n 200; annulus node {options}"));
@@ -36,7 +36,7 @@ fn connections_of_any_kind_leave_the_descriptors_that_files_need() {
 
 #[test]
 fn a_low_soft_limit_of_open_files_costs_no_connection() {
-    let bench = Bench::new("soft");
+    let bench = Bench::new();
     let options = "--id n1 --data-dir n1 --bootstrap-expect 1 --workers 16 --listen 127.0.0.1:0 \
                    --peer-listen 127.0.0.1:0 --connections-max 100";
     let node = bench.spawn(&format!("ulimit -Sn 128; annulus node {options}"));
@@ -51,7 +51,7 @@ fn a_low_soft_limit_of_open_files_costs_no_connection() {
 fn the_connections_of_clients_have_keepalive() {
     /// The kind of timer in `/proc/net/tcp` that keepalive sets.
     const KEEPALIVE: &str = "02:";
-    let bench = Bench::new("keepalive");
+    let bench = Bench::new();
     let node = bench.start("");
     let client = TcpStream::connect(node.address()).unwrap();
     let ends = [node.address(), client.local_addr().unwrap()]

@@ -1,9 +1,9 @@
 //! The habits of redis-server: its configuration files, its flags and its directory.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use support::harness::{Client, Process, Reply};
+use support::programs::{annulus_command, outcome};
 
 use crate::cli::{annulus, text};
 
@@ -22,9 +22,8 @@ fn directory(name: &str) -> PathBuf {
 /// The exit code, the output and the errors for a `redis.conf`.
 fn convert(directory: &Path, bytes: &[u8], options: &[&str]) -> (Option<i32>, String, String) {
     std::fs::write(directory.join("redis.conf"), bytes).expect("there is space");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-    command.args(["config", "from-redis", "redis.conf"]).args(options).current_dir(directory);
-    let output = command.output().expect("it runs");
+    let mut command = annulus_command("config from-redis redis.conf");
+    let output = command.args(options).current_dir(directory).output().expect("it runs");
     (output.status.code(), text(&output), String::from_utf8_lossy(&output.stderr).into())
 }
 
@@ -154,10 +153,8 @@ fn the_flags_and_the_files_of_redis_are_answered_with_what_to_do() {
         ("redis.conf", "config from-redis redis.conf"),
         ("--data-dir .", "annulus import ./dump.rdb"),
     ] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-        command.args(["config", "check", "--running"]).args(arguments.split(' ')).current_dir(&directory);
-        let output = command.output().expect("it runs");
-        let said = text(&output) + &String::from_utf8_lossy(&output.stderr);
+        let mut command = annulus_command(&format!("config check --running {arguments}"));
+        let (_, said) = outcome(command.current_dir(&directory));
         assert!(said.contains(advice), "{arguments}: {said}");
     }
 }

@@ -6,7 +6,7 @@ use super::bench::{Bench, OF_NODE, certified, http};
 
 #[test]
 fn a_password_and_a_token_follow_their_file_unless_it_is_unusable() {
-    let bench = Bench::new("renewed");
+    let bench = Bench::new();
     bench.write("secret", "former");
     let node = bench.start("--password-file secret --http-listen 127.0.0.1:0 --http-token-file secret");
     let takes = |token: &str| http(node.http_address(), "/metrics", token).contains(" 200 ");
@@ -22,7 +22,7 @@ fn a_password_and_a_token_follow_their_file_unless_it_is_unusable() {
 
 #[test]
 fn certificates_are_renewed_as_kubernetes_does_it() {
-    let bench = Bench::new("mounted");
+    let bench = Bench::new();
     let mount = |version: &str| {
         bench.authority("ca");
         bench.issue("n1", "ca", OF_NODE);
@@ -42,7 +42,7 @@ fn certificates_are_renewed_as_kubernetes_does_it() {
 
 #[test]
 fn a_node_that_waits_to_join_takes_a_corrected_secret() {
-    let bench = Bench::new("corrected");
+    let bench = Bench::new();
     bench.write("right", "r".repeat(32));
     bench.write("own", "w".repeat(32));
     let first = bench.start("--id n1 --data-dir n1 --bootstrap-expect 2 --cluster-secret-file right");

@@ -6,7 +6,7 @@ use super::bench::{Bench, OF_NODE, certified, free_address, http};
 
 #[test]
 fn a_wrong_configuration_exits_with_2_in_the_check_and_at_the_start() {
-    let bench = Bench::new("wrong");
+    let bench = Bench::new();
     let member = bench.start("--id n1 --data-dir member --bootstrap-expect 1");
     let (code, told) = bench.check("--id n1 --data-dir member");
     assert!(code == 2 && told.contains("in use by another process"), "{told}");
@@ -29,7 +29,7 @@ fn a_wrong_configuration_exits_with_2_in_the_check_and_at_the_start() {
 
 #[test]
 fn the_check_accepts_what_starts_and_changes_nothing() {
-    let bench = Bench::new("right");
+    let bench = Bench::new();
     bench.authority("ca");
     bench.authority("other");
     bench.issue("server", "other", OF_NODE);
@@ -49,7 +49,7 @@ fn the_check_accepts_what_starts_and_changes_nothing() {
 
 #[test]
 fn the_check_reads_saved_values_as_the_start_does() {
-    let bench = Bench::new("saved");
+    let bench = Bench::new();
     let durable = "--data-dir data --durability always";
     let node = bench.start(durable);
     for key in ["first", "second", "third"] {
@@ -69,7 +69,7 @@ fn the_check_reads_saved_values_as_the_start_does() {
 
 #[test]
 fn a_node_that_waits_to_join_says_so_on_every_port() {
-    let bench = Bench::new("waiting");
+    let bench = Bench::new();
     bench.authority("ca");
     bench.issue("n1", "ca", OF_NODE);
     bench.issue("n2", "ca", OF_NODE);

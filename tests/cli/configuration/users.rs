@@ -28,7 +28,7 @@ fn admin(node: &Node, password: &str) -> Client {
 
 #[test]
 fn users_pass_into_a_cluster_and_out_of_it_with_their_changes() {
-    let bench = Bench::new("converted");
+    let bench = Bench::new();
     locked(&bench, STANDALONE).stop();
     let member = bench.start(MEMBER);
     assert_eq!(admin(&member, "first").call(&["ACL", "SETUSER", "admin", "<first", ">second"]), Reply::ok());
@@ -45,7 +45,7 @@ fn users_pass_into_a_cluster_and_out_of_it_with_their_changes() {
 
 #[test]
 fn a_start_that_would_drop_users_is_refused() {
-    let bench = Bench::new("dropped");
+    let bench = Bench::new();
     locked(&bench, MEMBER).stop();
     let node = bench.start(STANDALONE);
     assert_eq!(admin(&node, "first").call(&["ACL", "SETUSER", "admin", "<first", ">second"]), Reply::ok());
@@ -60,7 +60,7 @@ fn a_start_that_would_drop_users_is_refused() {
 
 #[test]
 fn the_file_of_users_opens_without_a_version_and_not_with_a_newer_one() {
-    let bench = Bench::new("formats");
+    let bench = Bench::new();
     locked(&bench, STANDALONE).stop();
     let text = String::from_utf8(bench.read("data/users")).unwrap();
     bench.write("data/users", text.strip_prefix("# format=1\n").expect("it has a version"));

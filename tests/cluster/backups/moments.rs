@@ -136,8 +136,7 @@ fn kill_now_and_then(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usize) 
             let address = cluster.nodes[victim].address;
             // This chooses how far the backup has come.
             std::thread::sleep(std::time::Duration::from_millis(fastrand::u64(..60)));
-            cluster.nodes[victim].signal(Signal::KILL);
-            cluster.nodes[victim].exit();
+            cluster.nodes[victim].end(Signal::KILL);
             cluster.restart_at(victim, address);
             settle(cluster, victim);
         }

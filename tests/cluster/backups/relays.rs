@@ -93,8 +93,7 @@ fn a_relay_reaches_only_members_and_gives_no_further_rights() {
             ("INFO", "-NOPERM"),
         ],
     );
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.nodes[2].exit();
+    cluster.nodes[2].end(Signal::KILL);
     converse(client, &[("MULTI", "+OK"), (&second, "+QUEUED")]);
     assert!(matches!(client.call(&["EXEC"]), Reply::List(all) if matches!(all[..], [Reply::Error(_)])));
     converse(

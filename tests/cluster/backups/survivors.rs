@@ -9,6 +9,7 @@ use annulus::message::topology::{NodeState, Topology};
 use annulus::types::{KeyHash, NodeNumber, Stamp, Version, WallTime, WriterId};
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, request, wait_until};
+use support::programs::{annulus_command, outcome};
 
 use super::{content, run};
 use crate::cluster::nodes::{Cluster, name, topology};
@@ -16,11 +17,6 @@ use crate::cluster::nodes::{Cluster, name, topology};
 const KEYS: usize = 300;
 
 const DURABLE: [&str; 4] = ["--durability", "always", "--operation-timeout-ms", "8000"];
-
-fn kill(cluster: &mut Cluster, nodes: impl IntoIterator<Item = usize> + Clone) {
-    nodes.clone().into_iter().for_each(|node| cluster.nodes[node].signal(Signal::KILL));
-    nodes.into_iter().for_each(|node| _ = cluster.nodes[node].exit());
-}
 
 fn keys() -> impl Iterator<Item = (usize, String)> {
     (0..KEYS).map(|number| (number, format!("key:{number}")))
@@ -56,8 +52,7 @@ fn as_in_the_guide(cluster: &Cluster, beginning: &str) -> (Option<i32>, String) 
     let script = format!("annulus() {{ \"$PROGRAM\" \"$@\"; }}; echo yes | {line}");
     let mut shell = Command::new("sh");
     shell.args(["-c", &script]).env("PROGRAM", env!("CARGO_BIN_EXE_annulus")).current_dir(&cluster.directory);
-    let output = shell.output().expect("it runs");
-    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    outcome(&mut shell)
 }
 
 /// Starts the first node, which is a new cluster, and lets the second one join it with an empty directory.
@@ -75,7 +70,7 @@ fn the_guide_rescues_the_newest_keys_of_two_durable_survivors_of_five() {
     fill(&cluster);
     let before = topology(&cluster);
     // The node that will found the new cluster misses all that follows.
-    kill(&mut cluster, [0]);
+    cluster.end(Signal::KILL, [0]);
     let mut client = cluster.resp(1);
     for (number, key) in keys() {
         let changes: [&[&str]; 3] =
@@ -84,7 +79,7 @@ fn the_guide_rescues_the_newest_keys_of_two_durable_survivors_of_five() {
     }
     // Where all three replicas ran, the other two may have acknowledged a change without the second node.
     let is_unsure = |key: &str| holds(&before, 1, key) && !holds(&before, 0, key);
-    kill(&mut cluster, 1..5);
+    cluster.end(Signal::KILL, 1..5);
     let mut copy = Command::new("sh");
     copy.args(["-c", "mkdir rescued && cp -R n1 n2 rescued"]).current_dir(&cluster.directory);
     assert!(copy.status().expect("it runs").success());
@@ -117,12 +112,10 @@ fn the_directory_of_a_stopped_node_is_later_than_a_copy_from_just_before_its_sto
     let copied = Command::new("cp").args(["-R", "n1", "copy"]).current_dir(&cluster.directory).status();
     assert!(copied.expect("it runs").success());
     cluster.nodes[0].signal(Signal::CONT);
-    cluster.nodes[0].signal(Signal::TERM);
-    assert_eq!(cluster.nodes[0].exit().0, Some(0));
-    let (target, mut restore) = (Process::start(&[]), Command::new(env!("CARGO_BIN_EXE_annulus")));
-    restore.args(["restore", "copy", "n1", "--target", &target.address.to_string()]);
-    let output = restore.current_dir(&cluster.directory).output().expect("it runs");
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(cluster.nodes[0].end(Signal::TERM), Some(0));
+    let target = Process::start(&[]);
+    let mut restore = annulus_command(&format!("restore copy n1 --target {}", target.address));
+    let (_, said) = outcome(restore.current_dir(&cluster.directory));
     assert!(said.contains("copy is outdated") && !said.contains("n1 is outdated"), "{said}");
 }
 
@@ -138,13 +131,13 @@ fn the_guide_rescues_what_two_survivors_of_five_have_in_memory() {
     wait_until("the user is known", || client.call(&["AUTH", "narrow", "any"]) == Reply::ok());
     assert!(client.call(&["CLUSTER", "CELLS", "0"]).error().starts_with("NOPERM"));
     let before = topology(&cluster);
-    kill(&mut cluster, 2..5);
+    cluster.end(Signal::KILL, 2..5);
     let (code, said) = as_in_the_guide(&cluster, "annulus backup");
     assert!(
         code == Some(5) && said.contains("read n1, n2") && said.contains("keys are missing"),
         "{code:?}: {said}"
     );
-    kill(&mut cluster, 0..2);
+    cluster.end(Signal::KILL, 0..2);
     assert_eq!(as_in_the_guide(&cluster, "annulus cluster recover").0, Some(0));
     start_anew(&mut cluster);
     let (code, said) = as_in_the_guide(&cluster, "annulus restore rescued.backup");
@@ -173,16 +166,16 @@ fn restored_keys(cluster: &Cluster, nodes: &[usize]) -> Reply {
 fn a_flush_counts_if_a_survivor_has_missed_it_but_not_if_it_was_never_committed() {
     let mut cluster = Cluster::start_with_options(3, &DURABLE);
     fill(&cluster);
-    kill(&mut cluster, [2]);
+    cluster.end(Signal::KILL, [2]);
     let mut client = cluster.resp(0);
     wait_until("it is flushed", || client.call(&["FLUSHALL"]) == Reply::ok());
     wait_until("it serves", || client.call(&["SET", "after", "1"]) == Reply::ok());
     let leader = cluster.leader(0).expect("the flush had one");
-    kill(&mut cluster, [1 - leader]);
+    cluster.end(Signal::KILL, [1 - leader]);
     let mut client = cluster.resp(leader);
     client.send(&request(&["FLUSHALL"]));
     client.reply().error();
-    kill(&mut cluster, [leader]);
+    cluster.end(Signal::KILL, [leader]);
     assert_eq!(restored_keys(&cluster, &[2]), Reply::Integer(KEYS as i64));
     for nodes in [[leader, 2], [2, 1 - leader], [0, 1]] {
         assert_eq!(restored_keys(&cluster, &nodes), Reply::Integer(1), "{nodes:?}");

@@ -111,8 +111,7 @@ fn the_log_is_kept_across_snapshots_and_restarts_as_far_as_the_settings_say() {
         converse(&mut Client::connect(node.address), &[(&format!("SET k {value}"), "+OK")]);
         times.push(between_changes());
         converse(&mut Client::connect(node.address), &[("DEL k", ":1"), ("SAVE", "+OK")]);
-        node.signal(Signal::KILL);
-        node.exit();
+        node.end(Signal::KILL);
         node = start(&directory, &["--keep-log-for", "1h"]);
     }
     for (time, value) in times.iter().zip(["1", "2", "3"]) {

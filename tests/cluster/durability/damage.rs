@@ -10,8 +10,7 @@ const KEYS: usize = 30;
 const WAITS: &str = "restart it with --accept-loss";
 
 pub(crate) fn stop(cluster: &mut Cluster, node: usize) {
-    cluster.nodes[node].signal(Signal::TERM);
-    cluster.nodes[node].exit();
+    cluster.nodes[node].end(Signal::TERM);
 }
 
 fn value(key: usize) -> String {

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Instant;
 
@@ -16,8 +15,10 @@ use annulus::message::description::Cluster;
 use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::{Client as RespClient, DEADLINE, Process, Reply, wait_until};
+use support::programs::annulus_command;
+use support::scratch::Scratch;
 
-use crate::cluster::nodes::{name, new_address, new_directory};
+use crate::cluster::nodes::{name, new_address};
 
 /// The zones of the nodes, by their places.
 const ZONES: [&str; 6] = ["a", "b", "c", "a", "b", "c"];
@@ -32,21 +33,20 @@ const LOGINS: [&str; 2] = [
 const PUT_OFF: [&str; 3] = ["are dead or recovering", "no leader can be reached", "try again"];
 
 pub(super) struct Site {
-    /// Where all files are, and where commands run.
-    pub(super) directory: PathBuf,
     address: Ipv4Addr,
     /// The running nodes, by their places.
     pub(super) nodes: BTreeMap<usize, Process>,
     /// The subcommands that were run, such as `get` and `cluster leave`.
     pub(super) used: BTreeSet<String>,
     commands: usize,
+    /// Where all files are, and where commands run. It comes last, so that it is removed when the nodes have ended.
+    pub(super) directory: Scratch,
 }
 
 impl Site {
     /// Starts five nodes.
     pub(super) fn start() -> Self {
-        let (directory, address) = (new_directory(), new_address());
-        fs::create_dir_all(&directory).unwrap();
+        let (directory, address) = (Scratch::new(), new_address());
         let mut site =
             Self { directory, address, nodes: BTreeMap::new(), used: BTreeSet::new(), commands: 0 };
         site.offline("cert init", 0);
@@ -113,9 +113,7 @@ impl Site {
 
     /// Ends a node; returns its exit code.
     pub(super) fn stop(&mut self, node: usize, signal: Signal) -> Option<i32> {
-        let mut process = self.nodes.remove(&node).expect("it runs");
-        process.signal(signal);
-        process.exit().0
+        self.nodes.remove(&node).expect("it runs").end(signal)
     }
 
     /// Kills nodes, and waits until all others take them for dead.
@@ -169,8 +167,8 @@ impl Site {
         let words: Vec<&str> = line.split_whitespace().collect();
         let has_subcommands = ["cluster", "cert", "config"].contains(&words[0]);
         self.used.insert(words[..1 + usize::from(has_subcommands)].join(" "));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
-        command.args(words).current_dir(&self.directory);
+        let mut command = annulus_command(line);
+        command.current_dir(&self.directory);
         command
     }
 
@@ -216,15 +214,4 @@ fn printed(line: &str, output: &Output, code: i32) -> String {
     let (said, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert_eq!(output.status.code(), Some(code), "{line}:\n{said}{errors}");
     said.into_owned()
-}
-
-impl Drop for Site {
-    fn drop(&mut self) {
-        self.nodes.clear();
-        if std::thread::panicking() {
-            println!("the logs are in {}", self.directory.display());
-        } else {
-            let _ = fs::remove_dir_all(&self.directory);
-        }
-    }
 }

@@ -4,7 +4,7 @@ use annulus::client::Operations;
 use annulus::message::{Reply as NativeReply, Request};
 use annulus::types::Level;
 use serde_json::{Value, json};
-use support::harness::{Reply, wait_until};
+use support::harness::wait_until;
 
 use super::{exits, status};
 use crate::cluster::moves::{fill, kill_and_wait};
@@ -54,8 +54,7 @@ fn info_and_stats_have_their_former_fields() {
     fill(&mut cluster.resp(1), 100, 10);
     let mut client = cluster.resp(0);
     client.call(&["GET"]).error();
-    let Reply::Bulk(info) = client.call(&["INFO"]) else { panic!("INFO is a text") };
-    let info = String::from_utf8(info).unwrap();
+    let info = client.call(&["INFO"]).text();
     let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let others = [
         ("movement_awaits", "pending_nodes"),

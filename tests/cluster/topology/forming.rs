@@ -45,22 +45,15 @@ fn log(cluster: &Cluster, node: usize) -> File {
 
 /// Starts a node without waiting for it to listen.
 fn launch(cluster: &Cluster, node: usize, options: &[&str]) -> Process {
-    let mut command = command(cluster, node, options);
-    let child = command.stdout(Stdio::null()).stderr(log(cluster, node)).spawn().unwrap();
-    Process { child, address: ([127, 0, 0, 1], 1).into() }
+    Process::launch(command(cluster, node, options).stdout(Stdio::null()).stderr(log(cluster, node)))
 }
 
 fn seeds(cluster: &Cluster, nodes: std::ops::Range<usize>) -> String {
     nodes.map(|node| cluster.peers_at(node).to_string()).collect::<Vec<_>>().join(",")
 }
 
-fn kill(cluster: &mut Cluster, node: usize) {
-    cluster.nodes[node].signal(Signal::KILL);
-    cluster.nodes[node].exit();
-}
-
 fn wipe(cluster: &mut Cluster, node: usize) {
-    kill(cluster, node);
+    cluster.end(Signal::KILL, [node]);
     fs::remove_dir_all(cluster.directory.join(name(node))).unwrap();
 }
 
@@ -135,7 +128,7 @@ fn seeds_that_have_lost_their_directories_form_no_cluster_beside_the_other_membe
 #[test]
 fn a_founder_that_was_wiped_while_the_others_were_down_gives_way_when_they_return() {
     let mut cluster = Cluster::start_to_fail(3);
-    (1..3).for_each(|node| kill(&mut cluster, node));
+    (1..3).for_each(|node| cluster.end(Signal::KILL, [node]));
     wipe(&mut cluster, 0);
     let alone = ["--bootstrap-expect", "1"];
     let mut second = launch(&cluster, 0, &alone);
@@ -144,7 +137,7 @@ fn a_founder_that_was_wiped_while_the_others_were_down_gives_way_when_they_retur
     assert_eq!(second.exit().0, Some(2));
     cluster.logs(0, &["ERROR", "created a second cluster"]);
     // It does not serve again, even while no member is there to remind it.
-    kill(&mut cluster, 1);
+    cluster.end(Signal::KILL, [1]);
     assert_eq!(launch(&cluster, 0, &alone).exit().0, Some(2));
     cluster.logs(0, &["ERROR", "created a second cluster"]);
     fs::remove_file(cluster.directory.join("n1/ended")).unwrap();

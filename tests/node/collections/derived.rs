@@ -54,8 +54,7 @@ fn expired_fields_give_their_memory_back_without_a_read() {
 
 /// The number of hashes with expiring fields that INFO shows for the one database that has keys.
 fn timed_hashes(client: &mut Client) -> usize {
-    let Reply::Bulk(text) = client.call(&["INFO", "keyspace"]) else { panic!("it is a text") };
-    let text = String::from_utf8(text).unwrap();
+    let text = client.call(&["INFO", "keyspace"]).text();
     text.split_once("keys_with_volatile_items=")
         .map_or(0, |(_, digits)| digits.lines().next().unwrap().parse().unwrap())
 }

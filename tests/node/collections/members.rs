@@ -3,13 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use support::harness::{Client, Reply, node, request};
+use support::harness::{Client, Reply, call, node, request};
 
 use crate::node::programs::transaction;
-
-pub(super) fn call(client: &mut Client, line: &str) -> Reply {
-    client.call(&line.split(' ').collect::<Vec<_>>())
-}
 
 /// The strings of a reply, however they are nested.
 pub(super) fn strings(reply: Reply) -> Vec<String> {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use support::harness::{Client, Reply, node};
+use support::harness::{Client, Reply, call, node};
 
-use super::members::{call, call_with, check_changes, converse_in_resp3, strings};
+use super::members::{call_with, check_changes, converse_in_resp3, strings};
 use crate::node::programs::{converse, transaction};
 
 pub(crate) const SCORES: &[(&str, &str)] = &[

@@ -28,7 +28,7 @@ fn pause(directory: &Directory, program: Option<&std::path::Path>) -> (Process, 
 
 #[test]
 fn the_last_files_are_loaded_if_a_node_ends_before_their_successors_are_complete() {
-    let (directory, tools) = (Directory::new("previous"), Directory::new("previous-tools"));
+    let (directory, tools) = (Directory::new(), Directory::new());
     let manifest = directory.path().join("values/unfinished");
     let calls = ["-P", manifest.to_str().unwrap(), "-e", "trace=openat", "-e", "inject=openat:error=EIO"];
     let Some(traced) = strace(tools.path(), &calls) else { return };
@@ -43,7 +43,7 @@ fn the_last_files_are_loaded_if_a_node_ends_before_their_successors_are_complete
 
 #[test]
 fn files_that_a_process_has_not_loaded_are_kept_when_it_begins_to_save() {
-    let directory = Directory::new("unloaded");
+    let directory = Directory::new();
     end(pause(&directory, None).0, Signal::TERM);
     let process = directory.start("none");
     set_durability(&mut Client::connect(process.address), "always");
@@ -54,7 +54,7 @@ fn files_that_a_process_has_not_loaded_are_kept_when_it_begins_to_save() {
 
 #[test]
 fn a_second_damage_does_not_replace_the_files_of_the_first() {
-    let directory = Directory::new("twice");
+    let directory = Directory::new();
     let options =
         ["--data-dir", directory.path().to_str().unwrap(), "--durability", "always", "--accept-loss"];
     let mut damaged = Vec::new();
@@ -77,7 +77,7 @@ fn a_second_damage_does_not_replace_the_files_of_the_first() {
 
 #[test]
 fn a_mark_of_a_newer_format_is_refused_and_kept() {
-    let directory = Directory::new("marks");
+    let directory = Directory::new();
     end(directory.start("always"), Signal::TERM);
     for name in ["whole", "void", "paused"] {
         let mark = directory.path().join("values").join(name);

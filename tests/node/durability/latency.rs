@@ -12,7 +12,7 @@ const SYNC_US: f64 = 50_000.0;
 
 #[test]
 fn a_slow_sync_is_shown_in_the_latency_the_disk_stage_and_the_slow_log() {
-    let directory = Directory::new("latency");
+    let directory = Directory::new();
     let calls = ["--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=50000"];
     let Some(traced) = strace(directory.path(), &calls) else { return };
     let data = directory.path().join("data");
@@ -56,7 +56,7 @@ fn a_slow_sync_is_shown_in_the_latency_the_disk_stage_and_the_slow_log() {
 
 #[test]
 fn a_connection_goes_on_while_its_replies_wait_and_each_leaves_with_its_own_sync() {
-    let directory = Directory::new("held");
+    let directory = Directory::new();
     let calls = ["--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=1500000"];
     let Some(traced) = strace(directory.path(), &calls) else { return };
     let data = directory.path().join("data");

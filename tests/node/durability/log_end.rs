@@ -42,7 +42,7 @@ fn damage_last_block(log: &Path) {
 
 #[test]
 fn a_node_whose_only_log_file_was_removed_does_not_start_empty() {
-    let directory = Directory::new("only-log");
+    let directory = Directory::new();
     set_and_end(&directory, "interval", "key", Signal::TERM);
     fs::remove_file(directory.path().join("values/log-00000001")).unwrap();
     assert_refused(&directory, "log-00000001 is missing", 0);
@@ -50,7 +50,7 @@ fn a_node_whose_only_log_file_was_removed_does_not_start_empty() {
 
 #[test]
 fn a_node_whose_last_log_file_was_removed_does_not_start_with_older_values() {
-    let directory = Directory::new("last-log");
+    let directory = Directory::new();
     ["first", "second"].iter().for_each(|key| set_and_end(&directory, "always", key, Signal::KILL));
     fs::remove_file(directory.path().join("values/log-00000002")).unwrap();
     assert_refused(&directory, "log-00000002 is missing", 1);
@@ -58,7 +58,7 @@ fn a_node_whose_last_log_file_was_removed_does_not_start_with_older_values() {
 
 #[test]
 fn damage_to_the_last_block_of_a_killed_node_is_not_taken_for_a_torn_write() {
-    let directory = Directory::new("last-block");
+    let directory = Directory::new();
     set_and_end(&directory, "always", "key", Signal::KILL);
     damage_last_block(&directory.path().join("values/log-00000001"));
     assert_refused(&directory, "log-00000001 is damaged at byte 512", 0);
@@ -66,7 +66,7 @@ fn damage_to_the_last_block_of_a_killed_node_is_not_taken_for_a_torn_write() {
 
 #[test]
 fn a_copy_whose_log_was_taken_before_the_other_files_starts() {
-    let (directory, copy) = (Directory::new("hot"), Directory::new("hot-copy"));
+    let (directory, copy) = (Directory::new(), Directory::new());
     let process = directory.start("always");
     let mut client = Client::connect(process.address);
     fs::create_dir_all(copy.path().join("values")).unwrap();

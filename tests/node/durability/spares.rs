@@ -10,7 +10,7 @@ use super::{Directory, end};
 
 #[test]
 fn a_node_overwrites_old_segments_and_has_its_values_after_a_kill() {
-    let directory = Directory::new("spares");
+    let directory = Directory::new();
     let inodes = |prefix: &str| -> Vec<u64> {
         let files = fs::read_dir(directory.path().join("values")).unwrap().flatten();
         let named = files.filter(|file| file.file_name().to_string_lossy().starts_with(prefix));

@@ -2,16 +2,13 @@
 
 use std::ops::Range;
 
-use support::harness::{Client, Process, Reply, request, wait_until};
+use support::harness::{Client, Process, Reply, wait_until};
+use support::scratch::Scratch;
 
 /// Sets these keys to values of this length, with `more` arguments.
 fn fill(client: &mut Client, keys: Range<usize>, value_bytes: usize, more: &[&str]) {
     let value = "v".repeat(value_bytes);
-    for keys in keys.collect::<Vec<_>>().chunks(500) {
-        let set = |key: &usize| request(&[&["SET", &format!("k{key}"), &value], more].concat());
-        client.send(&keys.iter().flat_map(set).collect::<Vec<u8>>());
-        keys.iter().for_each(|_| assert_eq!(client.reply(), Reply::ok()));
-    }
+    client.set_all(keys.map(|key| format!("k{key}")), &[&[&*value], more].concat(), 500);
 }
 
 fn cache(memory_max: &str, policy: &str, more: &[&str]) -> (Process, Client) {
@@ -58,7 +55,7 @@ fn a_write_for_which_too_few_keys_may_go_evicts_none() {
 
 #[test]
 fn a_cache_shrinks_to_a_lowered_limit_without_any_write() {
-    let directory = std::env::temp_dir().join(format!("annulus-shrinks-{}", std::process::id()));
+    let directory = Scratch::unused();
     let saving = ["--data-dir", directory.to_str().unwrap(), "--durability", "always"];
     let shrinks_to = |client: &mut Client, bytes: u64| {
         wait_until("it is within its limit", || client.info("used_memory") <= bytes);
@@ -80,5 +77,4 @@ fn a_cache_shrinks_to_a_lowered_limit_without_any_write() {
     }
     shrinks_to(&mut client, 16 << 20);
     drop(process);
-    std::fs::remove_dir_all(directory).unwrap();
 }

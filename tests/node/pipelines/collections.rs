@@ -17,10 +17,7 @@ pub(super) fn replies(client: &mut Client, commands: &[Vec<String>], at_once: bo
 
 /// The numbers of calls, failures, hits and misses in INFO.
 pub(super) fn counts(client: &mut Client) -> Vec<String> {
-    let Reply::Bulk(text) = client.call(&["INFO", "commandstats", "errorstats", "stats"]) else {
-        panic!("no INFO")
-    };
-    let text = String::from_utf8(text).unwrap();
+    let text = client.call(&["INFO", "commandstats", "errorstats", "stats"]).text();
     let is_count = |field: &&str| {
         ["cmdstat_", "errorstat_", "keyspace_", "failed_", "rejected_", "acl_"]
             .iter()

@@ -64,7 +64,7 @@ fn four_workers_show_one_order_to_all_clients() {
 
 #[test]
 fn four_workers_that_save_their_values_show_one_order_to_all_clients() {
-    let directory = Directory::new("one-order");
+    let directory = Directory::new();
     shows_one_order(&["--durability", "interval", "--data-dir", directory.path().to_str().unwrap()]);
 }
 

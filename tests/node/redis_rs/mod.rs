@@ -6,7 +6,6 @@
 mod table;
 
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use redis::{Client, Commands, Connection, IntoConnectionInfo, ProtocolVersion, RedisResult, Value};
 use support::harness::{Process, node};
@@ -117,11 +116,8 @@ fn a_connection_killed_is_closed() {
 fn a_password_and_a_restart() {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("password-{}", std::process::id()));
     std::fs::write(&file, "secret\n").unwrap();
-    let start = |address: &str| {
-        let mut annulus = Command::new(env!("CARGO_BIN_EXE_annulus"));
-        annulus.args(["node", "--listen", address, "--password-file"]).arg(&file);
-        Process::spawn(annulus.stderr(Stdio::null()))
-    };
+    let start =
+        |address: &str| Process::start(&["--listen", address, "--password-file", file.to_str().unwrap()]);
     let mut process = start("127.0.0.1:0");
     let address = process.address;
     for password in [None, Some("wrong")] {
@@ -131,8 +127,7 @@ fn a_password_and_a_restart() {
     let client = client(address, ProtocolVersion::RESP3, Some("secret"));
     let mut connection = client.get_connection().unwrap();
     let _: () = connection.set("a", 1).unwrap();
-    process.signal(rustix::process::Signal::KILL);
-    process.exit();
+    process.end(rustix::process::Signal::KILL);
     assert!(connection.get::<_, i64>("a").unwrap_err().is_connection_dropped());
     let _restarted = start(&address.to_string());
     let mut connection = client.get_connection().unwrap();

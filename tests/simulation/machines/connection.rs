@@ -99,7 +99,7 @@ impl Connection {
                 self.received.clear();
                 return Ok(result);
             }
-            self.fill()?;
+            fill(&self.system, self.socket, &mut self.received)?;
         }
     }
 
@@ -116,25 +116,7 @@ impl Connection {
 
     /// Returns the next reply or published message.
     pub(crate) fn reply(&mut self) -> io::Result<Reply> {
-        let line = loop {
-            match self.received.windows(2).position(|pair| pair == b"\r\n") {
-                Some(end) => break self.take(end + 2)?,
-                None => self.fill()?,
-            }
-        };
-        let text = String::from_utf8_lossy(&line[1..line.len() - 2]).into_owned();
-        Ok(match (line[0], text.parse::<i64>()) {
-            (b'+', _) => Reply::Simple(text),
-            (b'-', _) => Reply::Error(text),
-            (b':', Ok(number)) => Reply::Integer(number),
-            (b'$' | b'*', Ok(-1)) | (b'_', _) => Reply::Null,
-            (b'$', Ok(length)) => Reply::Bulk(self.take(length as usize + 2)?[..length as usize].to_vec()),
-            (b'%', Ok(pairs)) => Reply::List((0..2 * pairs).map(|_| self.reply()).collect::<Result<_, _>>()?),
-            (b'*' | b'>', Ok(count)) => {
-                Reply::List((0..count).map(|_| self.reply()).collect::<Result<_, _>>()?)
-            }
-            _ => panic!("{line:?} is no reply"),
-        })
+        Reply::take(&mut self.received, &mut |received| fill(&self.system, self.socket, received))
     }
 
     fn write(&self, mut bytes: &[u8]) -> io::Result<()> {
@@ -146,18 +128,15 @@ impl Connection {
 
     fn take(&mut self, count: usize) -> io::Result<Vec<u8>> {
         while self.received.len() < count {
-            self.fill()?;
+            fill(&self.system, self.socket, &mut self.received)?;
         }
         Ok(self.received.drain(..count).collect())
     }
+}
 
-    fn fill(&mut self) -> io::Result<()> {
-        match self
-            .system
-            .read(self.socket, usize::MAX, &mut |bytes| self.received.extend_from_slice(bytes))?
-        {
-            0 => Err(ErrorKind::UnexpectedEof.into()),
-            _ => Ok(()),
-        }
+fn fill(system: &System, socket: Handle, received: &mut Vec<u8>) -> io::Result<()> {
+    match system.read(socket, usize::MAX, &mut |bytes| received.extend_from_slice(bytes))? {
+        0 => Err(ErrorKind::UnexpectedEof.into()),
+        _ => Ok(()),
     }
 }

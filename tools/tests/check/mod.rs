@@ -2,27 +2,20 @@
 
 mod transactions;
 
-use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use annulus_tools::servers::Setup;
 use support::harness::program;
+use support::programs::{command_of, printed};
+use support::scratch::Scratch;
 
 fn check(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_annulus-check")).args(arguments).output().expect("the binary runs")
-}
-
-fn told(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
-}
-
-fn scratch(name: &str) -> PathBuf {
-    std::env::temp_dir().join(format!("annulus-{name}-{}", std::process::id()))
+    command_of("annulus-check", "").args(arguments).output().expect("the binary runs")
 }
 
 #[test]
 fn two_runs_with_faults_break_no_promise() {
-    let results = scratch("results");
+    let results = Scratch::unused();
     let file = results.to_str().expect("a path of words");
     let node = program("annulus");
     let node = node.to_str().expect("a path of words");
@@ -30,7 +23,7 @@ fn two_runs_with_faults_break_no_promise() {
     // The second call finds the result of the first run, and adds one. `.ci/deep faults` makes more and longer runs.
     for runs in ["1", "2"] {
         let output = check(&[&arguments[..], &["--runs", runs]].concat());
-        let told = told(&output);
+        let told = printed(&output);
         println!("{told}");
         assert!(output.status.success(), "{told}");
     }
@@ -41,7 +34,7 @@ fn two_runs_with_faults_break_no_promise() {
 
 #[test]
 fn results_with_the_former_name_of_faults_are_read() {
-    let results = scratch("old-results");
+    let results = Scratch::unused();
     let line = serde_json::json!({
         "seed": 1, "seconds": 15, "nodes": 3, "done": 9, "refused": 0, "unknown": 0, "longest_gap_ms": 5,
         "judged": {
@@ -52,7 +45,7 @@ fn results_with_the_former_name_of_faults_are_read() {
     std::fs::write(&results, format!("{line}\n")).expect("there is room");
     let output = check(&["faults", "--runs", "1", "--results", results.to_str().expect("a path of words")]);
     std::fs::remove_file(&results).expect("it is there");
-    assert!(output.status.success() && told(&output).contains("faults: kill 7"), "{}", told(&output));
+    assert!(output.status.success() && printed(&output).contains("faults: kill 7"), "{}", printed(&output));
 }
 
 #[test]
@@ -61,7 +54,7 @@ fn a_cluster_of_somebody_else_is_checked_and_left_as_it_was() {
     let mut targets: Vec<String> = (0..2).map(|node| format!("redis://{}", nodes.address(node))).collect();
     targets.extend(nodes.socket(2).map(|path| path.display().to_string()));
     let output = check(&["cluster", "--target", &targets.join(","), "--seconds", "3"]);
-    let told = told(&output);
+    let told = printed(&output);
     assert!(output.status.success() && told.contains("every guarantee held"), "{told}");
     assert!(!told.contains("could not be removed"), "{told}");
     let wrong = check(&["cluster", "--target", "127.0.0.1:1", "--seconds", "1"]);

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use annulus_core::message::endpoint::Endpoint;
 use serde_json::Value;
+use support::scratch::Scratch;
 
 fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name)
@@ -29,10 +30,11 @@ fn printed(command: &mut Command) -> String {
 fn every_runtime_finds_the_name_of_the_image() {
     // Any program with a version does, and this one is far smaller than a node with debug information.
     let program = printed(Command::new("python3").args(["-c", "import sys; print(sys.executable)"]));
-    let image = std::env::temp_dir().join(format!("annulus-image-{}.tar", std::process::id()));
-    printed(Command::new("python3").arg("-B").arg(path("image")).arg(program).arg(&image));
+    let image = Scratch::unused();
+    printed(Command::new("python3").arg("-B").arg(path("image")).arg(program).arg(&*image));
     let [index, manifest] = ["index.json", "manifest.json"].map(|name| {
-        serde_json::from_str::<Value>(&printed(Command::new("tar").arg("xOf").arg(&image).arg(name))).unwrap()
+        serde_json::from_str::<Value>(&printed(Command::new("tar").arg("xOf").arg(&*image).arg(name)))
+            .unwrap()
     });
     std::fs::remove_file(image).unwrap();
     let name = manifest[0]["RepoTags"][0].as_str().unwrap();
@@ -88,7 +90,7 @@ fn the_manifests_and_the_guide_name_the_image_and_the_package_of_this_version() 
 
 #[test]
 fn the_package_of_a_development_build_sorts_below_its_release() {
-    let target = std::env::temp_dir().join(format!("annulus-package-{}", std::process::id()));
+    let target = Scratch::unused();
     let bin = target.join("release");
     std::fs::create_dir_all(&bin).unwrap();
     for (name, body) in [("annulus", "echo annulus $VERSION"), ("cargo", "echo \"$@\""), ("cargo-deb", "")] {
@@ -100,10 +102,9 @@ fn the_package_of_a_development_build_sorts_below_its_release() {
     let given = |version: &str, options: &[&str]| {
         let mut command = Command::new(path("package"));
         command.arg("--no-build").args(options).env("VERSION", version).env("PATH", &search);
-        printed(command.env("CARGO_TARGET_DIR", &target)).split_once("--deb-version ").unwrap().1.to_owned()
+        printed(command.env("CARGO_TARGET_DIR", &*target)).split_once("--deb-version ").unwrap().1.to_owned()
     };
     // A tilde sorts before everything, even the end of a version.
     assert_eq!([given("1.2.3-dev", &[]), given("1.2.3", &[])], ["1.2.3~dev-1", "1.2.3-1"]);
     assert_eq!(given("1.2.3-dev", &["--deb-version", "7"]), "7");
-    std::fs::remove_dir_all(target).unwrap();
 }

@@ -4,13 +4,13 @@
 //! none, is a run of `.ci/deep`.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
+use support::mocks::serve;
+use support::programs::command_of;
 
 use crate::load::processes::{Baseline, complaint, load, report};
 
@@ -28,27 +28,21 @@ fn mock_with(
     delay: impl Fn(usize) -> Duration + Copy + Send + 'static,
     received: Option<&Received>,
 ) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, received) = (listener.local_addr().unwrap().to_string(), received.cloned());
-    thread::spawn(move || {
-        for (connection, mut socket) in listener.incoming().map_while(Result::ok).enumerate() {
-            let received = received.clone();
-            thread::spawn(move || {
-                socket.set_nodelay(true).unwrap();
-                let mut lines = BufReader::new(socket.try_clone().unwrap()).lines().map_while(Result::ok);
-                let mut number = 0;
-                while lines.nth(2).is_some_and(|command| command == "GET") {
-                    number += 1;
-                    let key = lines.nth(1).unwrap();
-                    received.iter().for_each(|all| all.lock().unwrap().push((name, connection, key.clone())));
-                    // The delay that is to be found.
-                    thread::sleep(delay(number));
-                    let _ = socket.write_all(b"$-1\r\n");
-                }
-            });
+    let received = received.cloned();
+    let address = serve(move |connection, mut socket| {
+        let mut lines = BufReader::new(socket.try_clone().unwrap()).lines().map_while(Result::ok);
+        let mut number = 0;
+        while lines.nth(2).is_some_and(|command| command == "GET") {
+            number += 1;
+            let key = lines.nth(1).unwrap();
+            received.iter().for_each(|all| all.lock().unwrap().push((name, connection, key.clone())));
+            // The delay that is to be found.
+            thread::sleep(delay(number));
+            let _ = socket.write_all(b"$-1\r\n");
         }
+        Ok(())
     });
-    address
+    address.to_string()
 }
 
 const GETS: [&str; 2] = ["--read-ratio", "1"];
@@ -95,7 +89,7 @@ fn a_slower_side_fails_the_limit_in_the_table_the_json_and_the_page() {
     let (quick, slow) = (mock('A', Duration::ZERO, None), mock('B', Duration::from_millis(80), None));
     let path = |ending| format!("{}/against-{}.{ending}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     let (json, html) = (path("json"), path("html"));
-    let output = Command::new(env!("CARGO_BIN_EXE_annulus-load"))
+    let output = command_of("annulus-load", "")
         .args(["--target", &quick, "--against", &slow, "--against-label", "<new>", "--fail-above", "5%"])
         .args(["--connections", "1", "--requests", "32", "--slices", "16", "--json", &json, "--html", &html])
         .args(GETS)
@@ -115,8 +109,7 @@ fn a_slower_side_fails_the_limit_in_the_table_the_json_and_the_page() {
         median["paired"]["b"].as_f64() >= Some(80_000.0)
             && median["paired"]["change_low"].as_f64() > Some(0.0)
     );
-    let compared =
-        Command::new(env!("CARGO_BIN_EXE_annulus-load")).args(["compare", &json]).output().unwrap();
+    let compared = command_of("annulus-load", "").args(["compare", &json]).output().unwrap();
     assert!(String::from_utf8_lossy(&compared.stdout).contains("latency p50   <new>"), "{compared:?}");
     [json, html].into_iter().for_each(|path| std::fs::remove_file(path).unwrap());
 }

@@ -4,13 +4,13 @@
 //! compare two figures.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::process::Output;
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use support::mocks::serve_one;
 
 use crate::load::processes::{load, report};
 
@@ -26,10 +26,7 @@ enum Treat {
 
 /// Sends gets over one connection to a server that treats each by its number, from 0 on.
 fn run(treat: impl Fn(usize) -> Treat + Send + 'static, arguments: &[&str]) -> (Output, Value) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    thread::spawn(move || {
-        let (mut socket, _) = listener.accept().unwrap();
+    let address = serve_one(move |mut socket| {
         socket.set_nodelay(true).unwrap();
         let lines = BufReader::new(socket.try_clone().unwrap()).lines().map_while(Result::ok);
         let (arrived, requests) = mpsc::channel::<(Instant, Treat)>();

@@ -1,13 +1,14 @@
 //! What goes wrong: one clear line, partial results, and an exit code that says so.
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
+
+use support::mocks::{closed, serve_one};
 
 use crate::load::processes::{Baseline, complaint, load, report};
 
 #[test]
 fn a_target_that_is_not_there_is_one_clear_line() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = closed().to_string();
     let output = load(&free, &["--requests", "1"]);
     let line = complaint(&output);
     assert!(
@@ -20,10 +21,7 @@ fn a_target_that_is_not_there_is_one_clear_line() {
 
 /// A target that answers `whole` replies and then closes, or says nothing more if `silent`.
 fn failing_target(whole: usize, silent: bool) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        let (mut socket, _) = listener.accept().unwrap();
+    serve_one(move |mut socket| {
         let mut request = [0; 1 << 16];
         for _ in 0..whole {
             if socket.read(&mut request).unwrap() > 0 {
@@ -34,8 +32,7 @@ fn failing_target(whole: usize, silent: bool) -> String {
             // Until the other side gives up.
             while socket.read(&mut request).is_ok_and(|read| read > 0) {}
         }
-    });
-    address
+    })
 }
 
 #[test]
@@ -62,10 +59,7 @@ fn a_target_that_falls_silent_is_given_up() {
 
 #[test]
 fn error_replies_are_counted_and_fail_the_run() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let target = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        let (mut socket, _) = listener.accept().unwrap();
+    let target = serve_one(move |mut socket| {
         let mut request = [0; 1 << 16];
         while socket.read(&mut request).is_ok_and(|read| read > 0) {
             if socket.write_all(b"-OOM no room\r\n").is_err() {

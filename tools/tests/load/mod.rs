@@ -23,10 +23,10 @@ mod workloads;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::process::Command;
 use std::time::Duration;
 
 use processes::{Baseline, load, report};
+use support::programs::command_of;
 
 #[test]
 fn a_counted_run_counts_exactly() {
@@ -132,7 +132,7 @@ fn a_timed_run_takes_its_time_behind_its_warm_up() {
 
 #[test]
 fn a_comparison_measures_every_cell_of_every_round() {
-    let output = Command::new(env!("CARGO_BIN_EXE_annulus-compare"))
+    let output = command_of("annulus-compare", "")
         .args(["--servers", "echo", "--skip-memory", "--rounds", "2", "--pipelines", "1,16", "--json", "-"])
         .args(["--cell-ms", "250", "--warm-up-ms", "10", "--keys", "1000", "--connections", "5"])
         .output()
@@ -153,7 +153,7 @@ fn a_comparison_measures_every_cell_of_every_round() {
 
 #[test]
 fn a_check_without_annulus_is_not_passed() {
-    let output = Command::new(env!("CARGO_BIN_EXE_annulus-compare"))
+    let output = command_of("annulus-compare", "")
         .args(["--servers", "echo", "--skip-memory", "--rounds", "1", "--pipelines", "1", "--check"])
         .args(["--cell-ms", "20", "--warm-up-ms", "0", "--keys", "1000", "--connections", "2"])
         .output()

@@ -1,12 +1,14 @@
 //! Objectives decide the exit code, and the generator's own lateness matters only where it is large.
 
-use std::process::{Command, Output, Stdio};
+use std::process::Output;
 use std::time::Duration;
 
 use annulus_tools::load::measure;
 use rustix::process::Signal;
+use support::harness::{kill, wait_until};
+use support::programs::spawn_piped;
 
-use crate::load::processes::{complaint, load, report, send, wait_until};
+use crate::load::processes::{complaint, load, load_command, report};
 use crate::load::recorder::Recorder;
 
 /// An open loop that cannot fall short of its rate, because it ends with its last reply.
@@ -73,15 +75,13 @@ fn a_search_goes_on_past_error_replies_but_not_past_a_missing_password() {
 /// A run whose generator is stopped for half of its schedule.
 fn stopped(arguments: &[&str]) -> Output {
     let recorder = Recorder::start();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus-load"));
-    command.args(["--target", &recorder.address, "--json", "-", "--connections", "1"]);
-    command.args(["--rate", "20", "--requests", "60"]).args(arguments);
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut command = load_command(&recorder.address, "--connections 1 --rate 20 --requests 60");
+    let child = spawn_piped(command.args(arguments));
     wait_until("the run has begun", || !recorder.received().is_empty());
-    send(&child, Signal::STOP);
+    kill(child.id(), Signal::STOP);
     // The lateness itself.
     std::thread::sleep(Duration::from_millis(1500));
-    send(&child, Signal::CONT);
+    kill(child.id(), Signal::CONT);
     child.wait_with_output().unwrap()
 }
 

@@ -2,13 +2,13 @@
 //!
 //! Invariant: whatever is started ends with its owner, by its id. It judges nothing: tests do.
 
-use std::process::{Child, Command, Output};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output};
 
 use annulus_tools::servers::{Servers, Setup, Software};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::program;
+use support::programs::command_of;
 
 /// A server that ends with its owner: the baseline, mostly.
 pub(crate) struct Baseline {
@@ -48,18 +48,15 @@ impl Baseline {
     }
 }
 
-/// Sends a signal to a child that runs.
-pub(crate) fn send(child: &Child, signal: Signal) {
-    let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).unwrap();
-    kill_process(pid, signal).unwrap();
+/// The command that loads `target` as the words of `line` say, and prints JSON.
+pub(crate) fn load_command(target: &str, line: &str) -> Command {
+    let mut command = command_of("annulus-load", line);
+    command.args(["--target", target, "--json", "-"]);
+    command
 }
 
 pub(crate) fn load(target: &str, arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_annulus-load"))
-        .args(["--target", target, "--json", "-"])
-        .args(arguments)
-        .output()
-        .unwrap()
+    load_command(target, "").args(arguments).output().unwrap()
 }
 
 pub(crate) fn report(output: &Output) -> Value {
@@ -78,14 +75,4 @@ pub(crate) fn complaint(output: &Output) -> String {
     let text = String::from_utf8(output.stderr.clone()).unwrap();
     assert_eq!(text.lines().count(), 1, "{text}");
     text
-}
-
-/// Waits until `holds`, and fails the test if that takes too long.
-pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < Duration::from_secs(20), "waited too long until {what}");
-        // Polls a condition, with the deadline above.
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }

@@ -4,10 +4,10 @@ use annulus_client::local::free_addresses;
 use annulus_core::message::topology::ClusterLayout;
 use annulus_tools::servers::{Servers, Setup, Software};
 use serde_json::Value;
-use support::harness::program;
+use support::harness::{program, wait_until};
 use support::needs::Need;
 
-use crate::load::processes::{Baseline, complaint, is_done, load, report, wait_until};
+use crate::load::processes::{Baseline, complaint, is_done, load, report};
 use crate::load::recorder::{Input, Recorder};
 
 #[track_caller]

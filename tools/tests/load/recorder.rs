@@ -2,13 +2,15 @@
 //!
 //! Invariant: a command is recorded before it is answered, so the record is complete when the generator has ended.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
-use std::{fs, thread};
+
+use support::harness::{Reply, read_more};
+use support::mocks::serve;
+use support::scratch::Scratch;
 
 /// A command that has arrived.
 #[derive(Clone)]
@@ -33,26 +35,21 @@ impl Recorder {
 
     /// A server that answers each command by its number, from 0 on.
     pub(crate) fn answering(answer: fn(usize) -> &'static str) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let recorder = Self { address: listener.local_addr().unwrap().to_string(), received: Arc::default() };
-        let received = Arc::clone(&recorder.received);
-        thread::spawn(move || {
-            for (connection, socket) in listener.incoming().enumerate() {
-                let (mut socket, received) = (BufReader::new(socket.unwrap()), Arc::clone(&received));
-                socket.get_ref().set_nodelay(true).unwrap();
-                thread::spawn(move || {
-                    // The generator asks for the version after its run.
-                    while let Some(text) = command(&mut socket).filter(|text| text != "INFO server") {
-                        let mut received = received.lock().unwrap();
-                        let reply = answer(received.len());
-                        received.push(Received { connection, at: Instant::now(), text });
-                        drop(received);
-                        let _ = socket.get_mut().write_all(reply.as_bytes());
-                    }
-                });
+        let received = Arc::<Mutex<Vec<Received>>>::default();
+        let record = Arc::clone(&received);
+        let address = serve(move |connection, mut socket| {
+            let mut bytes = Vec::new();
+            // The generator asks for the version after its run.
+            while let Some(text) = command(&mut socket, &mut bytes).filter(|text| text != "INFO server") {
+                let mut received = record.lock().unwrap();
+                let reply = answer(received.len());
+                received.push(Received { connection, at: Instant::now(), text });
+                drop(received);
+                let _ = socket.write_all(reply.as_bytes());
             }
+            Ok(())
         });
-        recorder
+        Self { address: address.to_string(), received }
     }
 
     /// All commands, in the order in which they have arrived.
@@ -71,30 +68,22 @@ impl Recorder {
     }
 }
 
-fn command(socket: &mut BufReader<TcpStream>) -> Option<String> {
-    let number = |socket: &mut BufReader<TcpStream>| {
-        let mut line = String::new();
-        socket.read_line(&mut line).ok()?;
-        line.get(1..)?.trim_end().parse::<usize>().ok()
+/// The next command, which has the form of a reply with a list of strings.
+fn command(socket: &mut TcpStream, bytes: &mut Vec<u8>) -> Option<String> {
+    let words = Reply::take(bytes, &mut |bytes| read_more(socket, bytes)).ok()?.items();
+    let escaped = |word| match word {
+        Reply::Bulk(word) => word.escape_ascii().to_string(),
+        other => panic!("no word: {other:?}"),
     };
-    let mut words = Vec::new();
-    for _ in 0..number(socket)? {
-        let mut word = vec![0; number(socket)? + 2];
-        socket.read_exact(&mut word).ok()?;
-        words.push(word.strip_suffix(b"\r\n")?.escape_ascii().to_string());
-    }
-    Some(words.join(" "))
+    Some(words.into_iter().map(escaped).collect::<Vec<_>>().join(" "))
 }
 
 /// A file that is removed with its owner.
-pub(crate) struct Input(PathBuf);
+pub(crate) struct Input(Scratch);
 
 impl Input {
     pub(crate) fn of(content: impl AsRef<[u8]>) -> Self {
-        static FILES: AtomicUsize = AtomicUsize::new(0);
-        let name =
-            format!("annulus-load-input-{}-{}", std::process::id(), FILES.fetch_add(1, Ordering::Relaxed));
-        let path = std::env::temp_dir().join(name);
+        let path = Scratch::unused();
         fs::write(&path, content).unwrap();
         Self(path)
     }
@@ -106,11 +95,5 @@ impl Input {
     /// Its name without its folder.
     pub(crate) fn name(&self) -> &str {
         self.0.file_name().unwrap().to_str().unwrap()
-    }
-}
-
-impl Drop for Input {
-    fn drop(&mut self) {
-        fs::remove_file(&self.0).unwrap();
     }
 }

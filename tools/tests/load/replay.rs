@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::process::{Command, Output, Stdio};
+use std::process::Output;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use support::harness::{Client, Reply};
+use support::programs::spawn_piped;
 
-use crate::load::processes::{Baseline, complaint, is_done, load, report};
+use crate::load::processes::{Baseline, complaint, is_done, load, load_command, report};
 use crate::load::recorder::{Input, Recorder};
 
 /// Replays `recording` to a new recorder, and returns that and the report.
@@ -206,10 +207,7 @@ fn no_request_is_sent_before_its_time() {
 
 /// Replays standard input.
 fn piped(target: &str, recording: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus-load"));
-    command.args(["--target", target, "--json", "-", "--replay", "-", "--speed", "max", "-P", "256"]);
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = spawn_piped(&mut load_command(target, "--replay - --speed max -P 256"));
     child.stdin.take().unwrap().write_all(recording.as_bytes()).unwrap();
     child.wait_with_output().unwrap()
 }

@@ -1,36 +1,24 @@
 //! What is left of a run: comparisons, pages, logs.
 
-use std::process::Command;
+use support::programs::command_of;
+use support::scratch::Scratch;
 
 use crate::load::processes::{Baseline, complaint, load, report};
 
 #[test]
 fn results_are_compared_and_drawn() {
     let baseline = Baseline::start();
-    let folder = std::env::temp_dir().join(format!("annulus-compare-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
+    let folder = Scratch::new();
     let path = |name: &str| folder.join(name).to_str().unwrap().to_owned();
     for (name, label, connections) in [("a1", "a", "2"), ("a2", "a", "2"), ("b1", "b", "2"), ("c1", "c", "3")]
     {
-        let output = Command::new(env!("CARGO_BIN_EXE_annulus-load"))
-            .args([
-                "--target",
-                &baseline.address,
-                "--label",
-                label,
-                "--connections",
-                connections,
-                "--requests",
-                "2000",
-            ])
-            .args(["--keys", "100", "--json", &path(name)])
-            .output()
-            .unwrap();
+        let line = format!("--label {label} --connections {connections} --requests 2000 --keys 100");
+        let mut command = command_of("annulus-load", &line);
+        let output = command.args(["--target", &baseline.address, "--json", &path(name)]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     }
-    let compare = |arguments: &[String]| {
-        Command::new(env!("CARGO_BIN_EXE_annulus-load")).arg("compare").args(arguments).output().unwrap()
-    };
+    let compare =
+        |arguments: &[String]| command_of("annulus-load", "compare").args(arguments).output().unwrap();
     let html = path("page.html");
     let output = compare(&[path("a1"), path("a2"), path("b1"), "--html".into(), html.clone()]);
     assert!(output.status.success(), "{output:?}");
@@ -45,7 +33,6 @@ fn results_are_compared_and_drawn() {
     std::fs::write(path("broken"), "{\"load\": ").unwrap();
     assert!(complaint(&compare(&[path("broken")])).contains("is no result"));
     assert!(complaint(&compare(&[path("missing")])).contains("cannot read"));
-    std::fs::remove_dir_all(&folder).unwrap();
 }
 
 #[test]
@@ -53,7 +40,7 @@ fn a_log_has_the_latencies_of_every_interval_by_operation() {
     use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
     use hdrhistogram::{Histogram, serialization::Deserializer};
     let baseline = Baseline::start();
-    let path = std::env::temp_dir().join(format!("annulus-load-log-{}", std::process::id()));
+    let path = Scratch::unused();
     let output = load(
         &baseline.address,
         &["--duration", "500ms", "--keys", "100", "--hdr-log", path.to_str().unwrap(), "--interval", "50ms"],
@@ -102,11 +89,8 @@ fn a_file_that_cannot_be_written_is_found_out_before_the_run() {
     let baseline = Baseline::start();
     let common = ["--target", &baseline.address, "--requests", "100", "--keys", "10"];
     for option in ["--html", "--json", "--hdr-log"] {
-        let output = Command::new(env!("CARGO_BIN_EXE_annulus-load"))
-            .args(common)
-            .args([option, "/nonexistent/file"])
-            .output()
-            .unwrap();
+        let output =
+            command_of("annulus-load", option).arg("/nonexistent/file").args(common).output().unwrap();
         assert!(complaint(&output).contains("cannot write /nonexistent/file"), "{output:?}");
         assert_eq!(output.status.code(), Some(1));
         assert!(output.stdout.is_empty(), "{output:?}");

@@ -1,11 +1,13 @@
 //! The search for the highest rate, against a real process.
 
+use support::scratch::Scratch;
+
 use crate::load::processes::{Baseline, load, report};
 
 #[test]
 fn a_search_finds_a_rate_between_what_was_met_and_what_was_missed() {
     let baseline = Baseline::start();
-    let path = std::env::temp_dir().join(format!("annulus-load-search-{}", std::process::id()));
+    let path = Scratch::unused();
     // A baseline answers half of its requests within 5 ms up to some rate, and not beyond: which, the machine says.
     let output = load(
         &baseline.address,
@@ -45,7 +47,6 @@ fn a_search_finds_a_rate_between_what_was_met_and_what_was_missed() {
     // Requests that were due in the warm-up may be answered behind it, too.
     assert!(answered > found * 0.95, "what is measured is the step at the rate found: {answered} of {found}");
     assert!(std::fs::read_to_string(&path).unwrap().contains("Search for the highest rate"));
-    std::fs::remove_file(&path).unwrap();
 }
 
 #[test]

@@ -1,9 +1,6 @@
 //! Several targets and threads: the load is spread, and a target that dies ends the run or is left out.
 
-use std::net::TcpListener;
-use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::process::Output;
 use std::time::Duration;
 
 use annulus_core::config::ClientTls;
@@ -13,22 +10,23 @@ use annulus_core::tls::authority::{Authority, Holder, Validity};
 use annulus_tools::servers::{Servers, Setup};
 use rustix::process::Signal;
 use serde_json::Value;
-use support::harness::{Client, Reply, node, program};
+use support::harness::{Client, Reply, kill, node, program, wait_until};
+use support::mocks::closed;
+use support::programs::spawn_piped;
+use support::scratch::Scratch;
 
-use crate::load::processes::{Baseline, complaint, is_done, load, report, send, wait_until};
+use crate::load::processes::{Baseline, complaint, is_done, load, load_command, report};
 
 fn joined(baselines: &[Baseline]) -> String {
     baselines.iter().map(|baseline| baseline.address.clone()).collect::<Vec<_>>().join(",")
 }
 
 /// A log that the generator writes, by which it is seen to have counted something. Removed with its owner.
-struct Progress(PathBuf);
+struct Progress(Scratch);
 
 impl Progress {
     fn new() -> Self {
-        static NUMBER: AtomicUsize = AtomicUsize::new(0);
-        let name = format!("annulus-load-{}-{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
-        Self(std::env::temp_dir().join(name))
+        Self(Scratch::unused())
     }
 
     fn arguments(&self) -> [&str; 4] {
@@ -40,12 +38,6 @@ impl Progress {
         wait_until("something is counted", || {
             std::fs::read_to_string(&self.0).is_ok_and(|log| log.matches("Tag=get").count() > 3)
         });
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
     }
 }
 
@@ -201,7 +193,7 @@ fn a_run_ends_when_its_last_target_has() {
 #[test]
 fn one_target_of_three_that_cannot_be_reached_is_named() {
     let baseline = Baseline::start();
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = closed().to_string();
     let output = load(&format!("{},{free}", baseline.address), &["--requests", "10"]);
     assert!(complaint(&output).contains(&format!("cannot connect to {free}")));
     assert_eq!(output.status.code(), Some(1));
@@ -216,15 +208,10 @@ fn an_interrupted_run_reports_what_it_has_and_says_so() {
         (Signal::TERM, &["--find-max", "--p99", "1s"]),
     ] {
         let progress = Progress::new();
-        let child = Command::new(env!("CARGO_BIN_EXE_annulus-load"))
-            .args(["--target", &baseline.address, "--json", "-", "--duration", "60s", "--keys", "100"])
-            .args([arguments, &progress.arguments()].concat())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut command = load_command(&baseline.address, "--duration 60s --keys 100");
+        let child = spawn_piped(command.args([arguments, &progress.arguments()].concat()));
         progress.wait();
-        send(&child, signal);
+        kill(child.id(), signal);
         let output = child.wait_with_output().unwrap();
         assert_eq!(output.status.code(), Some(130), "{output:?}");
         assert!(complaint(&output).contains("interrupted"));
@@ -281,14 +268,10 @@ fn a_load_over_tls_is_answered_in_whole() {
     let (certificate, key) = issue("localhost", Holder::Node);
     let identity = Identity::of_certificate(certificate.as_bytes(), key.as_bytes(), ca.as_bytes()).unwrap();
     let node = node(|config| config.tls = Some(ClientTls { listen: ([127, 0, 0, 1], 0).into(), identity }));
-    let directory = std::env::temp_dir().join(format!("annulus-load-tls-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).unwrap();
+    let directory = Scratch::new();
     // The client logs in as the user whose name the certificate has.
     let (certificate, key) = issue("default", Holder::Client);
-    let file = |name: &str, text: &str| {
-        std::fs::write(directory.join(name), text).unwrap();
-        directory.join(name).display().to_string()
-    };
+    let file = |name: &str, text: &str| directory.file(name, text);
     let files = [file("ca", &ca), file("certificate", &certificate), file("key", &key)];
     let tls =
         ["--tls-ca", &files[0], "--tls-cert", &files[1], "--tls-key", &files[2], "--tls-name", "localhost"];
@@ -304,5 +287,4 @@ fn a_load_over_tls_is_answered_in_whole() {
         &node.tls_address().unwrap().to_string(),
         &[&tls[..], &["-P", "4"]].concat(),
     );
-    std::fs::remove_dir_all(directory).unwrap();
 }

@@ -1,10 +1,11 @@
 //! What is sent: mixes, YCSB's workloads, lengths of values, and the password before all of it.
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
 use std::time::Duration;
 
 use serde_json::Value;
+use support::mocks::serve_one;
+use support::scratch::Scratch;
 
 use crate::load::processes::{Baseline, complaint, is_done, load, report};
 
@@ -77,10 +78,7 @@ fn a_read_modify_write_writes_what_it_read() {
 
 /// A target that takes its time for reads, and none for writes.
 fn slow_reader(delay: Duration) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        let (mut socket, _) = listener.accept().unwrap();
+    serve_one(move |mut socket| {
         let mut request = [0; 4096];
         while let Ok(read @ 1..) = socket.read(&mut request) {
             let gets = request[..read].windows(3).any(|part| part == b"GET");
@@ -90,8 +88,7 @@ fn slow_reader(delay: Duration) -> String {
             }
             socket.write_all(if gets { b"$-1\r\n" } else { b"+OK\r\n" }).unwrap();
         }
-    });
-    address
+    })
 }
 
 #[test]
@@ -167,7 +164,7 @@ fn values_have_the_lengths_that_were_asked_for() {
 
 #[test]
 fn the_password_comes_first_and_a_wrong_one_is_one_clear_line() {
-    let path = std::env::temp_dir().join(format!("annulus-load-password-{}", std::process::id()));
+    let path = Scratch::unused();
     let path = path.to_str().unwrap();
     std::fs::write(path, "secret\n").unwrap();
     let node = Baseline::node(&["--password-file", path]);
@@ -187,5 +184,4 @@ fn the_password_comes_first_and_a_wrong_one_is_one_clear_line() {
         assert!(line.contains("NOAUTH") || line.contains("a password is required"), "{line}");
         assert!(line.contains("--password-file"), "{line}");
     }
-    std::fs::remove_file(path).unwrap();
 }

@@ -4,17 +4,18 @@
 //! in the right stage. `.ci/deep explain` asks that of nine of the ten slowest requests.
 
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use annulus_tools::report::{Phase, Report, SlowRequest};
 use annulus_tools::servers::{Scratch, Setup};
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, kill, program};
+use support::harness::{Client, Process, Reply, kill, program, wait_until};
 use support::power::strace;
+use support::programs::spawn_piped;
 
 use super::assert_adds_up;
-use crate::load::processes::wait_until;
+use crate::load::processes::load_command;
 
 /// A helper evaluates it, but its worker stores the writes.
 const SCRIPT: &str = "for i = 1, 400000 do redis.call('SET', i, 'v') end return 1";
@@ -32,23 +33,9 @@ const GATE: Trial = Trial { load: &["--connections", "4"], fault: Duration::from
 
 /// Runs a load until `harm` is done, which gets the id of the generator's process.
 fn explained(trial: Trial, target: SocketAddr, more: &[&str], harm: impl FnOnce(u32)) -> Phase {
-    let generator = Command::new(env!("CARGO_BIN_EXE_annulus-load"))
-        .args([
-            "--target",
-            &target.to_string(),
-            "--json",
-            "-",
-            "--explain",
-            "--keys",
-            "1000",
-            "--duration",
-            "60s",
-        ])
-        .args([&["--reply-timeout", "30s"], trial.load, more].concat())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
+    let mut command =
+        load_command(&target.to_string(), "--explain --keys 1000 --duration 60s --reply-timeout 30s");
+    let generator = spawn_piped(command.args(trial.load).args(more));
     // More than may be outstanding, so that the generator has read the replies that the fault has delayed.
     let wait_for_requests = || {
         let mut client = Client::connect(target);

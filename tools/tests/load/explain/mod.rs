@@ -2,13 +2,13 @@
 
 mod causes;
 
-use std::net::{TcpListener, TcpStream};
-use std::process::Command;
-use std::thread;
+use std::time::Duration;
 
+use annulus_client::local::Proxy;
 use annulus_tools::report::{Explanation, Report};
 use annulus_tools::servers::Scratch;
 use support::harness::{Client, Reply};
+use support::programs::command_of;
 
 use crate::load::processes::{Baseline, load};
 
@@ -105,19 +105,9 @@ fn a_server_without_a_trace_is_measured_and_named() {
 
 #[test]
 fn behind_a_proxy_connections_are_found_by_their_ids() {
-    let (node, listener) = (Baseline::node(&[]), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (proxy, address) = (listener.local_addr().unwrap().to_string(), node.address.clone());
-    thread::spawn(move || {
-        for client in listener.incoming().map(Result::unwrap) {
-            let Ok(server) = TcpStream::connect(&address) else { return };
-            for (mut from, mut to) in
-                [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)]
-            {
-                to.set_nodelay(true).unwrap();
-                thread::spawn(move || std::io::copy(&mut from, &mut to));
-            }
-        }
-    });
+    let node = Baseline::node(&[]);
+    let port = Proxy::delaying(node.servers.address(0), Duration::ZERO).unwrap();
+    let proxy = port.address().to_string();
     assert_is_explained(&proxy, &[]);
     assert_is_hindered(&proxy, &["--protocol", "native"], "use --protocol resp");
 }
@@ -126,7 +116,7 @@ fn behind_a_proxy_connections_are_found_by_their_ids() {
 fn the_table_and_the_page_have_the_stages() {
     let (node, directory) = (Baseline::node(&[]), Scratch::new().unwrap());
     let path = directory.join("page.html");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus-load"));
+    let mut command = command_of("annulus-load", "");
     command.args(["--target", &node.address, "--requests", "200", "--explain", "--html"]).arg(&path);
     let table = String::from_utf8(command.output().unwrap().stdout).unwrap();
     for text in [table, std::fs::read_to_string(path).unwrap()] {
