@@ -41,7 +41,7 @@ mod moves;
 mod mutated;
 pub(crate) mod nodes;
 mod notifications;
-mod operating;
+pub(crate) mod operating;
 mod patches;
 mod power;
 mod programs;

@@ -2,17 +2,15 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
-use support::harness::Client;
+use support::harness::{Client, DEADLINE, Process, request, wait_until};
 use support::needs::Need;
 
-use annulus::local::{LocalAddresses, Nodes, Plan, free_addresses};
-use annulus::message::topology::ClusterLayout;
+use annulus::local::free_addresses;
 
-/// How long anything may take.
-const DEADLINE: Duration = Duration::from_secs(20);
+use crate::cluster::nodes::Cluster;
+use crate::cluster::operating::exits;
 
 /// A server that ends with the test.
 pub(crate) struct Server {
@@ -23,18 +21,8 @@ pub(crate) struct Server {
 
 #[expect(dead_code, reason = "they end when they are dropped")]
 enum Processes {
-    One(Alone),
-    Cluster(Nodes),
-}
-
-struct Alone(Child);
-
-impl Drop for Alone {
-    fn drop(&mut self) {
-        // Nothing is lost: the server has no data that anybody wants.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+    One(Process),
+    Cluster(Cluster),
 }
 
 /// A server whose replies are right by definition.
@@ -73,22 +61,12 @@ impl Server {
         println!("the reference is {reference:?}");
         let address = free_addresses(1).expect("there is a free port")[0];
         let port = address.port().to_string();
-        let process = Command::new(reference.program())
-            .args(["--port", &port, "--bind", "127.0.0.1", "--save", ""])
-            // Blocked clients time out at the next tick.
-            .args(["--hz", "500"])
-            .args(options)
-            .stdout(Stdio::null())
-            .spawn()
-            .expect("the reference starts");
-        let server = Self { _processes: Processes::One(Alone(process)), addresses: vec![address] };
-        let started = Instant::now();
-        while TcpStream::connect(address).is_err() {
-            assert!(started.elapsed() < DEADLINE, "{reference:?} did not listen in time");
-            // Polls until it listens, with the deadline above.
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        server
+        let mut command = Command::new(reference.program());
+        command.args(["--port", &port, "--bind", "127.0.0.1", "--save", ""]);
+        // Blocked clients time out at the next tick.
+        let process = Process::launch(command.args(["--hz", "500"]).args(options).stdout(Stdio::null()));
+        wait_until("the reference listens", || TcpStream::connect(address).is_ok());
+        Self { _processes: Processes::One(process), addresses: vec![address] }
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -109,27 +87,19 @@ impl Server {
     }
 
     pub(crate) fn annulus_with(options: &[&str]) -> Self {
-        let mut process = Command::new(env!("CARGO_BIN_EXE_annulus"))
-            .args(["node", "--listen", "127.0.0.1:0", "--workers", "2"])
-            .args(options)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("annulus starts");
-        let mut line = String::new();
-        BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let address = line.trim().rsplit(' ').next().unwrap().parse().expect("it says where it listens");
-        Self { _processes: Processes::One(Alone(process)), addresses: vec![address] }
+        let process = Process::start_logging(options, Stdio::inherit());
+        Self { addresses: vec![process.address], _processes: Processes::One(process) }
     }
 
     /// Starts three nodes of Annulus, each of which keeps every key.
     pub(crate) fn cluster() -> Self {
-        Self::three(ClusterLayout::Ring)
+        Self::three("ring")
     }
 
     /// Starts a mirror, with the limits that redis-server has. Its first node is the primary, so the connections of one
     /// version of RESP go there, and those of the other through a follower.
     pub(crate) fn mirror() -> Self {
-        let server = Self::three(ClusterLayout::Mirror);
+        let server = Self::three("mirror");
         let words = ["CONFIG", "SET", "cluster-value-max", "536870912"].map(|word| word.as_bytes().to_vec());
         // Each node has the setting when it has answered.
         for version in [2, 3] {
@@ -138,34 +108,13 @@ impl Server {
         server
     }
 
-    fn three(layout: ClusterLayout) -> Self {
-        let addresses = free_addresses(6).expect("there are free ports");
-        let place = |node: usize| {
-            let peers = addresses[3 + node];
-            LocalAddresses { clients: addresses[node], peers, advertised: peers }
-        };
-        // The default directory is named after the process, in which several tests run at once.
-        let test = std::thread::current().name().expect("a test has a name").replace("::", "-");
-        let directory = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(test);
-        let _ = std::fs::remove_dir_all(&directory);
-        let mut nodes = Nodes::new(Plan {
-            program: env!("CARGO_BIN_EXE_annulus").into(),
-            places: (0..3).map(place).collect(),
-            prefix: "n",
-            layout,
-            replication_factor: 3,
-            workers: 2,
-            directory: Some(directory),
-        })
-        .expect("there is room");
-        (0..3).for_each(|node| nodes.start(node).expect("a node starts"));
-        nodes.wait_until_whole().expect("the cluster opens");
-        let server = Self { _processes: Processes::Cluster(nodes), addresses: addresses[..3].to_vec() };
+    fn three(layout: &str) -> Self {
         // However busy the machine is, nothing is to time out.
-        let words = ["CONFIG", "SET", "cluster-operation-timeout-ms", "60000"];
-        let set = Connection::open(&server, 2).ask(&words.map(|word| word.as_bytes().to_vec()));
-        assert_eq!(set, b"+OK\r\n");
-        server
+        let cluster =
+            Cluster::start_with_options(3, &["--layout", layout, "--operation-timeout-ms", "60000"]);
+        exits(&cluster, 0, "wait --timeout 30", 0);
+        let addresses = cluster.nodes.iter().map(|node| node.address).collect();
+        Self { _processes: Processes::Cluster(cluster), addresses }
     }
 }
 
@@ -232,16 +181,7 @@ impl Connection {
 }
 
 fn encode(commands: &[Vec<Vec<u8>>]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for command in commands {
-        bytes.extend_from_slice(format!("*{}\r\n", command.len()).as_bytes());
-        for word in command {
-            bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            bytes.extend_from_slice(word);
-            bytes.extend_from_slice(b"\r\n");
-        }
-    }
-    bytes
+    commands.iter().map(|command| request(command)).collect::<Vec<_>>().concat()
 }
 
 /// Takes the next reply from `stream`.
