@@ -173,8 +173,7 @@ fn two_nodes_that_moved_find_each_other_through_the_third() {
 #[test]
 fn a_whole_cluster_that_moved_finds_itself_through_one_address() {
     let mut cluster = Cluster::start(3);
-    let seed = cluster.peers_at(0);
-    let moved = SocketAddr::new(seed.ip(), seed.port() + 100).to_string();
+    let moved = cluster.peers_at(100).to_string();
     cluster.move_nodes(&[0, 1, 2], 100, &["--join", &moved]);
     wait_until("all are back", || cluster.is_whole());
     cluster.serves_again(0);
