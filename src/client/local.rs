@@ -8,6 +8,7 @@
 )]
 
 mod proxy;
+mod small_disk;
 
 use std::fs::{self, File};
 use std::io;
@@ -30,6 +31,7 @@ use annulus_core::message::description::Cluster;
 use annulus_core::message::topology::ClusterLayout;
 
 pub use proxy::{Proxy, relay};
+pub use small_disk::SmallDisk;
 
 /// The addresses of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,8 +13,6 @@ pub mod needs;
 pub mod power;
 pub mod programs;
 pub mod scratch;
-#[path = "../../tools/small_disk.rs"]
-pub mod small_disk;
 pub mod workload;
 
 use annulus::message::consensus::MessageKind;

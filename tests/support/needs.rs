@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use crate::harness::program;
-use crate::small_disk::SmallDisk;
+use annulus::local::SmallDisk;
 
 /// Prints its input, which ends when the test program does.
 const REPORTER: &str = r#"lines=$(sort -u); printf 'NOT CHECKED by the tests above:\n%s\n\n' "$lines" >&2"#;
@@ -68,16 +68,9 @@ impl Need {
     }
 }
 
-impl SmallDisk {
-    /// Mounts a disk of so many MiB; `None` if the test must be skipped.
-    pub fn mount(mib: u64) -> Option<Self> {
-        Need::Namespaces.is_met().then(|| Self::try_mount(mib).expect("the disk is mounted"))
-    }
-
-    /// Takes all of the free space, or fails the test.
-    pub fn fill(&self) {
-        self.try_fill().expect("the disk fills");
-    }
+/// Mounts a disk of so many MiB; `None` if the test must be skipped.
+pub fn small_disk(mib: u64) -> Option<SmallDisk> {
+    Need::Namespaces.is_met().then(|| SmallDisk::mount(mib).expect("the disk is mounted"))
 }
 
 /// Where Debian has libfaketime for programs with threads.

@@ -116,7 +116,11 @@ mod tests {
         let first = ("src/core/a.rs", "pub struct Page;\n");
         for second in ["\npub enum Page {}\n", "\npub trait Page<T> {}", "\n    pub type Page<'a> = &'a u8;"]
         {
-            assert_eq!(found(&[first, ("src/core/b.rs", second)]), [("src/core/b.rs".to_owned(), 2)], "{second}");
+            assert_eq!(
+                found(&[first, ("src/core/b.rs", second)]),
+                [("src/core/b.rs".to_owned(), 2)],
+                "{second}"
+            );
         }
         for fine in [
             "pub struct Pages;",

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use annulus_client::local::SmallDisk;
 use annulus_client::local::{LocalError, ask};
 use annulus_core::message::topology::ClusterLayout;
 use annulus_tools::resp::Connection;
 use annulus_tools::servers::{Servers, StartError};
-use annulus_tools::small_disk::SmallDisk;
 use annulus_tools::targets::Login;
 use rustix::process::Signal;
 
@@ -134,7 +134,7 @@ impl<'n> FaultInjection<'n> {
             Kind::KillAll => self.kill_all()?,
             Kind::DiskFull => {
                 let disks = if self.random.u8(..3) == 0 { self.disks } else { &self.disks[node..=node] };
-                disks.iter().try_for_each(SmallDisk::try_fill)?;
+                disks.iter().try_for_each(SmallDisk::fill)?;
                 self.hold(1000, 4000);
                 disks.iter().try_for_each(|disk| std::fs::remove_file(disk.path.join("filler")))?;
             }

@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use annulus_client::local::SmallDisk;
 use annulus_client::local::{ask, free_addresses};
 use annulus_core::types::Durability;
 use annulus_tools::servers::{Servers, Setup, beside_us};
-use annulus_tools::small_disk::SmallDisk;
 use annulus_tools::targets::Login;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -183,7 +183,7 @@ pub(crate) fn scratch(keep: Option<&Path>, seed: u64) -> PathBuf {
 fn mount_disks(count: usize, directory: &Path) -> io::Result<Vec<SmallDisk>> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     let mount = |node| {
-        let disk = SmallDisk::try_mount(DISK_MIB)?;
+        let disk = SmallDisk::mount(DISK_MIB)?;
         DirBuilder::new().mode(0o700).create(disk.path.join("data"))?;
         symlink(disk.path.join("data"), directory.join(format!("n{node}"))).map(|()| disk)
     };

@@ -1,7 +1,8 @@
 //! Nodes of a cluster whose disks other programs have filled to the last byte.
 
+use annulus::local::SmallDisk;
 use support::harness::{Reply, wait_until};
-use support::small_disk::SmallDisk;
+use support::needs::small_disk;
 
 use crate::cluster::durability::damage::stop;
 use crate::cluster::moves::fill;
@@ -21,17 +22,17 @@ fn move_to(cluster: &mut Cluster, node: usize, disk: &SmallDisk) {
 
 #[test]
 fn removals_a_restart_and_a_flush_work_on_full_disks_and_free_them() {
-    let Some(disk) = SmallDisk::mount(400) else { return };
+    let Some(disk) = small_disk(400) else { return };
     let mut cluster =
         Cluster::start_with_options(3, &["--durability", "always", "--operation-timeout-ms", "8000"]);
     (0..3).for_each(|node| move_to(&mut cluster, node, &disk));
     cluster.serves_again(0);
     fill(&mut cluster.resp(0), 100, 200 << 10);
-    disk.fill();
+    disk.fill().expect("the disk fills");
     wait_until("it is full", || (0..3).all(|node| cluster.resp(node).info("disk_full") == 1));
     assert_eq!(cluster.resp(0).call(&["DEL", "key:1"]), Reply::Integer(1));
     stop(&mut cluster, 1);
-    disk.fill();
+    disk.fill().expect("the disk fills");
     cluster.restart(1);
     wait_until("it serves", || cluster.resp(1).call(&["AT", "all", "GET", "key:1"]) == Reply::Null);
     wait_until("it is flushed", || cluster.resp(0).call(&["FLUSHALL"]) == Reply::ok());
@@ -41,7 +42,7 @@ fn removals_a_restart_and_a_flush_work_on_full_disks_and_free_them() {
 
 #[test]
 fn consumers_go_on_on_full_disks() {
-    let Some(disk) = SmallDisk::mount(400) else { return };
+    let Some(disk) = small_disk(400) else { return };
     let mut cluster =
         Cluster::start_with_options(3, &["--durability", "always", "--operation-timeout-ms", "8000"]);
     (0..3).for_each(|node| move_to(&mut cluster, node, &disk));
@@ -51,10 +52,10 @@ fn consumers_go_on_on_full_disks() {
 
 #[test]
 fn a_node_that_saves_nothing_goes_on_while_its_metadata_grow_on_a_full_disk() {
-    let Some(disk) = SmallDisk::mount(4) else { return };
+    let Some(disk) = small_disk(4) else { return };
     let mut cluster = Cluster::found();
     move_to(&mut cluster, 0, &disk);
-    disk.fill();
+    disk.fill().expect("the disk fills");
     let (mut client, pattern) = (cluster.resp(0), format!("~{}", "k".repeat(200)));
     for user in 0..30 {
         assert_eq!(client.call(&["ACL", "SETUSER", &format!("user{user}"), &pattern]), Reply::ok());

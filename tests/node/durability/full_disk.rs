@@ -1,8 +1,9 @@
 //! A full disk can be freed by removing keys, whoever has filled it.
 
+use annulus::local::SmallDisk;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
-use support::small_disk::SmallDisk;
+use support::needs::small_disk;
 
 use crate::node::durability::end;
 
@@ -15,7 +16,7 @@ fn start(disk: &SmallDisk) -> (Process, Client) {
 
 #[test]
 fn a_disk_that_the_node_has_filled_is_freed_by_removing_a_part_of_the_keys() {
-    let Some(disk) = SmallDisk::mount(330) else { return };
+    let Some(disk) = small_disk(330) else { return };
     let (process, mut client) = start(&disk);
     let (value, mut keys) = ("v".repeat(256 << 10), 0);
     // More than the space that is left at the end, so that no second snapshot fits.
@@ -34,7 +35,7 @@ fn a_disk_that_the_node_has_filled_is_freed_by_removing_a_part_of_the_keys() {
 
 #[test]
 fn removals_a_restart_and_a_flush_work_when_another_program_has_taken_the_last_byte() {
-    let Some(disk) = SmallDisk::mount(400) else { return };
+    let Some(disk) = small_disk(400) else { return };
     let (mut process, mut client) = start(&disk);
     let (value, long_key) = ("v".repeat(1 << 20), "k".repeat(20_000));
     for key in 0..130 {
@@ -43,14 +44,14 @@ fn removals_a_restart_and_a_flush_work_when_another_program_has_taken_the_last_b
         });
     }
     for (key, signal) in [Signal::KILL, Signal::TERM].into_iter().enumerate() {
-        disk.fill();
+        disk.fill().expect("the disk fills");
         assert_eq!(client.call(&["DEL", &format!("{key}{long_key}")]), Reply::Integer(1));
         end(process, signal);
-        disk.fill();
+        disk.fill().expect("the disk fills");
         (process, client) = start(&disk);
         assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(129 - key as i64));
     }
-    disk.fill();
+    disk.fill().expect("the disk fills");
     wait_until("it is full", || client.info("disk_full") == 1);
     assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
     wait_until("values are stored again", || client.call(&["SET", "new", "1"]) == Reply::ok());
@@ -58,7 +59,7 @@ fn removals_a_restart_and_a_flush_work_when_another_program_has_taken_the_last_b
 
 #[test]
 fn a_flush_works_when_removals_have_used_up_the_reserve() {
-    let Some(disk) = SmallDisk::mount(440) else { return };
+    let Some(disk) = small_disk(440) else { return };
     let (process, mut client) = start(&disk);
     let (value, long_key) = ("v".repeat(1 << 20), "k".repeat(60_000));
     // No snapshot of these fits into the reserve, and the removals of the others are longer than it.
@@ -66,7 +67,7 @@ fn a_flush_works_when_removals_have_used_up_the_reserve() {
     (0..600).for_each(|key| assert_eq!(client.call(&["SET", &format!("{key}{long_key}"), "1"]), Reply::ok()));
     // A node that saw the disk fill would begin a snapshot, whose space the removals would get when it fails.
     process.signal(Signal::STOP);
-    disk.fill();
+    disk.fill().expect("the disk fills");
     process.signal(Signal::CONT);
     std::thread::scope(|scope| {
         scope.spawn(|| {

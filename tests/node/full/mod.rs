@@ -4,8 +4,9 @@ mod samples;
 
 use std::collections::BTreeSet;
 
+use annulus::local::SmallDisk;
 use support::harness::{Client, Process, Reply, request, wait_until};
-use support::small_disk::SmallDisk;
+use support::needs::small_disk;
 
 use samples::{ADDING, DRAINING, FLUSHING, ONLY_ALONE, RESIZING_NOTHING, SWAPPING, fixtures};
 
@@ -306,7 +307,7 @@ pub(crate) fn assert_a_full_disk_is_drained(mut nodes: Nodes, disk: &SmallDisk) 
         |nodes: &mut Nodes, is_full| nodes.clients.iter_mut().all(|it| it.info("disk_full") == is_full);
     for path in 0..PATHS.len() {
         nodes.prepare();
-        disk.fill();
+        disk.fill().expect("the disk fills");
         wait_until("it is full", || are_full(&mut nodes, 1));
         nodes.drain_on(path);
         assert!(is_refused(&nodes.call("HSET hash f2 w")));
@@ -372,7 +373,7 @@ fn no_element_is_longer_than_a_value_may_be() {
 
 #[test]
 fn a_full_disk_is_drained() {
-    let Some(disk) = SmallDisk::mount(200) else { return };
+    let Some(disk) = small_disk(200) else { return };
     let data = disk.path.join("data");
     let options = ["--data-dir", data.to_str().unwrap(), "--durability", "always"];
     on_a_node(&options, |nodes| assert_a_full_disk_is_drained(nodes, &disk));

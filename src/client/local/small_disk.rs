@@ -17,7 +17,7 @@ pub struct SmallDisk {
 
 impl SmallDisk {
     /// Mounts one of so many MiB.
-    pub fn try_mount(mib: u64) -> io::Result<Self> {
+    pub fn mount(mib: u64) -> io::Result<Self> {
         let script = format!("mount -t tmpfs -o size={mib}m tmpfs /mnt && echo mounted && exec cat");
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--mount", "sh", "-c", &script]);
@@ -32,7 +32,7 @@ impl SmallDisk {
     }
 
     /// Takes all of the free space with the file `filler`, as another program may.
-    pub fn try_fill(&self) -> io::Result<()> {
+    pub fn fill(&self) -> io::Result<()> {
         let mut filler = File::options().create(true).append(true).open(self.path.join("filler"))?;
         let bytes = vec![1; 1 << 20];
         loop {
