@@ -27,7 +27,7 @@ use super::database::Database;
 use super::output::CliError;
 use super::output::{EXIT_NO, print};
 use super::target::Target;
-use super::values::in_words;
+use annulus_client::arguments::values::in_words;
 use annulus_core::message::description::{Cluster, ClusterNode};
 use annulus_core::message::settings::{ARGUMENT_HELP, ClusterRow};
 use annulus_core::placement::Placement;

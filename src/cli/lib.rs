@@ -29,10 +29,10 @@ mod times;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use annulus_client::arguments::values;
 use clap::builder::FalseyValueParser;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
+pub use annulus_client::arguments::values::{Milliseconds, OutOfBounds, Seconds, Size, Time, Whole};
 pub use annulus_core::config::Durability;
 pub use backup::{Backup, Restore};
 pub use cert::CertCommand;
@@ -49,7 +49,6 @@ pub use options::{LogFormat, Options, OptionsError};
 pub use output::{CliError, wants_json};
 pub use program::main;
 pub use target::{Target, TargetAddress, TlsTarget};
-pub use values::{Milliseconds, OutOfBounds, Seconds, Size, Time, Whole};
 
 const EXAMPLES_AND_EXIT_CODES: &str = "\
 Examples:

@@ -18,7 +18,7 @@ use super::cluster::status;
 use super::options::OptionsError;
 use super::output::CliError;
 use super::output::print;
-use super::values::Microseconds;
+use annulus_client::arguments::values::Microseconds;
 use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
 use annulus_core::config::local::TICK_INTERVAL;
 use annulus_core::config::mirror::MEMBERS_MAX;

@@ -22,9 +22,9 @@ use bytesize::ByteSize;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
 
-use super::values::{self, Microseconds, Named, Size, Whole};
 use annulus_client::arguments::credentials::unusable;
 pub(crate) use annulus_client::arguments::input;
+use annulus_client::arguments::values::{self, Microseconds, Named, Size, Whole};
 use annulus_core::config::settings::{NODE_ROWS, PROGRAM_BYTES_LEAST, aliases_of};
 use annulus_core::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use annulus_core::config::{

@@ -16,8 +16,8 @@ use signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
 use super::options::renewal::Renewal;
-use super::values::with_home_in_paths;
 use super::{Cli, CliError, Command, Configuration, log, wants_json};
+use annulus_client::arguments::values::with_home_in_paths;
 use annulus_core::config::process::{RENEWAL_INTERVAL, other_descriptors};
 use annulus_core::config::{Config, HugePages};
 use annulus_core::message::topology::Denial;

@@ -34,9 +34,13 @@ pub enum CommandReply {
     Status(String),
     /// An error, without its minus sign.
     Error(String),
+    /// A whole number.
     Integer(i64),
+    /// A string of any bytes.
     Bulk(Vec<u8>),
+    /// An absent string or array.
     Null,
+    /// Several replies.
     Array(Vec<Self>),
 }
 

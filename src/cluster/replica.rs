@@ -221,7 +221,7 @@ const fn source_of_repair(operation: OperationId) -> Source {
 mod tests {
     use super::*;
     use annulus_core::invariant::violated;
-    use annulus_core::message::peer::{Content, OperationId, Rank};
+    use annulus_core::message::peer::{Content, OperationId, Rank, Supersession};
     use annulus_core::types::{Stamp, WriterId};
 
     fn bounded_at(clock_bound: WallTime) -> Replica {

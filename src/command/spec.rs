@@ -115,7 +115,7 @@ pub enum NodeCommand {
 
 /// The positions of keys among the arguments.
 #[derive(Clone, Copy, Debug)]
-pub struct Keys {
+pub struct KeyPositions {
     pub first: Option<NonZeroUsize>,
     /// If negative, counted from the end.
     pub last: i8,
@@ -137,7 +137,7 @@ enum Marked {
     Sorted { may_store: bool },
 }
 
-impl Keys {
+impl KeyPositions {
     /// Every `step`th argument from `first` to `last`.
     const fn fixed(first: usize, last: i8, step: u8) -> Self {
         Self { first: NonZeroUsize::new(first), last, step, count_at: None, marked: None }
@@ -236,29 +236,30 @@ impl Iterator for KeyPlaces {
 
 impl ExactSizeIterator for KeyPlaces {}
 
-const NO_KEYS: Keys = Keys::fixed(0, 0, 0);
-const ONE_KEY: Keys = Keys::fixed(1, 1, 1);
-const ALL_KEYS: Keys = Keys::fixed(1, -1, 1);
-const TWO_KEYS: Keys = Keys::fixed(1, 2, 1);
-const FROM_SECOND: Keys = Keys::fixed(2, -1, 1);
-const FROM_THIRD: Keys = Keys::fixed(3, -1, 1);
-const KEY_VALUE_PAIRS: Keys = Keys::fixed(1, -1, 2);
-const COUNTED_PAIRS: Keys = Keys::counted(1, 2);
-const COUNTED: Keys = Keys::counted(1, 1);
+const NO_KEYS: KeyPositions = KeyPositions::fixed(0, 0, 0);
+const ONE_KEY: KeyPositions = KeyPositions::fixed(1, 1, 1);
+const ALL_KEYS: KeyPositions = KeyPositions::fixed(1, -1, 1);
+const TWO_KEYS: KeyPositions = KeyPositions::fixed(1, 2, 1);
+const FROM_SECOND: KeyPositions = KeyPositions::fixed(2, -1, 1);
+const FROM_THIRD: KeyPositions = KeyPositions::fixed(3, -1, 1);
+const KEY_VALUE_PAIRS: KeyPositions = KeyPositions::fixed(1, -1, 2);
+const COUNTED_PAIRS: KeyPositions = KeyPositions::counted(1, 2);
+const COUNTED: KeyPositions = KeyPositions::counted(1, 1);
 /// The keys after a script or a timeout, and their number.
-const COUNTED_LATER: Keys = Keys::counted(2, 1);
+const COUNTED_LATER: KeyPositions = KeyPositions::counted(2, 1);
 /// A destination, and the number of its sources.
-const ONE_AND_COUNTED: Keys = Keys { first: NonZeroUsize::new(1), last: 1, ..COUNTED_LATER };
+const ONE_AND_COUNTED: KeyPositions = KeyPositions { first: NonZeroUsize::new(1), last: 1, ..COUNTED_LATER };
 /// The keys before a timeout.
-const BUT_LAST: Keys = Keys::fixed(1, -2, 1);
-const STREAM_KEYS: Keys = Keys { marked: Some(Marked::Streams), ..NO_KEYS };
+const BUT_LAST: KeyPositions = KeyPositions::fixed(1, -2, 1);
+const STREAM_KEYS: KeyPositions = KeyPositions { marked: Some(Marked::Streams), ..NO_KEYS };
 /// The keys of GEORADIUS, and those of GEORADIUSBYMEMBER.
-const RADIUS_KEYS: Keys = Keys { marked: Some(Marked::NearDestination(6)), ..ONE_KEY };
-const MEMBER_KEYS: Keys = Keys { marked: Some(Marked::NearDestination(5)), ..ONE_KEY };
-const SORT_KEYS: Keys = Keys { marked: Some(Marked::Sorted { may_store: true }), ..ONE_KEY };
-const SORT_RO_KEYS: Keys = Keys { marked: Some(Marked::Sorted { may_store: false }), ..ONE_KEY };
+const RADIUS_KEYS: KeyPositions = KeyPositions { marked: Some(Marked::NearDestination(6)), ..ONE_KEY };
+const MEMBER_KEYS: KeyPositions = KeyPositions { marked: Some(Marked::NearDestination(5)), ..ONE_KEY };
+const SORT_KEYS: KeyPositions = KeyPositions { marked: Some(Marked::Sorted { may_store: true }), ..ONE_KEY };
+const SORT_RO_KEYS: KeyPositions =
+    KeyPositions { marked: Some(Marked::Sorted { may_store: false }), ..ONE_KEY };
 /// The key after a subcommand.
-const SUBCOMMAND_KEY: Keys = Keys::fixed(2, 2, 1);
+const SUBCOMMAND_KEY: KeyPositions = KeyPositions::fixed(2, 2, 1);
 
 /// What a command does with the value of a key, or what a rule for users allows it to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -350,7 +351,7 @@ pub struct Spec {
     pub flags: Flags,
     /// The categories that do not follow from its flags.
     pub group: Categories,
-    pub keys: Keys,
+    pub keys: KeyPositions,
     names_one_key: bool,
     /// Whether it has subcommands with permissions of their own.
     pub has_subcommands: bool,
@@ -366,7 +367,7 @@ const fn command(
     arity: i8,
     flags: Flags,
     group: Categories,
-    keys: Keys,
+    keys: KeyPositions,
     accesses: Accesses,
     subject: Subject,
 ) -> Spec {
@@ -391,7 +392,7 @@ const fn command(
         keys,
         names_one_key: matches!(
             keys,
-            Keys { first: Some(NonZeroUsize::MIN), last: 1, count_at: None, marked: None, .. }
+            KeyPositions { first: Some(NonZeroUsize::MIN), last: 1, count_at: None, marked: None, .. }
         ),
         has_subcommands: has_subcommands(name),
         accesses,
@@ -1143,7 +1144,7 @@ mod tests {
 
     #[test]
     fn a_count_names_keys_only_if_all_of_them_are_there() {
-        let script = Keys::counted(2, 1);
+        let script = KeyPositions::counted(2, 1);
         for (keys, line, expected) in [
             (script, "EVAL s 2 a b c", &[3, 4][..]),
             (script, "EVAL s 2 a b", &[3, 4]),

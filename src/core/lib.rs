@@ -1,6 +1,7 @@
 //! What all crates of Annulus share: types, messages and their bytes, settings, the ring, and the rules of a topology.
 //!
-//! Invariant: nothing here opens a socket or stores a value. Without the feature `node`, only what clients need is built.
+//! Invariant: nothing here opens a socket or stores a value. Without the feature `node`, only what clients need is
+//! built.
 
 #[cfg(feature = "node")]
 pub mod cell_size;

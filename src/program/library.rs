@@ -1,7 +1,8 @@
 //! The scripts that a node has at hand.
 //!
-//! Invariant: this is a bounded cache. A loaded script is also a cell in [`Space::SCRIPTS`](annulus_core::space::Space), from
-//! which it is read again if it is missing here. The cache is emptied when that space is flushed.
+//! Invariant: this is a bounded cache. A loaded script is also a cell in
+//! [`Space::SCRIPTS`](annulus_core::space::Space), from which it is read again if it is missing here. The cache is
+//! emptied when that space is flushed.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock};

@@ -11,8 +11,7 @@ use dashmap::{RwLockWriteGuard, SharedValue};
 use hashbrown::raw::Bucket;
 
 use crate::cell::Cell;
-use crate::observers::Observers;
-use crate::observing::Fate;
+use crate::observers::{Fate, Observers};
 use crate::peer_cell::describe;
 use crate::table::{Element, Shard, Table, signed, table_bytes};
 use annulus_core::cell_size::SLOT_BYTES;

@@ -52,3 +52,12 @@ impl ActiveObservers {
         }
     }
 }
+
+/// What has happened to a cell.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Stored,
+    Removed,
+    /// It has expired or is evicted, which no client has asked for.
+    Lost,
+}

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use crate::Store;
 use crate::cell::{Cell, DeadCellKind};
 use crate::changes::Changes;
-use crate::observers::Observers;
+use crate::observers::{Fate, Observers};
 use crate::table::{Shard, Table};
 use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
@@ -16,15 +16,6 @@ use annulus_core::types::KeyHash;
 thread_local! {
     /// The client whose command this thread runs, if that client wants to recognize its own changes.
     static AUTHOR: ThreadCell<Option<u64>> = const { ThreadCell::new(None) };
-}
-
-/// What has happened to a cell.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
-    Stored,
-    Removed,
-    /// It has expired or is evicted, which no client has asked for.
-    Lost,
 }
 
 impl Table {

@@ -7,15 +7,14 @@
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::Command;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
-use support::harness::{Client, Process, Reply, StopOnDrop, assert_serves, program, request, wait_until};
+use support::harness::{Client, Process, Reply, StopOnDrop, assert_serves, request, wait_until};
 use support::mocks::listen;
 use support::needs::note_unchecked;
 use support::programs::command_of;

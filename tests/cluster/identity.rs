@@ -179,7 +179,7 @@ fn certificates_and_their_authority_are_exchanged_while_clients_write() {
     let mut cluster =
         Cluster::start_with_options(3, &["--tls-cert", &certificate, "--tls-key", &key, "--tls-ca", &ca]);
     exchange_identities(&mut cluster, |step| match step {
-        0 => _ = files.file("ca.pem", &format!("{}{}", old.0, new.0)),
+        0 => _ = files.file("ca.pem", format!("{}{}", old.0, new.0)),
         1 => issue(&new),
         _ => _ = files.file("ca.pem", &new.0),
     });

@@ -221,8 +221,7 @@ fn an_mset_that_is_done_in_part_says_so() {
         let mut client = cluster.resp(1);
         let exist = |part: &[String]| {
             let part: Vec<&str> = part.iter().map(String::as_str).collect();
-            let found = client.call(&[&["EXISTS"], part.as_slice()].concat()).number();
-            found
+            client.call(&[&["EXISTS"], part.as_slice()].concat()).number()
         };
         names.chunks(100).map(exist).sum::<i64>()
     };

@@ -108,6 +108,17 @@ pub(crate) fn forbidden_effects(path: &str, source: &Source) -> Vec<Violation> {
         .collect()
 }
 
+/// Names of a layout in the event loop, which must ask `Layout` instead.
+pub(crate) fn named_layouts(path: &str, text: &str) -> Vec<Violation> {
+    let text = if path.starts_with("src/server/worker/") {
+        text.to_lowercase().replace('_', " ")
+    } else {
+        String::new()
+    };
+    let named = ["ring", "mirror"].into_iter().flat_map(|word| word_offsets(&text, word));
+    named.map(|at| Violation::new(path, line_of(&text, at), "this names a layout: ask `Layout`")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -132,6 +143,12 @@ mod tests {
         );
         assert_eq!(lines("examples/a.rs", "use annulus::{Client, Level};\n"), 0);
         assert_eq!(lines("tests/a.rs", "use annulus::store::Store;\n"), 0);
+    }
+
+    #[test]
+    fn only_the_event_loop_may_not_name_a_layout() {
+        let count = |path| named_layouts(path, "if is_mirror { Layout::Ring } // a string").len();
+        assert_eq!(["src/server/worker/mod.rs", "src/server/layout/mod.rs"].map(count), [2, 0]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::wait::{self, Waiting};
 use super::{describe, find};
 use crate::output::{CliError, print};
 use crate::target::Target;
-use crate::values::Size;
+use annulus_client::arguments::values::Size;
 use annulus_core::config::local::SILENCE_MAX;
 use annulus_core::message::description::survey::Survey;
 use annulus_core::message::description::{Cluster, RingPlan};

@@ -22,7 +22,7 @@ use crate::backup::progress::Progress;
 use crate::clock::{now, pause};
 use crate::output::CliError;
 use crate::target::{GivenAddress, TlsTarget};
-use crate::values::Seconds;
+use annulus_client::arguments::values::Seconds;
 use annulus_core::space::DATABASES;
 
 /// Suspects are settled when they take so much memory.

@@ -5,7 +5,7 @@
 use std::net::{Ipv6Addr, SocketAddr};
 
 use super::{Options, OptionsError};
-use crate::values::Whole;
+use annulus_client::arguments::values::Whole;
 use annulus_core::config::mirror::MEMBERS_MAX;
 use annulus_core::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use annulus_core::message::endpoint::Endpoint;

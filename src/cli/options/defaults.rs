@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{LogFormat, Options, flag_rows};
-use crate::values::in_words;
+use annulus_client::arguments::values::in_words;
 use annulus_core::config::{
     DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, LogLevel, PEER_LISTEN_DEFAULT,
     SHARDS_DEFAULT, UNIX_PERMISSIONS_DEFAULT, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount,

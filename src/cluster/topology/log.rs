@@ -168,6 +168,7 @@ impl Storage for Log {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use annulus_core::message::topology::JoinRequest;
     use annulus_core::topology::examples::{join, join_request, topology};
 
     #[test]

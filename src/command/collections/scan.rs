@@ -1,7 +1,8 @@
 //! The options and the replies of HSCAN, SSCAN and ZSCAN.
 //!
 //! Invariant: the pattern is applied to the elements of a page after they were chosen, so a page may be empty before
-//! the scan ends. Cursors and their guarantee belong to [`Collection::scan`](annulus_value::collection::Collection::scan).
+//! the scan ends. Cursors and their guarantee belong to
+//! [`Collection::scan`](annulus_value::collection::Collection::scan).
 
 use super::{Replies, refusal};
 use crate::argument::{integer, word};

@@ -1,8 +1,8 @@
 //! Hashes: fields with values.
 //!
-//! A hash is a [collection](annulus_value::collection) whose sequence 0, in any order, has one entry for each field. The key
-//! of the entry is the field, and its value is the field's value. Sequence 1 has the [expiry times](times) of fields,
-//! and is empty if none has one. These bytes are stored.
+//! A hash is a [collection](annulus_value::collection) whose sequence 0, in any order, has one entry for each field.
+//! The key of the entry is the field, and its value is the field's value. Sequence 1 has the [expiry times](times) of
+//! fields, and is empty if none has one. These bytes are stored.
 
 mod change;
 mod expire;

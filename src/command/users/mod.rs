@@ -21,7 +21,7 @@ use crate::spec::{CommandId, KeyAccess, NodeCommand, Subject, entry, named};
 use crate::users::databases::NeededDatabases;
 use crate::users::error::{Forbidden, RuleError, UserError};
 use crate::users::password::{PasswordHash, Salt};
-use crate::users::selector::{Needs, Selector};
+use crate::users::selector::{OtherRights, Selector};
 use annulus_core::config::PASSWORD_BYTES_MAX;
 use annulus_core::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
 use annulus_core::config::work::STEPS_OF_ONE_KEY;
@@ -143,7 +143,14 @@ impl User {
         self.enabled
             && has_password
             && self
-                .check_keys(named("acl"), Some(b"setuser"), &keys, Needs::NOTHING, Level::default(), budget)
+                .check_keys(
+                    named("acl"),
+                    Some(b"setuser"),
+                    &keys,
+                    OtherRights::NOTHING,
+                    Level::default(),
+                    budget,
+                )
                 .is_ok()
     }
 
@@ -301,8 +308,11 @@ impl User {
             Some(ChannelUse::Publish { .. }) => Some((Subscription::Channel, *arguments, 1)),
             Some(ChannelUse::Unsubscribe(_)) | None => None,
         };
-        let needs =
-            Needs { databases: NeededDatabases::of(spec, arguments, space), channels, ..Needs::NOTHING };
+        let needs = OtherRights {
+            databases: NeededDatabases::of(spec, arguments, space),
+            channels,
+            ..OtherRights::NOTHING
+        };
         self.check_keys(command, arguments.get(1), &spec.accessed_keys(arguments), needs, level, budget)?;
         match spec.subject {
             Subject::Node(NodeCommand::Capture) => self.check_capture(arguments.get(1).unwrap_or_default()),
@@ -321,7 +331,7 @@ impl User {
     ) -> bool {
         let spec = entry(command);
         let databases = NeededDatabases::of(spec, arguments, space);
-        let needs = Needs { databases, channels: None, reads_any_key: true };
+        let needs = OtherRights { databases, channels: None, reads_any_key: true };
         self.check_keys(command, arguments.get(1), &spec.accessed_keys(arguments), needs, level, budget)
             .is_ok()
     }
@@ -336,7 +346,7 @@ impl User {
         command: CommandId,
         argument: Option<&[u8]>,
         keys: &(impl Iterator<Item = (KeyAccess, &'a [u8])> + Clone),
-        needs: Needs<'_>,
+        needs: OtherRights<'_>,
         level: Level,
         budget: &mut Budget,
     ) -> Result<(), Forbidden> {
@@ -473,7 +483,8 @@ fn of_request(user: &User, envelope: &Envelope<'_>, level: Level, budget: &mut B
         }
         _ => NeededDatabases::Some { selected, named: None },
     };
-    let (keys, needs) = (name.map(|name| (access, name)).into_iter(), Needs { databases, ..Needs::NOTHING });
+    let (keys, needs) =
+        (name.map(|name| (access, name)).into_iter(), OtherRights { databases, ..OtherRights::NOTHING });
     let level = envelope.level.unwrap_or(level);
     let is_allowed = selected
         .zip(name)
@@ -685,7 +696,7 @@ mod tests {
         let forbidden = |rules: &str, keys| {
             let (user, key) = (user(&format!("{rules} +mget")), (KeyAccess::READ, &b"x63"[..]));
             let (keys, budget) = (std::iter::repeat_n(key, keys), &mut Budget::new(10_000));
-            user.check_keys(named("mget"), None, &keys, Needs::NOTHING, Level::Quorum, budget).err()
+            user.check_keys(named("mget"), None, &keys, OtherRights::NOTHING, Level::Quorum, budget).err()
         };
         let many = (0..64).map(|number| format!("~*x{number}*")).collect::<Vec<_>>().join(" ");
         assert_eq!(

@@ -21,7 +21,7 @@ use annulus_value::budget::Budget;
 
 /// What a request needs besides its command and its keys.
 #[derive(Clone, Copy)]
-pub struct Needs<'a> {
+pub struct OtherRights<'a> {
     pub(super) databases: NeededDatabases,
     /// The kind of the channels that it names, its arguments, and how many of them follow the command as channels.
     pub(super) channels: Option<(Subscription, Arguments<'a>, usize)>,
@@ -29,7 +29,7 @@ pub struct Needs<'a> {
     pub(super) reads_any_key: bool,
 }
 
-impl Needs<'_> {
+impl OtherRights<'_> {
     pub(super) const NOTHING: Self =
         Self { databases: NeededDatabases::NONE, channels: None, reads_any_key: false };
 }
@@ -53,7 +53,7 @@ pub struct Selector {
 
 impl Selector {
     /// Allows nothing.
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             starts_with_all: false,
             allowed: Actions::NONE,
@@ -283,7 +283,7 @@ impl Selector {
         command: CommandId,
         argument: Option<&[u8]>,
         keys: impl Iterator<Item = (KeyAccess, &'a [u8])>,
-        needs: Needs<'_>,
+        needs: OtherRights<'_>,
         budget: &mut Budget,
     ) -> Result<(), (Option<usize>, Forbidden)> {
         let spec = entry(command);

@@ -46,7 +46,7 @@ impl Keeping {
 }
 
 /// The files of the history, and the snapshots that follow its oldest one, each with the time of its completion.
-pub(super) struct History {
+pub(super) struct KeptFiles {
     path: PathBuf,
     files: BTreeMap<String, Metadata>,
     later: Vec<(Manifest, WallTime)>,
@@ -91,7 +91,7 @@ impl Directory {
         }
     }
 
-    pub(super) fn history(&self) -> io::Result<History> {
+    pub(super) fn history(&self) -> io::Result<KeptFiles> {
         let (path, mut later) = (self.history_path(), BTreeMap::new());
         let files = files_in(&path)?;
         for (directory, files) in [(&*path, &files), (self.path(), &files_in(self.path())?)] {
@@ -106,11 +106,11 @@ impl Directory {
         }
         let later =
             later.into_values().filter(|(it, _)| it.outdates(files.keys()).next().is_some()).collect();
-        Ok(History { path, files, later })
+        Ok(KeptFiles { path, files, later })
     }
 }
 
-impl History {
+impl KeptFiles {
     fn paths(&self, oldest: &Manifest) -> Vec<PathBuf> {
         // A snapshot goes before its log, so what is left at any time is of use.
         oldest.outdates(self.files.keys().rev()).map(|name| self.path.join(name)).collect()

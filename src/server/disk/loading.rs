@@ -54,7 +54,7 @@ impl Tail {
 }
 
 /// The reader's end.
-struct Feed<'t, P> {
+struct LoadSender<'t, P> {
     tail: &'t mut Tail,
     loaders: Vec<SyncSender<Groups>>,
     groups: Vec<Vec<u8>>,
@@ -62,7 +62,7 @@ struct Feed<'t, P> {
     progress: P,
 }
 
-impl<P: FnMut(usize)> Feed<'_, P> {
+impl<P: FnMut(usize)> LoadSender<'_, P> {
     fn hand_over(&mut self) {
         let groups = Arc::new(mem::take(&mut self.groups));
         // A loader ends early only by a panic, which is passed on when it is joined.
@@ -72,7 +72,7 @@ impl<P: FnMut(usize)> Feed<'_, P> {
     }
 }
 
-impl<P: FnMut(usize)> Replay for Feed<'_, P> {
+impl<P: FnMut(usize)> Replay for LoadSender<'_, P> {
     fn replay(&mut self, group: Vec<u8>) -> Option<()> {
         Record::all(&group).try_for_each(|record| record.map(drop))?;
         self.bytes += bytes_on_disk(group.len() as u64) as usize;
@@ -125,7 +125,8 @@ pub(super) fn load_on_all_cores(
         let snapshot = newest_snapshot(disk)?;
         load_parts(disk, &snapshot.parts, &mut loaders, &mut progress)?;
         loaders[0].end_snapshot(snapshot.floor);
-        let mut feed = Feed { tail: &mut tail, loaders: Vec::new(), groups: Vec::new(), bytes: 0, progress };
+        let mut feed =
+            LoadSender { tail: &mut tail, loaders: Vec::new(), groups: Vec::new(), bytes: 0, progress };
         for loader in &mut loaders {
             let (sender, batches) = sync_channel::<Groups>(LOAD_BATCHES_MAX);
             feed.loaders.push(sender);

@@ -91,7 +91,7 @@ impl Updates {
     pub(super) async fn publish(&self, endpoint: &Endpoint) {
         loop {
             self.opened.notified().await;
-            let mut history = History::default();
+            let mut history = RecentCounts::default();
             while self.latest.receiver_count() > 0 {
                 let wanted =
                     Wanted { counters: Some(Histograms::OF_REQUESTS), slow_log: true, ..Wanted::default() };
@@ -115,9 +115,9 @@ type Counts = BTreeMap<(usize, &'static str), Vec<u64>>;
 
 /// How many requests took how long, after each of the last intervals.
 #[derive(Default)]
-struct History(VecDeque<Counts>);
+struct RecentCounts(VecDeque<Counts>);
 
-impl History {
+impl RecentCounts {
     /// Adds the present counts; returns how many requests were added in the window, by operation and level.
     fn add(&mut self, merged: &Recorder) -> Counts {
         let bounds_ns: Vec<u64> = (0..STEPS).map(|step| (1000.0 * STEP.powi(step as i32)) as u64).collect();
@@ -171,7 +171,7 @@ fn state(
     wall: WallTime,
     survey: Option<Survey>,
     collected: Option<Collected>,
-    history: &mut History,
+    history: &mut RecentCounts,
 ) -> Value {
     let checks = health::ready(shared, now);
     let mut state = json!({

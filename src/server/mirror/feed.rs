@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::disk::recall::{Recall, Search};
-use crate::mirror::history::History;
+use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::link::StreamEnd;
 use crate::net::link::LinkError;
@@ -42,7 +42,7 @@ enum Step {
     Lost,
 }
 
-pub(super) struct Feed {
+pub(super) struct FollowerStream {
     pub(super) node: NodeNumber,
     pub(super) process_id: ProcessId,
     pub(super) end: StreamEnd,
@@ -63,7 +63,7 @@ pub(super) struct Feed {
     pub(super) is_prompt: bool,
 }
 
-impl Feed {
+impl FollowerStream {
     pub(super) const fn new(theirs: &Handshake, end: StreamEnd, now: Timestamp) -> Self {
         let (node, process_id) = (theirs.node, theirs.process_id);
         Self {
@@ -106,12 +106,12 @@ impl Feed {
     }
 
     /// Whether the follower was sent all groups, so that what is queued next follows the last one.
-    pub(super) fn is_at_end(&self, history: &History) -> bool {
+    pub(super) fn is_at_end(&self, history: &MemberGroups) -> bool {
         self.sent() == Some(history.position().number) && self.streams()
     }
 
     /// Whether the follower cannot become whole before the primary makes its next group.
-    pub(super) fn needs_open_group(&self, history: &History) -> bool {
+    pub(super) fn needs_open_group(&self, history: &MemberGroups) -> bool {
         seeded_bug!(CopyWaitsForCommit => return false);
         self.completed_by > history.position().number
     }
@@ -146,7 +146,7 @@ impl Feed {
 
     /// Brings the follower to a position of the primary, as far as that needs the store. Unless it `may_replace` what
     /// the follower has, one with other groups waits.
-    pub(super) fn repair(&mut self, host: &Host, history: &History, may_replace: bool) {
+    pub(super) fn repair(&mut self, host: &Host, history: &MemberGroups, may_replace: bool) {
         let last = history.position();
         match &self.step {
             Step::Decides(_, kept) => match find_common(host, history, kept, &mut self.recall) {
@@ -178,7 +178,7 @@ impl Feed {
     }
 
     /// Queues groups from the log, until the backlog has the next one.
-    fn queue_recalled(&mut self, host: &Host, history: &History) {
+    fn queue_recalled(&mut self, host: &Host, history: &MemberGroups) {
         while let Some(sent) = self.sent.filter(|_| self.streams()) {
             if history.backlog.run().reaches_back_to(sent.number) {
                 self.recall = None;
@@ -203,7 +203,7 @@ impl Feed {
     }
 
     /// Queues the next piece of the page that begins with this token.
-    fn queue_piece(&mut self, host: &Host, history: &History, first: Token) {
+    fn queue_piece(&mut self, host: &Host, history: &MemberGroups, first: Token) {
         let mut page = self.page.take().unwrap_or_else(|| {
             // Waiting for a shard that a long script holds would stop all commits.
             let mut cells = Records::default();
@@ -229,13 +229,13 @@ impl Feed {
         }
     }
 
-    fn begin_copy(&mut self, history: &History) {
+    fn begin_copy(&mut self, history: &MemberGroups) {
         let after = history.position();
         self.end.queue(&ToFollower::Copy { after }, &[]);
         (self.step, self.sent, self.recall) = (Step::Copies(Token(0)), Some(after), None);
     }
 
-    fn queue_cells(&mut self, host: &Host, history: &History, head: &ToFollower, cells: Vec<Bytes>) {
+    fn queue_cells(&mut self, host: &Host, history: &MemberGroups, head: &ToFollower, cells: Vec<Bytes>) {
         queue_parts(&mut self.end, &StreamedParts::sharing(head, cells));
         // The follower waits for the open group, so there must be one.
         if !matches!(head, ToFollower::Page { next: Some(_), .. }) {
@@ -245,7 +245,7 @@ impl Feed {
     }
 
     /// Sends further groups, as far as the socket takes them.
-    pub(super) fn send(&mut self, history: &History) -> Result<(), LinkError> {
+    pub(super) fn send(&mut self, history: &MemberGroups) -> Result<(), LinkError> {
         if self.step == Step::Lost {
             self.end.flush()?;
             return Err(LinkError::Slow);
@@ -275,14 +275,14 @@ fn reads_log(host: &Host) -> bool {
     host.saves() && host.shared.settings.backlog_disk_bytes() > 0
 }
 
-fn begin_recall(host: &Host, history: &History, theirs: KeptGroups) -> Recall {
+fn begin_recall(host: &Host, history: &MemberGroups, theirs: KeptGroups) -> Recall {
     Recall::begin(&host.shared, Search { theirs, position: history.position(), block: history.last_cut })
 }
 
 /// The last position that a follower shares with the backlog, or else with the log.
 fn find_common(
     host: &Host,
-    history: &History,
+    history: &MemberGroups,
     theirs: &KeptGroups,
     recall: &mut Option<Recall>,
 ) -> Poll<Option<GroupPosition>> {

@@ -10,7 +10,7 @@ use mio::Token;
 use crate::machine::sockets::{Event, Registry};
 use crate::mirror::dialing::Dialing;
 use crate::mirror::heartbeats::{self, Peer};
-use crate::mirror::history::{History, Replacement};
+use crate::mirror::history::{MemberGroups, Replacement};
 use crate::mirror::host::Host;
 use crate::mirror::link::StreamEnd;
 use crate::mirror::receiver::{Phase, Receiver};
@@ -113,7 +113,13 @@ impl Following {
         }
     }
 
-    pub(super) fn attend(&mut self, host: &Host, history: &mut History, registry: &Registry, now: Timestamp) {
+    pub(super) fn attend(
+        &mut self,
+        host: &Host,
+        history: &mut MemberGroups,
+        registry: &Registry,
+        now: Timestamp,
+    ) {
         let signs = host.heartbeats().signs(self.primary.node);
         self.contact.attend(signs, now);
         // A member that would be of no use to the next primary does not help to depose this one.
@@ -146,7 +152,7 @@ impl Following {
     }
 
     /// Ends the stream. A store that has parts of different positions is of no use.
-    pub(super) fn close(&mut self, host: &Host, history: &mut History) {
+    pub(super) fn close(&mut self, host: &Host, history: &mut MemberGroups) {
         self.stream = None;
         if history.stage() == Some(Replacement::Torn) {
             history.empty(host, None);
@@ -156,7 +162,7 @@ impl Following {
     fn connect(
         &mut self,
         host: &Host,
-        history: &History,
+        history: &MemberGroups,
         registry: &Registry,
         now: Timestamp,
     ) -> Result<(), LinkError> {
@@ -168,7 +174,7 @@ impl Following {
         Ok(())
     }
 
-    fn follow(&mut self, host: &Host, history: &mut History, now: Timestamp) -> Result<(), LinkError> {
+    fn follow(&mut self, host: &Host, history: &mut MemberGroups, now: Timestamp) -> Result<(), LinkError> {
         let Some((end, receiver)) = &mut self.stream else { return Ok(()) };
         // The silence of a primary that is not listened to says nothing.
         let advances = is_disk_behind(host) || end.receive()?;

@@ -45,7 +45,7 @@ pub(super) struct Witness {
     pub(super) stage: Replacement,
 }
 
-pub(super) struct History {
+pub(super) struct MemberGroups {
     pub(super) backlog: GroupBacklog,
     pub(super) followed: Followed,
     is_forgetful: bool,
@@ -60,7 +60,7 @@ pub(super) struct History {
     records: [Records; DOMAINS],
 }
 
-impl History {
+impl MemberGroups {
     /// The history of a process that has not joined yet.
     pub(super) fn new(host: &Host) -> Self {
         let backlog = host.mirror().handover.take_loaded().unwrap_or_default();

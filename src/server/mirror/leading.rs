@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
-use crate::mirror::feed::Feed;
-use crate::mirror::history::History;
+use crate::mirror::feed::FollowerStream;
+use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::net::link::LinkError;
 use crate::shared::mirror::{FollowerStatus, WorkerRole};
@@ -38,7 +38,7 @@ pub(super) struct Leading {
     pacing: Pacing,
     pub(super) health: PrimaryHealth,
     pub(super) timeouts: Timeouts,
-    pub(super) feeds: Vec<Feed>,
+    pub(super) feeds: Vec<FollowerStream>,
     /// When it learnt that an operator wants another primary.
     pub(super) switch_asked_at: Option<Timestamp>,
     beat: Beat,
@@ -49,7 +49,7 @@ pub(super) struct Leading {
 impl Leading {
     pub(super) fn new(
         host: &Host,
-        history: &mut History,
+        history: &mut MemberGroups,
         mirror: &Mirror,
         timeouts: Timeouts,
         now: Timestamp,
@@ -75,7 +75,7 @@ impl Leading {
     }
 
     /// Takes the stream of a follower, in place of an earlier one.
-    pub(super) fn add(&mut self, host: &Host, mut feed: Feed) {
+    pub(super) fn add(&mut self, host: &Host, mut feed: FollowerStream) {
         self.feeds.retain(|other| other.node != feed.node);
         // An earlier process of the follower may have answered a later heartbeat, whose time this one must cover.
         feed.end.queue(&ToFollower::Beat(Beat { time: host.shared.store.time(), ..self.beat }), &[]);
@@ -88,7 +88,7 @@ impl Leading {
             return now;
         }
         let opens_at = self.begun_at.map_or(self.chosen_at.after(LEASE_WAIT), |_| Timestamp(u64::MAX));
-        let feeds = self.feeds.iter().filter_map(Feed::pause).map(|pause| now.after(pause));
+        let feeds = self.feeds.iter().filter_map(FollowerStream::pause).map(|pause| now.after(pause));
         feeds.chain(self.pacing.flush_at()).fold(opens_at.min(self.beat.sent.after(BEAT_INTERVAL)), Ord::min)
     }
 
@@ -104,7 +104,7 @@ impl Leading {
     /// The states of the followers that are whole, keep up with their streams, and have no hanging disk.
     pub(super) fn fit_followers(&self, now: Timestamp) -> impl Iterator<Item = (NodeNumber, FollowerState)> {
         // Heartbeats pass the groups from the log, so they do not show how far such a follower is behind.
-        let is_near = |feed: &&Feed| {
+        let is_near = |feed: &&FollowerStream| {
             seeded_bug!(DistantFollowerIsFit => return true);
             !feed.is_copying()
         };
@@ -117,8 +117,8 @@ impl Leading {
         })
     }
 
-    pub(super) fn followers(&self, history: &History, now: Timestamp) -> Vec<FollowerStatus> {
-        let status = |feed: &Feed| {
+    pub(super) fn followers(&self, history: &MemberGroups, now: Timestamp) -> Vec<FollowerStatus> {
+        let status = |feed: &FollowerStream| {
             let FollowerState { standing, held, beat, .. } = feed.state?;
             let lag_ms = now.nanos_since(beat.sent) / 1_000_000;
             Some(FollowerStatus {
@@ -133,7 +133,13 @@ impl Leading {
     }
 
     /// A turn of the thread `mirror`.
-    pub(super) fn attend(&mut self, host: &Host, history: &mut History, mirror: &Mirror, now: Timestamp) {
+    pub(super) fn attend(
+        &mut self,
+        host: &Host,
+        history: &mut MemberGroups,
+        mirror: &Mirror,
+        now: Timestamp,
+    ) {
         let waits = mirror.waits_out_lease && now < self.chosen_at.after(LEASE_WAIT);
         seeded_bug!(LeaseNotWaitedOut => let waits = false);
         if self.begun_at.is_none() && !waits {
@@ -183,7 +189,7 @@ impl Leading {
     fn count_members_in_step(&self, host: &Host, now: Timestamp) {
         seeded_bug!(FollowersCountedAtBeats => if now > self.beat.sent { return });
         let members = self.tally.members();
-        let can_take = |feed: &&Feed| {
+        let can_take = |feed: &&FollowerStream| {
             members.contains(&feed.node)
                 && feed.state.is_some_and(|state| state.standing == Standing::Whole && state.held > 0)
                 && (self.health.advances(feed.node, self.timeouts, now)
@@ -209,8 +215,9 @@ impl Leading {
     /// Chooses the followers that get each group at once: those that are not whole yet, and of the other members as
     /// many as a majority needs, the most advanced first.
     fn choose_prompt(&mut self, mirror: &Mirror) {
-        let whole =
-            |feed: &Feed| feed.state.filter(|state| state.standing == Standing::Whole && state.held > 0);
+        let whole = |feed: &FollowerStream| {
+            feed.state.filter(|state| state.standing == Standing::Whole && state.held > 0)
+        };
         self.feeds.sort_by_key(|feed| Reverse(whole(feed).map(|state| state.held)));
         let mut needed = mirror.majority() - 1;
         for feed in &mut self.feeds {
@@ -220,7 +227,7 @@ impl Leading {
         }
     }
 
-    fn judge_health(&mut self, host: &Host, history: &mut History, mirror: &Mirror, now: Timestamp) {
+    fn judge_health(&mut self, host: &Host, history: &mut MemberGroups, mirror: &Mirror, now: Timestamp) {
         let news_of = |node| FollowerNews {
             stream: self
                 .feeds
@@ -256,7 +263,7 @@ impl Leading {
     }
 
     /// Has the followers compare the next shard, if it is time to.
-    fn compare(&mut self, host: &Host, history: &mut History, now: Timestamp) {
+    fn compare(&mut self, host: &Host, history: &mut MemberGroups, now: Timestamp) {
         if now < self.digest_at || self.feeds.is_empty() || !self.may_cut(host, history) {
             return;
         }
@@ -273,7 +280,7 @@ impl Leading {
         });
     }
 
-    fn may_cut(&self, host: &Host, history: &History) -> bool {
+    fn may_cut(&self, host: &Host, history: &MemberGroups) -> bool {
         // The groups of earlier terms do not count, because only a further group commits them.
         let uncommitted_bytes =
             history.backlog.bytes_after(self.tally.committed().unwrap_or(self.tally.first() - 1));
@@ -289,7 +296,7 @@ impl Leading {
     }
 
     /// Makes a group of what was recorded, and sends it. Workers call this too, when they end a turn.
-    pub(super) fn send(&mut self, host: &Host, history: &mut History) {
+    pub(super) fn send(&mut self, host: &Host, history: &mut MemberGroups) {
         let audience = if self.pacing.flush_at().is_some() { Audience::Prompt } else { Audience::All };
         self.send_to(host, history, audience);
         if self.owes_flush() {
@@ -297,7 +304,7 @@ impl Leading {
         }
     }
 
-    fn send_to(&mut self, host: &Host, history: &mut History, audience: Audience) {
+    fn send_to(&mut self, host: &Host, history: &mut MemberGroups, audience: Audience) {
         let now = host.clock.now();
         // The thread must wake by itself, in case the commit does not come.
         let defers = self.pacing.flush_at().is_some() && self.pacing.defers(now);
@@ -318,7 +325,7 @@ impl Leading {
         }
     }
 
-    fn commit(&mut self, host: &Host, history: &mut History) {
+    fn commit(&mut self, host: &Host, history: &mut MemberGroups) {
         let (held, before) = (history.held(host), self.tally.committed());
         let Some(committed) = self.tally.commit(held, history.position().number) else { return };
         if before.is_none() {
@@ -337,12 +344,12 @@ impl Leading {
         history.backlog.trim_for(
             host.shared.backlog_sizes(),
             committed,
-            self.feeds.iter().filter_map(Feed::sent),
+            self.feeds.iter().filter_map(FollowerStream::sent),
         );
     }
 
     /// Ends the streams for which `act` fails.
-    fn each_feed(&mut self, mut act: impl FnMut(&mut Feed) -> Result<(), LinkError>) {
+    fn each_feed(&mut self, mut act: impl FnMut(&mut FollowerStream) -> Result<(), LinkError>) {
         self.feeds.retain_mut(|feed| {
             let failed = act(feed).err();
             failed.iter().for_each(

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::machine::sockets::{Event, Registry};
-use crate::mirror::feed::Feed;
+use crate::mirror::feed::FollowerStream;
 use crate::mirror::following::Following;
-use crate::mirror::history::{History, Replacement};
+use crate::mirror::history::{MemberGroups, Replacement};
 use crate::mirror::host::Host;
 use crate::mirror::leading::Leading;
 use crate::mirror::succession::{Abdication, change_of_members, end_of_switch_over};
@@ -50,9 +50,9 @@ enum Part {
 
 pub(super) struct Member {
     part: Part,
-    history: History,
+    history: MemberGroups,
     /// Streams of followers that have not named their term yet, or one that this node does not lead yet.
-    arrivals: Vec<Feed>,
+    arrivals: Vec<FollowerStream>,
     /// The highest term that it knows, and since when.
     term: (u64, Timestamp),
     role: WorkerRole,
@@ -72,7 +72,7 @@ impl Member {
     pub(super) fn new(host: &Host) -> Self {
         Self {
             part: Part::Starting,
-            history: History::new(host),
+            history: MemberGroups::new(host),
             arrivals: Vec::new(),
             term: Default::default(),
             role: WorkerRole::Waits,
@@ -85,7 +85,7 @@ impl Member {
         }
     }
 
-    pub(super) fn add(&mut self, feed: Feed) {
+    pub(super) fn add(&mut self, feed: FollowerStream) {
         self.arrivals.retain(|other| other.node != feed.node);
         self.arrivals.push(feed);
     }
@@ -269,7 +269,7 @@ impl Member {
 
     /// Gives the primary the streams of its term, and ends those that no term will take.
     fn greet_arrivals(&mut self, host: &Host, snapshot: &ClusterSnapshot, now: Timestamp) {
-        let is_present = |feed: &Feed| {
+        let is_present = |feed: &FollowerStream| {
             snapshot.topology.nodes.get(&feed.node).is_some_and(|node| node.process_id == feed.process_id)
         };
         for mut feed in std::mem::take(&mut self.arrivals) {
@@ -350,9 +350,8 @@ impl Member {
         }
         let may_undo = mirror.changing.is_some() && has_lasted(CHANGE_WAIT_MAX);
         match &self.part {
-            Part::Leading(leading, _) if !leading.is_open() => {
-                seal(mirror.changing).filter(|_| may_undo && !leading.feeds.iter().any(Feed::is_copying))
-            }
+            Part::Leading(leading, _) if !leading.is_open() => seal(mirror.changing)
+                .filter(|_| may_undo && !leading.feeds.iter().any(FollowerStream::is_copying)),
             Part::Leading(..) if mirror.primary.is_some_and(|it| !it.is_open) => {
                 Some(MirrorChange::Opened { term })
             }
@@ -407,7 +406,7 @@ impl Member {
         let (standing, position) = (self.history.standing(), self.history.position());
         let (is_ready, stream_bytes) = match &self.part {
             Part::Leading(leading, _) => {
-                (self.role == WorkerRole::Serves, leading.feeds.iter().map(Feed::held_bytes).sum())
+                (self.role == WorkerRole::Serves, leading.feeds.iter().map(FollowerStream::held_bytes).sum())
             }
             Part::Following(it) => {
                 (standing == Standing::Whole && it.is_in_step() && !it.doubts(now), it.held_bytes())

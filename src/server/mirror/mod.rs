@@ -41,7 +41,7 @@ use crate::shared::mirror::MirrorHandle;
 use annulus_core::protocol::handshake::Purpose;
 
 use callers::{Callers, LISTENERS, Welcomed};
-use feed::Feed;
+use feed::FollowerStream;
 use heartbeats::{Peer, ToHeartbeats};
 use host::Host;
 use link::StreamEnd;
@@ -129,7 +129,7 @@ impl Mirroring {
                         let peer = Peer { node: theirs.node, process_id: theirs.process_id, leads: None };
                         heartbeats::hand_over(host, stream, peer);
                     } else if let Ok(end) = StreamEnd::new(stream, poll.registry(), token) {
-                        feeds.push(Feed::new(&theirs, end, now));
+                        feeds.push(FollowerStream::new(&theirs, end, now));
                     }
                 }
             }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::mirror::history::{History, Replacement};
+use crate::mirror::history::{MemberGroups, Replacement};
 use crate::mirror::host::Host;
 use crate::net::link::LinkError;
 use crate::shared::mirror::handover::LeftFiles;
@@ -53,7 +53,7 @@ pub(super) enum Trouble {
 
 impl Trouble {
     /// Returns why the stream ends. A store that differs is given up, so that the next stream brings a copy.
-    pub(super) fn report(self, host: &Host, history: &mut History) -> LinkError {
+    pub(super) fn report(self, host: &Host, history: &mut MemberGroups) -> LinkError {
         if let Self::Differs(how) = self {
             host.mirror().differences.fetch_add(1, Ordering::Relaxed);
             tracing::error!("this follower differs from its primary, which is a bug, and gets a copy: {how}");
@@ -66,7 +66,7 @@ impl Trouble {
 /// Runs `change` with a loader for the store.
 fn load<R>(
     host: &Host,
-    history: &mut History,
+    history: &mut MemberGroups,
     missing_from: Option<RingToken>,
     change: impl FnOnce(&mut Loader<'_>) -> R,
 ) -> R {
@@ -81,7 +81,7 @@ fn load<R>(
 }
 
 /// The keys that the groups after `common` name; `None` if one of them has a flush.
-fn own_keys(history: &History, common: GroupPosition) -> Option<Vec<Box<[u8]>>> {
+fn own_keys(history: &MemberGroups, common: GroupPosition) -> Option<Vec<Box<[u8]>>> {
     let mut keys = Vec::new();
     for number in common.number + 1..=history.position().number {
         let frame = history.backlog.frame(number)?.joined();
@@ -101,14 +101,14 @@ fn own_keys(history: &History, common: GroupPosition) -> Option<Vec<Box<[u8]>>> 
 }
 
 /// Whether the files may have acknowledged writes that the mirror has lost. Only a copy keeps such files aside.
-fn may_have_lost_writes(host: &Host, history: &History) -> bool {
+fn may_have_lost_writes(host: &Host, history: &MemberGroups) -> bool {
     let lost_in = host.cluster.snapshot().topology.mirror.as_ref().map_or(0, |mirror| mirror.lost_in);
     seeded_bug!(LostGroupsRewound => let lost_in = 0);
     host.saves() && lost_in > history.reported_position().term
 }
 
 impl Receiver {
-    pub(super) fn state(&self, host: &Host, history: &mut History) -> FollowerState {
+    pub(super) fn state(&self, host: &Host, history: &mut MemberGroups) -> FollowerState {
         let (store, held) = (&host.shared.store, history.held(host));
         FollowerState {
             standing: history.standing(),
@@ -125,7 +125,7 @@ impl Receiver {
     pub(super) fn handle(
         &mut self,
         host: &Host,
-        history: &mut History,
+        history: &mut MemberGroups,
         term: u64,
         frame: &[u8],
         answers: &mut Vec<Bytes>,
@@ -189,7 +189,7 @@ impl Receiver {
     }
 
     /// Applies the page that ends with these bytes, and then the groups that have passed it.
-    fn apply_page(&mut self, host: &Host, history: &mut History, last: &[u8]) -> Result<(), Trouble> {
+    fn apply_page(&mut self, host: &Host, history: &mut MemberGroups, last: &[u8]) -> Result<(), Trouble> {
         let Some(ArrivingPage { span, mut records, passed }) = self.page.take() else {
             return load(host, history, None, |loader| loader.apply_page(last)).ok_or(Trouble::Misplaced);
         };
@@ -205,7 +205,7 @@ impl Receiver {
     fn apply(
         &mut self,
         host: &Host,
-        history: &mut History,
+        history: &mut MemberGroups,
         term: u64,
         frame: &[u8],
         records: &[u8],
@@ -238,7 +238,7 @@ impl Receiver {
     }
 
     /// Ends the catching up, if the store has come far enough.
-    pub(super) fn settle(&mut self, host: &Host, history: &mut History, left_files: LeftFiles) {
+    pub(super) fn settle(&mut self, host: &Host, history: &mut MemberGroups, left_files: LeftFiles) {
         let Phase::CatchesUp(until) = self.phase else { return };
         seeded_bug!(WholeBeforeCaughtUp => let until = 0);
         if history.position().number >= until {

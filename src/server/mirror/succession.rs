@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::mirror::history::History;
+use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::leading::Leading;
 use annulus_core::config::mirror::{CHANGE_WAIT_MAX, DRAIN_MAX, MEMBERS_MAX, WORKER_STUCK_MIN};
@@ -83,7 +83,7 @@ impl Abdication {
         self,
         host: &Host,
         leading: &Leading,
-        history: &History,
+        history: &MemberGroups,
         mirror: &Mirror,
         now: Timestamp,
     ) -> Option<MirrorChange> {

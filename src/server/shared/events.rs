@@ -8,7 +8,7 @@ pub(crate) mod history;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use history::History;
+use history::RecentEvents;
 
 /// An event in the cluster, as this node sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,7 +65,7 @@ pub(crate) struct ClusterEvents {
     recovery_permille: AtomicU64,
     /// Time that it still takes, if it goes on as it did on average.
     recovery_left_s: AtomicU64,
-    history: Mutex<History>,
+    history: Mutex<RecentEvents>,
 }
 
 impl ClusterEvents {
@@ -101,7 +101,7 @@ impl ClusterEvents {
     }
 
     /// The latest events in words.
-    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+    pub(crate) fn history(&self) -> MutexGuard<'_, RecentEvents> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -8,7 +8,7 @@ use dashmap::RwLockWriteGuard;
 use super::locks::Reading;
 use super::{Shard, Table, cell_at, cells_from, cells_of, signed, take_at};
 use crate::cell::Cell;
-use crate::observing::Fate;
+use crate::observers::Fate;
 use crate::unresolved::is_locked;
 use crate::uses::Uses;
 use annulus_core::message::notification::KeyEvent;

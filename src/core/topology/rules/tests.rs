@@ -8,9 +8,8 @@ use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::config::topology::USERS_BYTES_MAX;
 use crate::message::topology::UserRules;
 use crate::topology::examples::{join, join_request, topology};
-use crate::types::{ProcessId, Stamp};
+use crate::types::Stamp;
 use std::collections::BTreeSet;
-use std::num::NonZeroU64;
 
 /// An open cluster of three nodes.
 fn open() -> Topology {

@@ -270,11 +270,11 @@ impl Poll {
 }
 
 impl Event {
-    pub const fn token(&self) -> Token {
+    pub(crate) const fn token(&self) -> Token {
         self.token
     }
 
-    pub const fn is_readable(&self) -> bool {
+    pub(crate) const fn is_readable(&self) -> bool {
         self.is_readable
     }
 

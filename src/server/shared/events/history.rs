@@ -34,7 +34,7 @@ pub(crate) struct Event {
 
 /// The events since this process started.
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct RecentEvents {
     /// The latest first.
     pub(crate) events: VecDeque<Event>,
     /// When this process last learnt of a new loss.
@@ -43,7 +43,7 @@ pub(crate) struct History {
     new: usize,
 }
 
-impl History {
+impl RecentEvents {
     pub(crate) fn add(&mut self, at: WallTime, tone: Tone, text: impl Into<String>) {
         self.add_about(EventKind::Cluster, at, tone, text);
     }
