@@ -174,6 +174,12 @@ impl Cluster {
         self.kill(node);
     }
 
+    /// Lets all threads of a node stand still.
+    pub(crate) fn pause(&self, node: MachineId, ms: u64) {
+        let until = self.system.elapsed() + Duration::from_millis(ms);
+        self.machine(node, |machine| machine.paused_until = until);
+    }
+
     /// Lets the last worker of a node stand still, while its other threads go on.
     pub(crate) fn hold_a_worker(&self, node: MachineId, ms: u64) {
         self.system.hold_listener(address_of(node, CLIENT_PORT), Duration::from_millis(ms));
@@ -293,6 +299,18 @@ impl Cluster {
     pub(crate) fn state(&self, witness: MachineId, node: MachineId) -> Option<String> {
         let found = self.describe(witness)?.nodes.into_iter().find(|other| other.name == name(node));
         found.map(|node| node.state)
+    }
+
+    /// Connects to a node for RESP.
+    pub(crate) fn connect(&self, node: MachineId) -> Verdict<Connection> {
+        Connection::resp(&self.system, node).map_err(|error| error.to_string())
+    }
+
+    /// Sends RESP commands at once, and returns the connection on which their replies may come.
+    pub(crate) fn post(&self, node: MachineId, commands: &[&[&str]]) -> Verdict<Connection> {
+        let connection = self.connect(node)?;
+        connection.post(commands).map_err(|error| error.to_string())?;
+        Ok(connection)
     }
 
     /// Sends a RESP command on a connection of its own.

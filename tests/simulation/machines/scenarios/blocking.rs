@@ -24,8 +24,7 @@ const NOT_WOKEN: &str = "a waiter is not woken in time";
 
 /// Sends a command, and gives it the time to block.
 fn block(cluster: &Cluster, node: usize, command: &[&str]) -> Verdict<Connection> {
-    let client = Connection::resp(&cluster.system, node).map_err(|error| error.to_string())?;
-    client.post(&[command]).map_err(|error| error.to_string())?;
+    let client = cluster.post(node, &[command])?;
     cluster.sleep_ms(20);
     Ok(client)
 }
@@ -46,8 +45,7 @@ fn is_accounted_for(cluster: &Cluster, key: &str, pushed: i64, reply: &Reply) ->
 /// On a standalone node, a pop is pipelined behind the push that wakes a waiter.
 fn pop_behind_a_push(cluster: &Rc<Cluster>) -> Verdict {
     let mut waiter = block(cluster, 0, &["BLPOP", "k", "1"])?;
-    let other = Connection::resp(&cluster.system, 0).map_err(|error| error.to_string())?;
-    other.post(&[&["RPUSH", "k", "a"], &["LPOP", "k"]]).map_err(|error| error.to_string())?;
+    let _other = cluster.post(0, &[&["RPUSH", "k", "a"], &["LPOP", "k"]])?;
     ensure(matches!(waiter.reply(), Ok(Reply::List(_))), "the waiter was overtaken")
 }
 
@@ -109,8 +107,7 @@ fn lose_wake_ups(cluster: &Rc<Cluster>) -> Verdict {
     let hanging = block(cluster, 1, &["BLPOP", &key, "0"])?;
     let [second, third] = [(); 2].map(|()| block(cluster, 0, &["BLPOP", &key, "0"]));
     cluster.sleep_ms(fastrand::u64(1_000..2_000));
-    let until = cluster.system.elapsed() + Duration::from_millis(1_500);
-    cluster.machine(1, |machine| machine.paused_until = until);
+    cluster.pause(1, 1_500);
     push_to(cluster, (2, &key), &mut second?, 1_000)?;
     drop(hanging);
     cluster.sleep_ms(2_000);

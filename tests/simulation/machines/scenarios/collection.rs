@@ -7,7 +7,7 @@ use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure, saving};
+use super::{Scenario, ensure, hang_log, lose_unsynced, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};
 use crate::machines::faults::{cuts_off, set_cut};
 
@@ -119,16 +119,10 @@ fn an_expired_value_that_is_loaded_still_replaces_older_ones() {
 /// A replica has a removal that its disk does not sync while rounds go on, and then loses power.
 fn lose_a_removal_that_was_compared(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(0, &["AT", "ALL", "DURABLE", "SET", "key", "old"])?;
-    let stall_until = |until| {
-        cluster.machine(2, |it| {
-            (it.disk.stalled_until, it.disk.stalled_name, it.disk.loses_all) = (until, "log", true);
-        });
-    };
-    stall_until(Duration::from_secs(3_600));
+    hang_log(cluster, 2);
     cluster.served(0, &["AT", "ALL", "DEL", "key"])?;
     cluster.sleep_ms(15_000);
-    cluster.cut_power(2);
-    stall_until(Duration::ZERO);
+    lose_unsynced(cluster, 2);
     cluster.start(2);
     cluster.wait_until_healthy()?;
     ensure(cluster.served(2, &["AT", "ALL", "GET", "key"])? == Reply::Null, "a removed key has come back")

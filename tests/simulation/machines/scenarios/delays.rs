@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::Duration;
 
 use annulus::message::{Condition, ExpiryChange, Outcome, Request};
 use annulus::seeded_bug::SeededBug;
@@ -23,8 +22,7 @@ fn two_workers() -> Layout {
 
 /// A write waits in the sockets of two paused nodes until long after its deadline.
 fn pause_two_replicas(cluster: &Rc<Cluster>) -> Verdict {
-    let until = cluster.system.elapsed() + Duration::from_secs(3);
-    (1..3).for_each(|node| cluster.machine(node, |machine| machine.paused_until = until));
+    (1..3).for_each(|node| cluster.pause(node, 3_000));
     cluster.call(0, &["SET", "key", "v"]);
     cluster.sleep_ms(3_000);
     ensure((1..3).all(|node| cluster.info(node, "cells") == Some(0)), LATE)
@@ -36,10 +34,7 @@ fn a_paused_node_does_nothing_for_requests_that_have_ended_meanwhile() {
 }
 
 fn pause_nodes(cluster: &Cluster, times_ms: [u64; 3]) {
-    let now = cluster.system.elapsed();
-    for (node, ms) in times_ms.into_iter().enumerate() {
-        cluster.machine(node, |machine| machine.paused_until = now + Duration::from_millis(ms));
-    }
+    times_ms.into_iter().enumerate().for_each(|(node, ms)| cluster.pause(node, ms));
 }
 
 /// All nodes stand still while changes are forwarded, as on one machine, and the node of the clients goes on first.

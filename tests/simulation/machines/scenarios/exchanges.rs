@@ -34,7 +34,7 @@ pub(super) fn slow_down(cluster: &Cluster, round_trip_ms: u64, sync_ms: u64) {
 pub(super) type Exchange = (String, Reply);
 
 pub(super) fn connect(cluster: &Cluster, node: usize) -> Verdict<Connection> {
-    let open = Connection::resp(&cluster.system, node).map_err(|error| error.to_string())?;
+    let open = cluster.connect(node)?;
     open.set_patience_ms(30_000);
     Ok(open)
 }

@@ -1,7 +1,5 @@
 //! A ring of three in which disks are full.
 
-use std::time::Duration;
-
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
@@ -52,8 +50,7 @@ fn one_full_disk_fails_no_transaction() {
 fn a_change_waits_for_a_slow_replica_if_another_one_is_full() {
     Scenario(saving(Durability::Interval), |cluster| {
         write_beside_a_full_disk(cluster, &CHANGES[..1], || {
-            let until = cluster.system.elapsed() + Duration::from_millis(100);
-            cluster.machine(1, |machine| machine.paused_until = until);
+            cluster.pause(1, 100);
         })
     })
     .holds()

@@ -14,7 +14,7 @@ use super::exchanges::{
     ERROR, TRANSFER, TWICE, are_different, connect, exchange, exchange_beside, pass_token, send_all,
     slow_down,
 };
-use super::{Scenario, ensure, saving};
+use super::{Scenario, ensure, hang_log, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};
 use crate::machines::operator;
 
@@ -119,9 +119,7 @@ fn a_proposer_that_owes_no_answer_is_not_taken_for_silent() {
 fn a_node_whose_disk_hangs_is_taken_for_silent() {
     let count = |cluster: &Rc<Cluster>| {
         cluster.served(0, &["SET", "key", "0"])?;
-        cluster.machine(2, |it| {
-            (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log");
-        });
+        hang_log(cluster, 2);
         let lost = || [0, 1].map(|node| cluster.info(node, "links_lost"));
         let before = lost();
         let are_counted = cluster.at_once(12, |cluster, client| {

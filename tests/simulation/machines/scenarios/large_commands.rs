@@ -9,7 +9,6 @@ use super::exchanges::{connect, post_all};
 use super::transactions::key_at;
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
-use crate::machines::connection::Connection;
 use crate::machines::traps::{Trap, held_if};
 
 const MISCOUNTED: &str = "the set has a wrong number of members";
@@ -21,7 +20,7 @@ fn overtake_an_evaluation(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(2, &add.collect::<Vec<_>>())?;
     // After a small change the proposer has a promise, and evaluates the next one without asking the replicas.
     cluster.served(2, &["SADD", &key, "early"])?;
-    let mut popping = Connection::resp(&cluster.system, 2).map_err(|error| error.to_string())?;
+    let mut popping = cluster.connect(2)?;
     cluster.sleep_ms(20);
     let trap = Trap::set(cluster, |sent| held_if(sent.from == 2 || sent.to == 2));
     popping.post(&[&["SPOP", &key, "6000"]]).map_err(|error| error.to_string())?;

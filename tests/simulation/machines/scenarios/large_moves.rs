@@ -12,7 +12,7 @@ use super::exchanges::{ERROR, connect, send_all};
 use super::transactions::key_at;
 use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
-use crate::machines::faults::set_cut;
+use crate::machines::faults::{cuts_off, set_cut};
 use crate::machines::operator::retire;
 use crate::machines::system::Fate;
 
@@ -109,8 +109,7 @@ fn join_with_a_stall(cluster: &Cluster, stalled: fn(usize) -> usize, time_ms: u6
     cluster.system.with_network(|network, _| network.window_bytes *= 2);
     cluster.start(3);
     if let Some(source) = (0..500).inspect(|_| cluster.sleep_ms(10)).find_map(|_| source.get()) {
-        let until = cluster.system.elapsed() + Duration::from_millis(time_ms);
-        cluster.machine(stalled(source), |machine| machine.paused_until = until);
+        cluster.pause(stalled(source), time_ms);
     }
     Ok(())
 }
@@ -141,12 +140,12 @@ fn a_busy_list_is_sent_at_most_twice_to_a_new_replica_and_stays_available() {
 /// A replica has missed the whole list, because it was cut off when that was made.
 fn catch_up_slowly(cluster: &Rc<Cluster>) -> Verdict {
     let key = key_at(cluster, 1)?;
-    set_cut(cluster, true, |from, to| from != to && (from == 2 || to == 2));
+    set_cut(cluster, true, cuts_off(2));
     cluster.wait_until("the node is taken for unreachable", || cluster.info(0, "links_lost") > Some(0))?;
     fill(cluster, &key)?;
     let copies = push_during(cluster, &key, |cluster| {
         cluster.system.state.borrow_mut().network.reset_some(2, 1.0);
-        set_cut(cluster, false, |from, to| from != to && (from == 2 || to == 2));
+        set_cut(cluster, false, cuts_off(2));
         cluster.sleep_ms(5_000);
         Ok(())
     })?;

@@ -23,8 +23,7 @@ fn write_at_all_after_a_change(cluster: &Rc<Cluster>) -> Verdict {
         cluster.sleep_ms(20);
         let trap =
             Trap::set(cluster, |sent| held_if((sent.from, sent.to, sent.asks) == (2, 1, Asks::Accept)));
-        let writer = Connection::resp(&cluster.system, node).map_err(|error| error.to_string())?;
-        writer.post(&[&[&["AT", "ALL"], *write].concat()]).map_err(|error| error.to_string())?;
+        let writer = cluster.post(node, &[&[&["AT", "ALL"], *write].concat()])?;
         let replies = cluster.at_once(2, release_or_write(trap, writer, key.clone()));
         let Some((reply, read)) = replies.into_iter().flatten().next() else { return Err("no reply".into()) };
         ensure(matches!(reply, Reply::Simple(_) | Reply::Integer(1)), &format!("{write:?}: {reply:?}"))?;

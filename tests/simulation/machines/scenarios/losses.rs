@@ -2,13 +2,12 @@
 
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure, saving};
+use super::{Scenario, ensure, hang_log, lose_unsynced, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::faults::{cuts_off, flip_a_byte, set_cut};
 use crate::machines::operator;
@@ -45,16 +44,10 @@ fn return_to_the_third(cluster: &Rc<Cluster>, end: impl FnOnce() -> Vec<String>)
 
 /// The last writes meet a disk that hangs, and then the power fails.
 fn lose_the_last_writes(cluster: &Rc<Cluster>) -> Verdict {
-    let stall_until = |time| {
-        cluster.machine(1, |it| {
-            (it.disk.stalled_until, it.disk.stalled_name, it.disk.loses_all) = (time, "log", true);
-        });
-    };
     return_to_the_third(cluster, || {
-        stall_until(Duration::from_secs(3_600));
+        hang_log(cluster, 1);
         let keys = [write(cluster, "SET", 20..30), write(cluster, "SETNX", 30..50)].concat();
-        cluster.cut_power(1);
-        stall_until(Duration::ZERO);
+        lose_unsynced(cluster, 1);
         keys
     })
 }

@@ -12,10 +12,6 @@ use crate::machines::faults::{cuts_off, set_cut};
 
 const UNKNOWN: &str = "a node does not know a subscription";
 
-fn connect(cluster: &Cluster, node: usize) -> Verdict<Connection> {
-    Connection::resp(&cluster.system, node).map_err(|error| error.to_string())
-}
-
 fn call(connection: &mut Connection, command: &[&str]) -> Verdict<Reply> {
     connection.call(command).map_err(|error| format!("{command:?}: {error}"))
 }
@@ -34,8 +30,8 @@ fn next_number(subscriber: &mut Connection) -> Verdict<u64> {
 fn publish_behind_a_subscription(cluster: &Rc<Cluster>) -> Verdict {
     cluster.sleep_ms(2_000);
     for round in 0..8 {
-        let (channel, mut subscriber) = (round.to_string(), connect(cluster, 0)?);
-        let mut publisher = connect(cluster, 1)?;
+        let (channel, mut subscriber) = (round.to_string(), cluster.connect(0)?);
+        let mut publisher = cluster.connect(1)?;
         call(&mut publisher, &["PING"])?;
         cluster.hold_a_worker(1, 200);
         call(&mut subscriber, &["SUBSCRIBE", &channel])?;
@@ -57,7 +53,7 @@ fn a_subscription_is_answered_when_all_nodes_know_it() {
 /// break.
 fn publish_through_partitions(cluster: &Rc<Cluster>) -> Verdict {
     const LAST: u64 = 1_000;
-    let (mut subscriber, mut publisher) = (connect(cluster, 2)?, connect(cluster, 0)?);
+    let (mut subscriber, mut publisher) = (cluster.connect(2)?, cluster.connect(0)?);
     call(&mut subscriber, &["SUBSCRIBE", "c"])?;
     for number in 0..90 {
         if let 10 | 15 | 30 | 70 = number {

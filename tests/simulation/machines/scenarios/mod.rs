@@ -36,9 +36,11 @@ mod transactions;
 mod zones;
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::{SeededBug, with_bug};
+use support::harness::Reply;
 
 use super::cluster::{Cluster, Layout, Verdict};
 use super::simulate;
@@ -101,4 +103,28 @@ fn saving(durability: Durability) -> Layout {
 /// Fails with `why` unless something `holds`.
 fn ensure(holds: bool, why: &str) -> Verdict {
     if holds { Ok(()) } else { Err(why.to_owned()) }
+}
+
+/// Fails with `why` unless a node serves all keys as `fill` has set them.
+fn has_all_keys(cluster: &Cluster, node: usize, why: &str) -> Verdict {
+    keys().try_for_each(|key| ensure(cluster.served(node, &["GET", &key])? == Reply::bulk("v"), why))
+}
+
+/// Lets the syncs of a node's commit log hang, so that a loss of power undoes all writes from now on.
+fn hang_log(cluster: &Cluster, node: usize) {
+    let until = Duration::from_secs(3_600);
+    cluster.machine(node, |it| (it.disk.stalled_until, it.disk.stalled_name) = (until, "log"));
+}
+
+/// A node loses power, and with it whatever is not synced. Its disk no longer hangs afterwards.
+fn lose_unsynced(cluster: &Cluster, node: usize) {
+    cluster.machine(node, |it| (it.disk.stalled_until, it.disk.loses_all) = (Duration::ZERO, true));
+    cluster.cut_power(node);
+}
+
+/// All three nodes lose power, and with it whatever is not synced. Returns when they serve again.
+fn blackout(cluster: &Cluster) -> Verdict {
+    (0..3).for_each(|node| lose_unsynced(cluster, node));
+    (0..3).for_each(|node| cluster.start(node));
+    cluster.wait_until_healthy()
 }

@@ -18,7 +18,7 @@ const DISORDER: &str = "the events of a key are out of order";
 pub(super) fn listen(cluster: &Cluster, node: MachineId) -> Verdict<Connection> {
     cluster.served(node, &["CONFIG", "SET", "notify-keyspace-events", "KA"])?;
     cluster.sleep_ms(2_000);
-    let mut subscriber = Connection::resp(&cluster.system, node).map_err(|error| error.to_string())?;
+    let mut subscriber = cluster.connect(node)?;
     subscriber.call(&["PSUBSCRIBE", "__keyspace@0__:*"]).map_err(|error| error.to_string())?;
     Ok(subscriber)
 }

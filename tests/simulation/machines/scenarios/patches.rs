@@ -10,7 +10,7 @@ use support::harness::Reply;
 use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
-use crate::machines::faults::set_cut;
+use crate::machines::faults::{cuts_off, set_cut};
 
 /// Values of this length are sent in parts, which patches overtake.
 const LARGE: usize = 200_000;
@@ -74,10 +74,10 @@ fn wait_until_all_follow(cluster: &Cluster, written: &[RefCell<Vec<usize>>]) -> 
 fn lose_some_patches(cluster: &Rc<Cluster>) -> Verdict {
     let wholes = change_during(cluster, |cluster| {
         let node = fastrand::usize(1..3);
-        set_cut(cluster, true, |from, to| from != to && (from == node || to == node));
+        set_cut(cluster, true, cuts_off(node));
         cluster.sleep_ms(150);
         cluster.system.state.borrow_mut().network.reset_some(node, 1.0);
-        set_cut(cluster, false, |from, to| from != to && (from == node || to == node));
+        set_cut(cluster, false, cuts_off(node));
         Ok(())
     })?;
     ensure(wholes <= KEYS.len() as u64, WHOLE)

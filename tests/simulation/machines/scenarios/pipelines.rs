@@ -14,12 +14,6 @@ use crate::machines::traps::{Asks, Trap, held_if};
 
 const STALE: &str = "a read misses a write that was acknowledged before it began";
 
-fn post(cluster: &Cluster, node: usize, commands: &[&[&str]]) -> Verdict<Connection> {
-    let connection = Connection::resp(&cluster.system, node).map_err(|error| error.to_string())?;
-    connection.post(commands).map_err(|error| error.to_string())?;
-    Ok(connection)
-}
-
 fn replies(mut connection: Connection, count: usize) -> Verdict<Vec<Reply>> {
     (0..count).map(|_| connection.reply().map_err(|error| error.to_string())).collect()
 }
@@ -28,10 +22,10 @@ fn replies(mut connection: Connection, count: usize) -> Verdict<Vec<Reply>> {
 fn read_behind_a_slow_read(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(0, &["AT", "ALL", "SET", "key", "old"])?;
     let trap = Trap::set(cluster, |sent| held_if(sent.to == 0));
-    let first = post(cluster, 0, &[&["GET", "key"]])?;
+    let first = cluster.post(0, &[&["GET", "key"]])?;
     cluster.sleep_ms(30);
     cluster.served(1, &["SET", "key", "new"])?;
-    let second = post(cluster, 0, &[&["GET", "key"]])?;
+    let second = cluster.post(0, &[&["GET", "key"]])?;
     cluster.sleep_ms(2);
     drop(trap);
     replies(first, 1)?;
@@ -63,7 +57,7 @@ fn repeat_one_key(cluster: &Rc<Cluster>) -> Verdict {
             counts.set(counts.get() + usize::from(sent.key == b"hot"));
             held_if(false)
         });
-        replies(post(cluster, 0, &pair.repeat(20))?, 40)?;
+        replies(cluster.post(0, &pair.repeat(20))?, 40)?;
         ensure((1..20).contains(&asked.get()), &format!("{} requests for {pair:?}", asked.get()))?;
     }
     Ok(())
@@ -113,7 +107,7 @@ fn mix_requests_about_two_keys(cluster: &Rc<Cluster>) -> Verdict {
     ];
     let (commands, right): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
     for node in 0..3 {
-        let got = replies(post(cluster, node, &commands)?, commands.len())?;
+        let got = replies(cluster.post(node, &commands)?, commands.len())?;
         ensure(got == right, &format!("through n{node}: {got:?}"))?;
     }
     Ok(())
@@ -130,7 +124,7 @@ fn requests_about_one_key_keep_their_order() {
 fn pass_a_slow_removal(cluster: &Rc<Cluster>) -> Verdict {
     let slow = key_at(cluster, 2)?;
     let trap = Trap::set(cluster, |sent| held_if((sent.from, sent.to) == (0, 2)));
-    let client = post(cluster, 0, &[&["DEL", &slow], &["EXISTS", "x", "y"], &["MSET", "a", "1", "b", "2"]])?;
+    let client = cluster.post(0, &[&["DEL", &slow], &["EXISTS", "x", "y"], &["MSET", "a", "1", "b", "2"]])?;
     cluster.sleep_ms(50);
     let read = cluster.call(1, &["AT", "ONE", "GET", "b"]);
     drop(trap);
@@ -169,9 +163,9 @@ fn read_a_hash_that_changes_at_the_replica_alone(cluster: &Rc<Cluster>) -> Verdi
     (0..3).try_for_each(|_| cluster.served(0, &["HINCRBY", &key, "field", "1"]).map(drop))?;
     cluster.sleep_ms(5);
     let trap = Trap::set(cluster, |sent| held_if(sent.to == 0 || sent.asks == Asks::Accept));
-    let reader = post(cluster, 0, &[&["HGET", &key, "field"]])?;
+    let reader = cluster.post(0, &[&["HGET", &key, "field"]])?;
     cluster.sleep_ms(2);
-    let _writer = post(cluster, 0, &[&["HINCRBY", &key, "field", "1"]])?;
+    let _writer = cluster.post(0, &[&["HINCRBY", &key, "field", "1"]])?;
     cluster.sleep_ms(2);
     trap.release_from(|node| node != 0);
     cluster.sleep_ms(2);
@@ -183,7 +177,7 @@ fn read_a_hash_that_changes_at_the_replica_alone(cluster: &Rc<Cluster>) -> Verdi
 
 fn is_proposed_at_0(cluster: &Cluster, key: &str) -> bool {
     let trap = Trap::set(cluster, |sent| held_if(sent.asks == Asks::Proposal));
-    let client = post(cluster, 0, &[&["DEL", key]]);
+    let client = cluster.post(0, &[&["DEL", key]]);
     let is_forwarded = trap.springs();
     drop(trap);
     client.and_then(|client| replies(client, 1)).is_ok() && !is_forwarded
@@ -205,12 +199,12 @@ fn read_many_hashes(cluster: &Rc<Cluster>) -> Verdict {
     let mut commands: Vec<&[&str]> = reads.iter().map(|read| &read[..]).collect();
     let before = cluster.info(0, "programs_at_proposer");
     let names: Vec<Reply> = keys.iter().map(Reply::bulk).collect();
-    ensure(replies(post(cluster, 0, &commands)?, 20)? == names, "wrong names")?;
+    ensure(replies(cluster.post(0, &commands)?, 20)? == names, "wrong names")?;
     ensure(before.is_some() && cluster.info(0, "programs_at_proposer") == before, "a proposer was asked")?;
     commands.truncate(1);
     commands.extend([&["HDEL", "hash:0", "name"][..], &reads[0], &["HLEN", "none"], &reads[1]]);
     let right = [names[0].clone(), Reply::Integer(1), Reply::Null, Reply::Integer(0), names[1].clone()];
-    ensure(replies(post(cluster, 0, &commands)?, 5)? == right, "a read has overtaken a change")
+    ensure(replies(cluster.post(0, &commands)?, 5)? == right, "a read has overtaken a change")
 }
 
 #[test]
@@ -238,7 +232,7 @@ fn plain_writes_leave_consensus_when_the_changes_of_their_key_have_ended() {
 fn remove_plainly_after_a_change(cluster: &Rc<Cluster>) -> Verdict {
     for number in 0..30 {
         let key = format!("key:{number}");
-        let replies = replies(post(cluster, 0, &[&["INCR", &key], &["AT", "QUORUM", "DEL", &key]])?, 2)?;
+        let replies = replies(cluster.post(0, &[&["INCR", &key], &["AT", "QUORUM", "DEL", &key]])?, 2)?;
         ensure(replies == [Reply::Integer(1), Reply::Integer(1)], &format!("{key}: {replies:?}"))?;
     }
     Ok(())
@@ -256,7 +250,7 @@ const COUNTING: &str = "local n = redis.call('incr', KEYS[1]); if KEYS[2] then r
 
 /// A connection pipelines scripts on one key and on two, with one that fails and one that is unknown among them.
 fn pipeline_scripts(cluster: &Rc<Cluster>) -> Verdict {
-    let mut subscriber = post(cluster, 1, &[&["SUBSCRIBE", "counts"]])?;
+    let mut subscriber = cluster.post(1, &[&["SUBSCRIBE", "counts"]])?;
     subscriber.reply().map_err(|error| error.to_string())?;
     let unknown = "0".repeat(40);
     let programs =
@@ -267,7 +261,7 @@ fn pipeline_scripts(cluster: &Rc<Cluster>) -> Verdict {
             [["EVAL", "return nosuch()"], ["EVALSHA", &unknown]].map(|it| [&it, &script[2..]].concat());
         commands.splice(50..50, [&failing[..], &missing]);
         let before = programs();
-        let mut got = replies(post(cluster, 0, &commands)?, commands.len())?;
+        let mut got = replies(cluster.post(0, &commands)?, commands.len())?;
         ensure(got.drain(50..52).all(|reply| matches!(reply, Reply::Error(_))), "a script has not failed")?;
         let mut times = BTreeSet::new();
         for (number, reply) in (1..).zip(got) {
@@ -296,13 +290,13 @@ fn pipelined_scripts_share_programs_and_each_runs_once_in_its_place() {
 fn pipeline_scans_and_a_lock(cluster: &Rc<Cluster>) -> Verdict {
     (0..5).try_for_each(|number| cluster.served(0, &["SET", &format!("key:{number}"), "v"]).map(drop))?;
     let remove_any = ["EVAL", "return redis.call('del', redis.call('randomkey'))", "0"];
-    let got = replies(post(cluster, 0, &[&remove_any[..]; 5])?, 5)?;
+    let got = replies(cluster.post(0, &[&remove_any[..]; 5])?, 5)?;
     ensure(got == vec![Reply::Integer(1); 5], &format!("a script has drawn a removed key: {got:?}"))?;
     let slow = key_at(cluster, 2)?;
     let trap = Trap::set(cluster, |sent| held_if((sent.from, sent.to) == (0, 2)));
     let lock = ["EVAL", "return redis.call('set', KEYS[1], 'x', 'PX', 100)", "1", "lock"];
     let client =
-        post(cluster, 0, &[&["HSET", &slow, "field", "v"], &lock, &["AT", "QUORUM", "GET", "lock"]])?;
+        cluster.post(0, &[&["HSET", &slow, "field", "v"], &lock, &["AT", "QUORUM", "GET", "lock"]])?;
     cluster.sleep_ms(150);
     drop(trap);
     let got = replies(client, 3)?;

@@ -1,44 +1,21 @@
 //! Losses of power at all replicas of a key, after which only their disks know anything.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure, fill, keys, saving};
+use super::{Scenario, blackout, ensure, fill, hang_log, has_all_keys, lose_unsynced, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::operator::order;
 
 const LOST: &str = "a durable write is not found";
 
-/// Lets the syncs of a node's commit log hang, so that a loss of power undoes all writes from now on.
-fn hang_log(cluster: &Cluster, node: usize) {
-    cluster.machine(node, |it| {
-        (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log");
-    });
-}
-
-/// All nodes lose power, and with it whatever is not synced. Returns when they serve again.
-fn blackout(cluster: &Cluster, meanwhile: impl FnOnce()) -> Verdict {
-    for node in 0..3 {
-        cluster.machine(node, |it| (it.disk.stalled_until, it.disk.loses_all) = (Duration::ZERO, true));
-        cluster.cut_power(node);
-    }
-    meanwhile();
-    (0..3).for_each(|node| cluster.start(node));
-    cluster.wait_until_healthy()
-}
-
-fn has_all_keys(cluster: &Cluster) -> Verdict {
-    keys().try_for_each(|key| ensure(cluster.served(0, &["GET", &key])? == Reply::bulk("v"), LOST))
-}
-
 fn write_and_lose_power(cluster: &Cluster, command: &str) -> Verdict {
     fill(cluster, 0, &["AT", "QUORUM", "DURABLE", command])?;
-    blackout(cluster, || ())?;
-    has_all_keys(cluster)
+    blackout(cluster)?;
+    has_all_keys(cluster, 0, LOST)
 }
 
 #[test]
@@ -53,11 +30,12 @@ fn durable_writes_survive_a_loss_of_power_at_all_nodes() {
 fn keep_writes_on_one_disk(cluster: &Rc<Cluster>) -> Verdict {
     cluster.kill(2);
     fill(cluster, 0, &["AT", "QUORUM", "DURABLE", "SET"])?;
-    blackout(cluster, || {
-        std::fs::remove_dir_all(cluster.directory(1).join("values")).expect("it has values");
-    })?;
+    (0..3).for_each(|node| lose_unsynced(cluster, node));
+    std::fs::remove_dir_all(cluster.directory(1).join("values")).expect("it has values");
+    (0..3).for_each(|node| cluster.start(node));
+    cluster.wait_until_healthy()?;
     cluster.kill(0);
-    keys().try_for_each(|key| ensure(cluster.served(1, &["GET", &key])? == Reply::bulk("v"), LOST))
+    has_all_keys(cluster, 1, LOST)
 }
 
 #[test]
@@ -73,7 +51,7 @@ fn read_what_is_not_saved(cluster: &Rc<Cluster>) -> Verdict {
         cluster.sleep_ms(100 * place as u64);
         cluster.call(place, [&["SET", "key", "v"][..], &["GET", "key"]][place])
     });
-    blackout(cluster, || ())?;
+    blackout(cluster)?;
     let is_there = cluster.served(0, &["GET", "key"])? == Reply::bulk("v");
     ensure(is_there || !replies.contains(&Some(Reply::bulk("v"))), "a value that was read is gone")
 }
@@ -91,8 +69,8 @@ fn receive_keys_and_lose_power(cluster: &Rc<Cluster>) -> Verdict {
     hang_log(cluster, 2);
     ensure(order(cluster, &["CLUSTER", "WEIGHT", "n2", "16"]), "no keys move")?;
     cluster.sleep_ms(8_000);
-    blackout(cluster, || ())?;
-    has_all_keys(cluster)
+    blackout(cluster)?;
+    has_all_keys(cluster, 0, LOST)
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn revoke_behind_a_cut(cluster: &Rc<Cluster>) -> Verdict {
     for node in 0..3 {
         cluster.served(node, &["ACL", "SETUSER", "default", "+incr", "-append"])?;
         cluster.sleep_ms(500);
-        let mut client = Connection::resp(&cluster.system, node).map_err(|error| error.to_string())?;
+        let mut client = cluster.connect(node)?;
         let mut call = |command: &[&str]| client.call(command).map_err(|error| error.to_string());
         let is_cut = |from, to| from != to && from < 3 && to < 3 && from != node && to != node;
         set_cut(cluster, true, is_cut);

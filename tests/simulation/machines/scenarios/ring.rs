@@ -9,7 +9,7 @@ use annulus::config::topology::LEAVE_LASTS_MIN;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure, fill, keys, saving};
+use super::{Scenario, ensure, fill, has_all_keys, keys, saving};
 use crate::machines::clients::Clients;
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};
 use crate::machines::connection::Connection;
@@ -77,9 +77,7 @@ fn two_nodes_that_lose_their_memory_together_count_a_loss_and_serve_again() {
         (1..3).for_each(|node| cluster.start(node));
         cluster.wait_until_healthy()?;
         ensure(cluster.describe(0).is_some_and(|it| it.losses > 0), "the possible loss is not counted")?;
-        keys().try_for_each(|key| {
-            ensure(cluster.served(1, &["GET", &key])? == Reply::bulk("v"), "a key is lost")
-        })
+        has_all_keys(cluster, 1, "a key is lost")
     };
     Scenario(Layout::default(), restart_two).holds();
 }

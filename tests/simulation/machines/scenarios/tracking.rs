@@ -20,7 +20,7 @@ struct Cache {
 
 impl Cache {
     fn new(cluster: &Cluster, node: usize) -> Verdict<Self> {
-        let connection = Connection::resp(&cluster.system, node).map_err(|error| error.to_string())?;
+        let connection = cluster.connect(node)?;
         let mut cache = Self { connection, value: None };
         cache.call(&["HELLO", "3"])?;
         ensure(cache.call(&["CLIENT", "TRACKING", "ON"])? == Reply::ok(), "tracking is refused")?;

@@ -68,7 +68,7 @@ fn is_answered(client: Connection) -> Verdict {
 }
 
 /// Lets a megabyte from this node take five seconds.
-fn narrow_links(cluster: &Cluster, node: MachineId, window_bytes: usize) {
+pub(super) fn narrow_links(cluster: &Cluster, node: MachineId, window_bytes: usize) {
     cluster
         .system
         .with_network(|it, _| (it.bytes_per_second[node], it.window_bytes) = (200_000, window_bytes));

@@ -7,13 +7,12 @@ use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
 use super::copies::fill_pages;
-use super::disks::blackout;
 use super::stalls::{Stalled, Stalls};
 use super::{
     DIFFER, crash, described, member, mirror, post, roles, stores_agree, successor, tries_write, watch,
 };
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};
-use crate::machines::scenarios::{Scenario, ensure, fill};
+use crate::machines::scenarios::{Scenario, blackout, ensure, fill};
 use crate::machines::system::MachineId;
 
 pub(super) const COPIED: &str = "it has needed a copy";

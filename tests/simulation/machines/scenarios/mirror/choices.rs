@@ -1,7 +1,6 @@
 //! The member that becomes the primary has every acknowledged write.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
@@ -13,7 +12,7 @@ use super::{
     write,
 };
 use crate::machines::cluster::{Cluster, Verdict};
-use crate::machines::scenarios::{Scenario, ensure};
+use crate::machines::scenarios::{Scenario, ensure, hang_log, lose_unsynced};
 use crate::machines::system::MachineId;
 
 /// Gives the members that are not isolated the time to choose a primary, and then lets all meet. The write must be
@@ -107,13 +106,10 @@ fn a_primary_that_restarts_does_not_resume_its_term() {
 fn lose_the_primary_while_catching_up(cluster: &Rc<Cluster>) -> Verdict {
     let ([primary, forgets, behind], stalls) = (roles(cluster)?, Stalls::new(cluster));
     cluster.served(primary, &["AT", "ALL", "DURABLE", "SET", "key", "old"])?;
-    cluster.machine(forgets, |it| {
-        (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log");
-    });
+    hang_log(cluster, forgets);
     stalls.stall(Stalled::Streams, primary, &[behind]);
     write(cluster, primary)?;
-    cluster.machine(forgets, |it| (it.disk.stalled_until, it.disk.loses_all) = (Duration::ZERO, true));
-    cluster.cut_power(forgets);
+    lose_unsynced(cluster, forgets);
     stalls.stall(Stalled::GroupFrom(0), primary, &[forgets]);
     cluster.start(forgets);
     watch(cluster, "the follower catches up", || stalls.has_caught())?;

@@ -73,13 +73,18 @@ pub(super) fn fill_pages(cluster: &Cluster, node: MachineId) -> Verdict {
     keys().try_for_each(|key| cluster.served(node, &["SETRANGE", &key, "60000", "x"]).map(drop))
 }
 
+/// Starts a follower, and returns when the first page of its copy is stalled.
+pub(super) fn begin_a_copy(cluster: &Cluster, stalls: &Stalls, from: MachineId, to: MachineId) -> Verdict {
+    stalls.stall(Stalled::Page, from, &[to]);
+    cluster.start(to);
+    watch(cluster, "the copy begins", || stalls.has_caught())
+}
+
 /// Values are patched when a copy has read only some of them.
 fn patch_during_a_copy(cluster: &Rc<Cluster>) -> Verdict {
     let ([primary, follower, _], stalls) = (roles(cluster)?, Stalls::new(cluster));
     fill_pages(cluster, primary)?;
-    stalls.stall(Stalled::Page, primary, &[follower]);
-    cluster.start(follower);
-    watch(cluster, "the copy begins", || stalls.has_caught())?;
+    begin_a_copy(cluster, &stalls, primary, follower)?;
     fill(cluster, primary, &["APPEND"])?;
     stalls.end_all();
     stores_agree(cluster)

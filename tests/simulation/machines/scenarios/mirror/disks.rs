@@ -1,42 +1,19 @@
 //! The disks of a mirror: they lose power or fill up, are switched on and off, or come from a standalone node.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::copies::fill_pages;
-use super::stalls::{Stalled, Stalls};
+use super::copies::{begin_a_copy, fill_pages};
+use super::stalls::Stalls;
 use super::{
     LOST, copying, crash, has_write, losses, member, mirror, post, reply_within, roles, stores_agree,
     tries_write, watch, write,
 };
 use crate::machines::cluster::{Cluster, Layout, Verdict};
-use crate::machines::scenarios::{Scenario, ensure, fill, keys};
-use crate::machines::system::MachineId;
-
-/// Lets the syncs of a node's commit log hang.
-fn hang_log(cluster: &Cluster, node: MachineId) {
-    cluster.machine(node, |it| {
-        (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log");
-    });
-}
-
-/// All nodes lose power, and with it whatever is not synced. Returns when they serve again.
-pub(super) fn blackout(cluster: &Cluster) -> Verdict {
-    for node in 0..3 {
-        cluster.machine(node, |it| (it.disk.stalled_until, it.disk.loses_all) = (Duration::ZERO, true));
-        cluster.cut_power(node);
-    }
-    (0..3).for_each(|node| cluster.start(node));
-    cluster.wait_until_healthy()
-}
-
-fn has_all_keys(cluster: &Cluster, node: MachineId) -> Verdict {
-    keys().try_for_each(|key| ensure(cluster.served(node, &["GET", &key])? == Reply::bulk("v"), LOST))
-}
+use crate::machines::scenarios::{Scenario, blackout, ensure, fill, hang_log, has_all_keys, keys};
 
 #[test]
 fn under_always_a_member_counts_for_a_group_when_it_has_synced_it() {
@@ -72,7 +49,7 @@ fn replace_files_after_a_loss(cluster: &Rc<Cluster>) -> Verdict {
     cluster.cut_power(behind);
     fill(cluster, primary, &["AT", "QUORUM", "DURABLE", "SET"])?;
     blackout(cluster)?;
-    has_all_keys(cluster, behind)?;
+    has_all_keys(cluster, behind, LOST)?;
     ensure(losses(cluster, behind) == Some(1), "the loss is not counted once")?;
     let aside = std::fs::read_dir(cluster.directory(behind).join("outdated").join("values"));
     ensure(aside.is_ok_and(|files| files.count() > 0), "the replaced files are gone")?;
@@ -98,7 +75,7 @@ fn fill_a_disk(cluster: &Cluster, role: usize) -> Verdict {
     cluster.served(other, &["AT", "ALL", "SET", "key", "new"])?;
     stores_agree(cluster)?;
     blackout(cluster)?;
-    has_all_keys(cluster, full)?;
+    has_all_keys(cluster, full, LOST)?;
     ensure(losses(cluster, full) == Some(0), LOST)
 }
 
@@ -138,9 +115,7 @@ fn a_follower_saves_its_copy_soon_after_its_disk_has_space_again() {
         let ([primary, witness, _], stalls) = (roles(cluster)?, Stalls::new(cluster));
         crash(cluster, witness);
         fill_pages(cluster, primary)?;
-        stalls.stall(Stalled::Page, primary, &[witness]);
-        cluster.start(witness);
-        watch(cluster, "the copy begins", || stalls.has_caught())?;
+        begin_a_copy(cluster, &stalls, primary, witness)?;
         cluster.machine(witness, |it| it.disk.is_full = true);
         stalls.end_all();
         cluster.sleep_ms(1_000);
@@ -169,14 +144,14 @@ fn raise_and_lower_durability(cluster: &Rc<Cluster>) -> Verdict {
     }
     stores_agree(cluster)?;
     blackout(cluster)?;
-    has_all_keys(cluster, 0)?;
+    has_all_keys(cluster, 0, LOST)?;
     ensure(losses(cluster, 0) == Some(0), LOST)?;
     set_durability(cluster, Durability::None)?;
     cluster.served(0, &["DEL", "key"])?;
     let [primary, follower, _] = roles(cluster)?;
     cluster.start(primary);
     stores_agree(cluster)?;
-    has_all_keys(cluster, follower)?;
+    has_all_keys(cluster, follower, LOST)?;
     blackout(cluster)?;
     ensure(!has_write(cluster, 0)?, "files that were left have brought back a removed key")?;
     ensure(losses(cluster, 0) == Some(1), "the loss is not counted once")
@@ -204,9 +179,7 @@ fn lower_durability_during_a_copy(cluster: &Rc<Cluster>) -> Verdict {
     let ([primary, witness, _], stalls) = (roles(cluster)?, Stalls::new(cluster));
     crash(cluster, witness);
     fill_pages(cluster, primary)?;
-    stalls.stall(Stalled::Page, primary, &[witness]);
-    cluster.start(witness);
-    watch(cluster, "the copy begins", || stalls.has_caught())?;
+    begin_a_copy(cluster, &stalls, primary, witness)?;
     cluster.sleep_ms(200);
     cluster.served(primary, &["CONFIG", "SET", "cluster-durability", "none"])?;
     stalls.end_all();
@@ -235,15 +208,15 @@ fn found_on_saved_values(cluster: &Rc<Cluster>) -> Verdict {
     fill(cluster, 0, &["SET"])?;
     cluster.stop(0)?;
     cluster.start_with(0, |config| config.cluster.iter_mut().for_each(|member| member.join.clear()));
-    has_all_keys(cluster, 0)?;
+    has_all_keys(cluster, 0, LOST)?;
     cluster.start(0);
-    has_all_keys(cluster, 0)?;
+    has_all_keys(cluster, 0, LOST)?;
     for node in 1..3 {
         cluster.start_with(node, |config| config.cluster.iter_mut().for_each(|it| it.forms_cluster = false));
     }
     stores_agree(cluster)?;
     crash(cluster, 0);
-    has_all_keys(cluster, 1)?;
+    has_all_keys(cluster, 1, LOST)?;
     ensure(losses(cluster, 1) == Some(0), LOST)
 }
 

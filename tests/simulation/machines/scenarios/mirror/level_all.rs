@@ -6,6 +6,7 @@ use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
+use super::availability::narrow_links;
 use super::stalls::{Stalled, Stalls};
 use super::{mirror, post, reply_within, roles};
 use crate::machines::cluster::{Cluster, Verdict};
@@ -70,9 +71,7 @@ fn a_transaction_waits_for_all_members_if_any_of_its_commands_asks_for_that() {
 /// A megabyte takes several seconds to reach the followers.
 fn change_much_on_slow_links(cluster: &Rc<Cluster>) -> Verdict {
     let [primary, ..] = roles(cluster)?;
-    cluster
-        .system
-        .with_network(|it, _| (it.bytes_per_second[primary], it.window_bytes) = (200_000, 16 << 10));
+    narrow_links(cluster, primary, 16 << 10);
     let large = post(cluster, primary, &["AT", "all", "SETRANGE", "long", "999999", "x"])?;
     cluster.sleep_ms(1_000);
     let replies =

@@ -81,9 +81,7 @@ fn successor(cluster: &Cluster, nodes: &[MachineId]) -> Verdict<MachineId> {
 
 /// Sends a command, and returns the connection on which its reply may come.
 fn post(cluster: &Cluster, node: MachineId, command: &[&str]) -> Verdict<Connection> {
-    let connection = Connection::resp(&cluster.system, node).map_err(|error| error.to_string())?;
-    connection.post(&[command]).map_err(|error| error.to_string())?;
-    Ok(connection)
+    cluster.post(node, &[command])
 }
 
 /// The reply that comes within so many milliseconds.

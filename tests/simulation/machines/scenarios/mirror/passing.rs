@@ -158,7 +158,7 @@ const KILL: &[&str] = &["CLIENT", "KILL", "USER", "app"];
 fn kill_everywhere(cluster: &Rc<Cluster>) -> Verdict {
     let [_, follower, _] = roles(cluster)?;
     let mut clients = (0..9).map(|at| pooled(cluster, at % 3)).collect::<Verdict<Vec<_>>>()?;
-    let mut other = Connection::resp(&cluster.system, follower).map_err(|error| error.to_string())?;
+    let mut other = cluster.connect(follower)?;
     ensure(clients[..3].iter_mut().all(writes), "a write is not served")?;
     let count = cluster.served(follower, KILL)?;
     ensure(!clients.iter_mut().any(writes), STILL_WRITES)?;

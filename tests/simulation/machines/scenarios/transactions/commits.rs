@@ -10,7 +10,7 @@ use support::harness::Reply;
 use super::{INCREMENT_BOTH, NOT_ONCE, Pair, one_replica};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::operator::order;
-use crate::machines::scenarios::{Scenario, ensure, saving};
+use crate::machines::scenarios::{Scenario, ensure, hang_log, lose_unsynced, saving};
 use crate::machines::system::Fate;
 use crate::machines::traps::{Asks, Sent, held_if};
 
@@ -182,14 +182,10 @@ fn a_record_stays_while_one_of_its_keys_is_locked() {
 fn lose_power_after_the_commit(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
     let stopped = pair.stop_before(INCREMENT_BOTH, Asks::Release)?;
-    cluster
-        .machine(2, |it| (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log"));
+    hang_log(cluster, 2);
     stopped.trap.release();
     cluster.sleep_ms(100);
-    for node in 0..3 {
-        cluster.machine(node, |it| (it.disk.stalled_until, it.disk.loses_all) = (Duration::ZERO, true));
-        cluster.cut_power(node);
-    }
+    (0..3).for_each(|node| lose_unsynced(cluster, node));
     (0..3).for_each(|node| cluster.start(node));
     let reply = stopped.finish();
     cluster.wait_until_healthy()?;

@@ -5,9 +5,8 @@ use std::rc::Rc;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{INCREMENT_BOTH, Pair, one_replica, post};
+use super::{INCREMENT_BOTH, Pair, one_replica};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
-use crate::machines::connection::Connection;
 use crate::machines::scenarios::{Scenario, ensure};
 use crate::machines::system::Fate;
 use crate::machines::traps::{Asks, Sent, Trap, held_if};
@@ -80,7 +79,7 @@ fn follow_a_slow_write(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
     let trap = Trap::set(cluster, |sent| held_if((sent.from, sent.to) == (0, 1) && !sent.key.is_empty()));
     let script = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", &pair.second];
-    let _client = post(cluster, &[&["SET", &pair.first, "1"][..], &script[..]])?;
+    let _client = cluster.post(0, &[&["SET", &pair.first, "1"][..], &script[..]])?;
     ensure(trap.springs(), "the write is not held")?;
     cluster.sleep_ms(20);
     ensure(pair.read(&pair.second)? <= pair.read(&pair.first)?, TORN)?;
@@ -98,7 +97,7 @@ fn a_script_waits_for_the_earlier_writes_of_its_connection() {
 fn make_and_remove_a_watched_key(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
     for (watched, is_collected) in [("absent", false), ("also absent", true)] {
-        let mut client = post(cluster, &[&["WATCH", watched]])?;
+        let mut client = cluster.post(0, &[&["WATCH", watched]])?;
         ensure(client.reply().ok() == Some(Reply::ok()), "the key is not watched")?;
         cluster.served(1, &["SET", watched, "v"])?;
         cluster.served(1, &["DEL", watched])?;
@@ -166,8 +165,7 @@ fn count_a_locked_key(cluster: &Rc<Cluster>) -> Verdict {
     let mut stopped = pair.stop_before("return redis.call('DEL', KEYS[1], KEYS[2])", Asks::Release)?;
     ensure(stopped.client.reply().ok() == Some(Reply::Integer(2)), "the reply waits for the locks")?;
     stopped.client.post(&[&["DBSIZE"]]).map_err(|error| error.to_string())?;
-    let mut other = Connection::resp(&cluster.system, 1).map_err(|error| error.to_string())?;
-    other.post(&[&["DBSIZE"]]).map_err(|error| error.to_string())?;
+    let mut other = cluster.post(1, &[&["DBSIZE"]])?;
     cluster.sleep_ms(5);
     let counts = [stopped.finish(), other.reply().ok()];
     ensure(

@@ -72,7 +72,7 @@ impl<'c> Pair<'c> {
     fn post(&self, script: &str) -> Verdict<Connection> {
         let durable = self.cluster.layout.durability != annulus::config::Durability::None;
         let command = ["AT", "QUORUM", "DURABLE", "EVAL", script, "2", &self.first, &self.second];
-        post(self.cluster, &[&command[if durable { 0 } else { 3 }..]])
+        self.cluster.post(0, &[&command[if durable { 0 } else { 3 }..]])
     }
 
     /// Sends a script until a trap with a new `rule` stops it. Some rules need a record with a certain proposer.
@@ -120,13 +120,6 @@ impl<'c> Pair<'c> {
         let why = format!("{NOT_ONCE}: {first} and {second} after {reply:?}");
         ensure(allowed.contains(&first) && second == first + later, &why)
     }
-}
-
-/// Sends commands through node 0, and does not wait for their replies.
-fn post(cluster: &Cluster, commands: &[&[&str]]) -> Verdict<Connection> {
-    let open = Connection::resp(&cluster.system, 0).map_err(|error| error.to_string())?;
-    open.post(commands).map_err(|error| error.to_string())?;
-    Ok(open)
 }
 
 /// An absent key whose changes node 0 forwards to `node`.
