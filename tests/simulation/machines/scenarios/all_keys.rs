@@ -7,7 +7,7 @@ use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure, fill, keys, saving};
+use super::{Scenario, ensure, fill, keys, saving, two_workers};
 use crate::machines::clients::page_of;
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::faults::{cuts_off, set_cut};
@@ -74,7 +74,5 @@ fn return_after_a_flush(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_node_that_has_missed_a_flush_serves_nothing_until_it_is_empty() {
-    Scenario(Layout { workers: 2, ..Layout::default() }, return_after_a_flush)
-        .holds()
-        .finds(SeededBug::ServedBeforeFlushed, SURVIVES);
+    Scenario(two_workers(), return_after_a_flush).holds().finds(SeededBug::ServedBeforeFlushed, SURVIVES);
 }

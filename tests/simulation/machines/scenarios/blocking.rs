@@ -11,7 +11,7 @@ use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
 use super::transactions::key_at;
-use super::{Scenario, ensure, saving};
+use super::{Scenario, ensure, one_replica, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::faults::{cut, cuts_off};
@@ -86,9 +86,7 @@ fn lose_the_answer_to_a_try(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_try_of_unknown_outcome_is_not_repeated() {
-    Scenario(Layout { replicas: 1, ..Layout::default() }, lose_the_answer_to_a_try)
-        .holds()
-        .finds(SeededBug::UnknownTryRepeated, LOST);
+    Scenario(one_replica(), lose_the_answer_to_a_try).holds().finds(SeededBug::UnknownTryRepeated, LOST);
 }
 
 /// Pushes through a node, and checks that a waiter gets the element within so many milliseconds.

@@ -74,9 +74,9 @@ fn fill_one_replica(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_replica_that_is_alive_but_full_stops_no_new_keys() {
-    let scenario = Scenario(layout(), fill_one_replica);
-    scenario.holds();
-    scenario.finds(SeededBug::FullReplicaNotBlamed, "new keys are refused");
+    Scenario(layout(), fill_one_replica)
+        .holds()
+        .finds(SeededBug::FullReplicaNotBlamed, "new keys are refused");
 }
 
 /// The tombstones near their limit while the leader holds back the end of a leave.

@@ -9,16 +9,12 @@ use annulus::types::Level;
 use support::harness::Reply;
 
 use super::exchanges::{ERROR, connect, exchange_beside, post_all, slow_down};
-use super::{Scenario, ensure};
+use super::{Scenario, ensure, two_workers};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::faults::set_cut;
 
 const LATE: &str = "a request is carried out after its time";
-
-fn two_workers() -> Layout {
-    Layout { workers: 2, ..Layout::default() }
-}
 
 /// A write waits in the sockets of two paused nodes until long after its deadline.
 fn pause_two_replicas(cluster: &Rc<Cluster>) -> Verdict {

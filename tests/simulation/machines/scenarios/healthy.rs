@@ -27,8 +27,7 @@ fn an_acceptance_that_is_slow_is_waited_for() {
         slow_down(cluster, 30, 25);
         exchange(cluster, (3, 6), |_, _, number| format!("INCR counter:{}", number / 2)).map(drop)
     };
-    let layout = Layout { durability: Durability::Always, ..Layout::default() };
-    Scenario(layout, count).holds().finds(SeededBug::AnswerTimesIgnored, ERROR);
+    Scenario(saving(Durability::Always), count).holds().finds(SeededBug::AnswerTimesIgnored, ERROR);
 }
 
 #[test]
@@ -94,8 +93,7 @@ fn a_proposer_whose_answer_takes_long_is_not_taken_for_silent() {
             ERROR,
         )
     };
-    let layout = Layout { durability: Durability::Always, ..Layout::default() };
-    Scenario(layout, count).holds();
+    Scenario(saving(Durability::Always), count).holds();
 }
 
 /// The answer to a last acceptance is the last message on its link, and gets no answer itself.
@@ -130,8 +128,9 @@ fn a_node_whose_disk_hangs_is_taken_for_silent() {
         cluster.sleep_ms(3_000);
         ensure(lost() != before, "nobody notices")
     };
-    let layout = Layout { durability: Durability::Always, ..Layout::default() };
-    Scenario(layout, count).holds().finds(SeededBug::HeartbeatPassesDisk, "nobody notices");
+    Scenario(saving(Durability::Always), count)
+        .holds()
+        .finds(SeededBug::HeartbeatPassesDisk, "nobody notices");
 }
 
 /// Has plain writes and changes of one key race.
@@ -203,13 +202,10 @@ fn restart_the_others(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_clean_restart_gives_the_clients_of_other_nodes_no_error() {
-    Scenario(
-        Layout { workers: 2, durability: Durability::Interval, ..Layout::default() },
-        restart_the_others,
-    )
-    .holds()
-    .finds(SeededBug::StopsWithoutHandOver, ERROR)
-    .finds(SeededBug::GoodbyeIgnored, ERROR);
+    Scenario(Layout { workers: 2, ..saving(Durability::Interval) }, restart_the_others)
+        .holds()
+        .finds(SeededBug::StopsWithoutHandOver, ERROR)
+        .finds(SeededBug::GoodbyeIgnored, ERROR);
 }
 
 #[test]

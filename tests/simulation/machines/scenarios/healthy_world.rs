@@ -14,7 +14,7 @@ use super::exchanges::{
     ADD_JOB, ERROR, Exchange, are_balanced, are_different, exchange, exchange_beside, line_of, pass_token,
     slow_down, transfer,
 };
-use super::{Scenario, ensure};
+use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::system::OUTSIDE;
 use crate::machines::{logs, operator, simulate};
@@ -162,7 +162,7 @@ fn programs_have_more_time_where_replicas_answer_slowly() {
         let request = |_: &_, client, _| if client < 9 { ADD_JOB } else { "GET ids" }.into();
         exchange(cluster, (12, 5), request).map(drop)
     };
-    Scenario(Layout { nodes: 6, durability: Durability::Always, ..Layout::default() }, contend)
+    Scenario(Layout { nodes: 6, ..saving(Durability::Always) }, contend)
         .holds()
         .finds(SeededBug::WaitsHaveFixedTime, ERROR)
         .finds(SeededBug::VisitsNotExtended, ERROR);
@@ -178,7 +178,7 @@ fn a_home_that_stops_on_a_slow_network_finishes_its_programs() {
         };
         exchange_beside(cluster, stop, |_, _| transfer(ACCOUNTS)).map(drop)
     };
-    let layout = Layout { nodes: 4, workers: 3, durability: Durability::Always, ..Layout::default() };
+    let layout = Layout { nodes: 4, workers: 3, ..saving(Durability::Always) };
     Scenario(layout, stop_slowly).holds().finds(SeededBug::StopCutsVisitorsShort, ERROR);
 }
 

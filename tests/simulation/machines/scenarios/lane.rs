@@ -7,7 +7,7 @@ use support::harness::Reply;
 
 use super::exchanges::{connect, exchange, line_of, post_all, send_all, slow_down};
 use super::transactions::key_at;
-use super::{Scenario, ensure};
+use super::{Scenario, ensure, one_replica};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::operator::order;
 use crate::machines::simulate;
@@ -125,7 +125,7 @@ fn follow_a_slow_write(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_linearizable_pipeline_takes_effect_in_its_order() {
-    Scenario(Layout { replicas: 1, ..Layout::default() }, follow_a_slow_write)
+    Scenario(one_replica(), follow_a_slow_write)
         .holds()
         .finds(SeededBug::LinearizablePipelinesOverlap, OUT_OF_ORDER);
 }

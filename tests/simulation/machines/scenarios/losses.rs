@@ -105,9 +105,7 @@ fn a_node_with_damaged_files_counts_for_no_read() {
             Vec::new()
         })
     };
-    let scenario = Scenario(Layout { durability: Durability::Always, ..Layout::default() }, rot);
-    scenario.holds();
-    scenario.finds(SeededBug::DamagedTrusted, LOST);
+    Scenario(saving(Durability::Always), rot).holds().finds(SeededBug::DamagedTrusted, LOST);
 }
 
 /// The second node is killed just after a write, and then its log is changed.

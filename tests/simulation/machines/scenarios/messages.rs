@@ -5,8 +5,8 @@ use std::rc::Rc;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure};
-use crate::machines::cluster::{Cluster, Layout, Verdict};
+use super::{Scenario, ensure, two_workers};
+use crate::machines::cluster::{Cluster, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::faults::{cuts_off, set_cut};
 
@@ -44,7 +44,7 @@ fn publish_behind_a_subscription(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_subscription_is_answered_when_all_nodes_know_it() {
-    Scenario(Layout { workers: 2, ..Layout::default() }, publish_behind_a_subscription)
+    Scenario(two_workers(), publish_behind_a_subscription)
         .holds()
         .finds(SeededBug::SubscribedBeforeKnown, UNKNOWN);
 }
@@ -77,7 +77,7 @@ fn publish_through_partitions(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn messages_arrive_once_and_in_order_and_again_after_a_partition() {
-    Scenario(Layout { workers: 2, ..Layout::default() }, publish_through_partitions)
+    Scenario(two_workers(), publish_through_partitions)
         .holds()
         .finds(SeededBug::SubscriptionsNotToldAgain, UNKNOWN);
 }

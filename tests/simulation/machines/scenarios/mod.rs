@@ -95,6 +95,16 @@ fn fill(cluster: &Cluster, node: usize, command: &[&str]) -> Verdict {
     keys().try_for_each(|key| cluster.served(node, &[command, &[&key, "v"]].concat()).map(drop))
 }
 
+/// Three nodes with two workers each.
+fn two_workers() -> Layout {
+    Layout { workers: 2, ..Layout::default() }
+}
+
+/// Each key has one replica, so that a step is one message.
+fn one_replica() -> Layout {
+    Layout { replicas: 1, ..Layout::default() }
+}
+
 /// Three nodes that save their values.
 fn saving(durability: Durability) -> Layout {
     Layout { durability, ..Layout::default() }

@@ -7,7 +7,7 @@ use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure, saving};
+use super::{Scenario, ensure, saving, two_workers};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::faults::{cuts_off, set_cut};
@@ -102,6 +102,6 @@ fn kill_a_node(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_killed_node_catches_up_with_keys_that_never_rest() {
-    Scenario(Layout { workers: 2, ..Layout::default() }, kill_a_node).holds();
+    Scenario(two_workers(), kill_a_node).holds();
     Scenario(saving(Durability::Interval), kill_a_node).holds();
 }

@@ -14,7 +14,7 @@ use crate::machines::cluster::{Cluster, Layout, Verdict};
 const KEYS: u64 = 40;
 
 fn durable(nodes: usize) -> Layout {
-    Layout { nodes, durability: Durability::Always, ..Layout::default() }
+    Layout { nodes, ..saving(Durability::Always) }
 }
 
 /// Leaves only the comparisons that something prompts.
@@ -105,9 +105,9 @@ fn correct_all_clocks(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn saved_keys_can_be_set_after_the_clock_bound_was_lowered() {
-    let scenario = Scenario(durable(3), correct_all_clocks);
-    scenario.holds();
-    scenario.finds(SeededBug::VersionsLeftAhead, "a saved key cannot be set");
+    Scenario(durable(3), correct_all_clocks)
+        .holds()
+        .finds(SeededBug::VersionsLeftAhead, "a saved key cannot be set");
 }
 
 #[test]

@@ -23,8 +23,7 @@ fn lose_the_first_zone(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn two_zones_of_three_elect_a_leader() {
-    let scenario =
-        Scenario(Layout { zones: [0, 0, 0, 1, 2, 0, 0], ..Layout::default() }, lose_the_first_zone);
-    scenario.holds();
-    scenario.finds(SeededBug::VotersIgnoreZones, "the other zones have a leader");
+    Scenario(Layout { zones: [0, 0, 0, 1, 2, 0, 0], ..Layout::default() }, lose_the_first_zone)
+        .holds()
+        .finds(SeededBug::VotersIgnoreZones, "the other zones have a leader");
 }

@@ -7,10 +7,10 @@ use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{INCREMENT_BOTH, NOT_ONCE, Pair, one_replica};
+use super::{INCREMENT_BOTH, NOT_ONCE, Pair};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::operator::order;
-use crate::machines::scenarios::{Scenario, ensure, hang_log, lose_unsynced, saving};
+use crate::machines::scenarios::{Scenario, ensure, hang_log, lose_unsynced, one_replica, saving};
 use crate::machines::system::Fate;
 use crate::machines::traps::{Asks, Sent, held_if};
 

@@ -4,14 +4,10 @@ use std::rc::Rc;
 
 use support::harness::Reply;
 
-use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::cluster::{Cluster, Verdict};
 use crate::machines::connection::Connection;
-use crate::machines::scenarios::{Scenario, ensure};
+use crate::machines::scenarios::{Scenario, ensure, two_workers};
 use crate::machines::transactions::wait_until_resolved;
-
-fn two_workers() -> Layout {
-    Layout { workers: 2, ..Layout::default() }
-}
 
 fn call(open: &mut Connection, command: &[&str]) -> Verdict<Reply> {
     match open.call(command) {

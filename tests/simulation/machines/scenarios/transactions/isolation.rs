@@ -5,9 +5,9 @@ use std::rc::Rc;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{INCREMENT_BOTH, Pair, one_replica};
+use super::{INCREMENT_BOTH, Pair};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
-use crate::machines::scenarios::{Scenario, ensure};
+use crate::machines::scenarios::{Scenario, ensure, one_replica};
 use crate::machines::system::Fate;
 use crate::machines::traps::{Asks, Sent, Trap, held_if};
 

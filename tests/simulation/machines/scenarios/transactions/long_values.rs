@@ -5,9 +5,9 @@ use std::rc::Rc;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Pair, one_replica};
+use super::Pair;
 use crate::machines::cluster::{Cluster, Layout, Verdict};
-use crate::machines::scenarios::{Scenario, ensure};
+use crate::machines::scenarios::{Scenario, ensure, one_replica};
 use crate::machines::traps::{Trap, held_if};
 
 const STALE: &str = "a transaction has missed a write";

@@ -11,7 +11,7 @@ use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::scenarios::exchanges::{
     ADD_JOB, ERROR, TRANSFER, connect, exchange, line_of, post_all, send_all, slow_down, transfer,
 };
-use crate::machines::scenarios::{Scenario, ensure};
+use crate::machines::scenarios::{Scenario, ensure, two_workers};
 use crate::machines::traps::{Asks, Sent, Trap, held_if};
 
 const NIL: &str = "a watch of an unchanged key fails";
@@ -91,9 +91,7 @@ fn transactions_of_different_homes_do_not_wait_in_a_circle() {
             &format!("attempts wait until their deadlines: {resolved} were resolved in {took:?}"),
         )
     };
-    Scenario(Layout { workers: 2, ..Layout::default() }, cross)
-        .holds()
-        .finds(SeededBug::AttemptsWaitForAll, "until their deadlines");
+    Scenario(two_workers(), cross).holds().finds(SeededBug::AttemptsWaitForAll, "until their deadlines");
 }
 
 /// Returns whether the time in a key is later than its own, and stores its own. A second key makes it a transaction.

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use support::harness::Reply;
 
 use super::ensure;
-use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::cluster::{Cluster, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::system::Fate;
 use crate::machines::transactions::wait_until_resolved;
@@ -23,11 +23,6 @@ use crate::machines::traps::{Asks, Sent, Trap, held_if};
 const NOT_ONCE: &str = "a transaction is torn, lost or repeated";
 
 const INCREMENT_BOTH: &str = "return {redis.call('INCR', KEYS[1]), redis.call('INCR', KEYS[2])}";
-
-/// Each key has one replica, so that a step is one message.
-fn one_replica() -> Layout {
-    Layout { replicas: 1, ..Layout::default() }
-}
 
 /// A transaction that a trap has stopped.
 struct Stopped {
