@@ -19,7 +19,7 @@ use annulus::config::{CoordinatorConfig, ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::failure::Failure;
 use annulus::message::peer::{
-    Cell, Content, Kind, OperationId, Proposal, Proposed, ReplicaResponse, ReplicaTask,
+    Cell, Content, Kind, OperationId, Proposal, Proposed, ReplicaRequest, ReplicaResponse, ReplicaTask,
 };
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Split, split_frame};
@@ -38,6 +38,9 @@ pub(crate) const WALL: WallTime = WallTime(1_700_000_000_000);
 
 /// The tokens of a part of an anti-entropy round have this many bits in common: few, because there are few keys.
 pub(crate) const PART_BITS: u32 = 1;
+
+/// How far a version may be ahead of the clock of a replica that serves requests.
+pub(crate) const DRIFT_MAX: Duration = Duration::from_millis(500);
 
 /// The key of most scenarios.
 pub(crate) const KEY: &[u8] = b"key";
@@ -285,20 +288,10 @@ impl Stage {
 
     /// Delivers a request to a node. Returns the encoded response.
     pub(crate) fn serve(&self, node: NodeNumber, bytes: &[u8]) -> Vec<u8> {
-        let limits = FrameLimits::default();
-        let Ok(Split::Frame(frame)) = split_frame(bytes, &limits) else { panic!("it was encoded") };
-        let Ok(PeerMessage::ReplicaRequest(mut request)) = decode_peer(frame, &limits) else {
-            panic!("it is one")
-        };
+        let mut request = decode_request(bytes);
         request.durable &= !self.syncs_at_once;
         let mut answer = Vec::new();
-        let replica = Replica {
-            epoch: self.epoch,
-            role: self.role,
-            drift_max: Duration::from_millis(500),
-            clock_bound: WallTime(u64::MAX),
-            suspended_ms: 0,
-        };
+        let replica = Replica { role: self.role, drift_max: DRIFT_MAX, ..active_replica(self.epoch) };
         let what = match request.task {
             ReplicaTask::Accept { cell, .. } => format!("Accept {}", cell.version),
             ReplicaTask::Write(cell) => format!("Write {}", cell.version),
@@ -318,11 +311,9 @@ impl Stage {
         node: NodeNumber,
         (proposer, sink): (&mut Coordinator, &mut Sink),
     ) {
-        let limits = FrameLimits::default();
         for bytes in std::mem::take(&mut proposed.proposed) {
-            let Ok(Split::Frame(frame)) = split_frame(&bytes, &limits) else { panic!("it was encoded") };
-            let Ok(PeerMessage::Proposal(proposal)) = decode_peer(frame, &limits) else {
-                panic!("it is one")
+            let Some((PeerMessage::Proposal(proposal), _)) = next_message(&bytes) else {
+                panic!("no proposal")
             };
             println!("   node {} proposes {:?}", node.0, proposal.proposed);
             let client = ClientTag(INBOUND + sink.inbound_links.len() as u64);
@@ -380,10 +371,13 @@ impl Stage {
     }
 }
 
+pub(crate) fn decode_request(bytes: &[u8]) -> ReplicaRequest<'_> {
+    let Some((PeerMessage::ReplicaRequest(request), _)) = next_message(bytes) else { panic!("no request") };
+    request
+}
+
 pub(crate) fn decode_answer(bytes: &[u8]) -> ReplicaResponse<'_> {
-    let limits = FrameLimits::default();
-    let Ok(Split::Frame(frame)) = split_frame(bytes, &limits) else { panic!("it was encoded") };
-    let Ok(PeerMessage::ReplicaResponse(answer)) = decode_peer(frame, &limits) else { panic!("it is one") };
+    let Some((PeerMessage::ReplicaResponse(answer), _)) = next_message(bytes) else { panic!("no answer") };
     answer
 }
 
@@ -404,38 +398,22 @@ pub(crate) fn quick_coordinator(view: RoutingView, writer: u32, ahead_ms: u64) -
     (coordinator, sink)
 }
 
-pub(crate) fn increment(coordinator: &mut Coordinator, sink: &mut Sink, store: &Store, key: &[u8]) {
-    change(coordinator, sink, store, key, b"+");
+pub(crate) fn increment(coordinator: &mut Coordinator, sink: &mut Sink, key: &[u8]) {
+    change(coordinator, sink, key, b"+");
 }
 
-pub(crate) fn change(
-    coordinator: &mut Coordinator,
-    sink: &mut Sink,
-    store: &Store,
-    key: &[u8],
-    change: &[u8],
-) {
-    propose(coordinator, sink, store, key, Proposed::Change(change));
+pub(crate) fn change(coordinator: &mut Coordinator, sink: &mut Sink, key: &[u8], change: &[u8]) {
+    propose(coordinator, sink, key, Proposed::Change(change));
 }
 
-pub(crate) fn propose(
-    coordinator: &mut Coordinator,
-    sink: &mut Sink,
-    store: &Store,
-    key: &[u8],
-    proposed: Proposed<'_>,
-) {
+pub(crate) fn propose(coordinator: &mut Coordinator, sink: &mut Sink, key: &[u8], proposed: Proposed<'_>) {
+    coordinator.propose(ClientTag(0), None, store().hash(key), &proposal_of(key, proposed), sink);
+}
+
+/// A proposal of the first epoch that has a second left, and is not durable.
+pub(crate) fn proposal_of<'a>(key: &'a [u8], proposed: Proposed<'a>) -> Proposal<'a> {
     let operation = OperationId::Operation { slot: 0, round: 0 };
-    let proposal = Proposal {
-        operation,
-        epoch: Epoch(1),
-        remaining_ms: 1000,
-        key,
-        report: None,
-        proposed,
-        durable: false,
-    };
-    coordinator.propose(ClientTag(0), None, store.hash(key), &proposal, sink);
+    Proposal { operation, epoch: Epoch(1), remaining_ms: 1000, key, report: None, proposed, durable: false }
 }
 
 /// Starts a plain operation with this level.

@@ -17,7 +17,7 @@ fn changes_that_wait(changes: &[&[u8]]) -> (Vec<String>, usize) {
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     for wanted in changes {
-        change(&mut proposer, &mut told, stage.store(n0), KEY, wanted);
+        change(&mut proposer, &mut told, KEY, wanted);
     }
     stage.deliver(&mut proposer, &mut told, &[n0, n1]);
     let accepts = told.sent.iter().filter(|(to, _)| *to == n0).count();
@@ -40,7 +40,7 @@ fn a_change_whose_client_is_told_the_version_is_the_last_of_its_round() {
     let [n0, n1, n2] = replicas();
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
     for wanted in [&b"e"[..], b"+"] {
-        change(&mut proposer, &mut told, stage.store(n0), KEY, wanted);
+        change(&mut proposer, &mut told, KEY, wanted);
     }
     stage.deliver(&mut proposer, &mut told, &[n0, n1]);
     stage.deliver(&mut proposer, &mut told, &[n0, n1]);
@@ -66,12 +66,12 @@ fn changes_whose_round_is_lost_are_all_unknown_to_their_clients() {
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     for _ in 0..2 {
-        change(&mut proposer, &mut told, stage.store(n0), KEY, b"+");
+        change(&mut proposer, &mut told, KEY, b"+");
     }
     stage.deliver(&mut proposer, &mut told, &[n0, n1]);
     // Both accept requests are lost, and a third change arrives.
     told.sent.clear();
-    change(&mut proposer, &mut told, stage.store(n0), KEY, b"+");
+    change(&mut proposer, &mut told, KEY, b"+");
     for step in 1..=110 {
         proposer.handle_timeout(Timestamp(step * 10_000_000), &mut told);
         told.sent.clear();
@@ -86,12 +86,12 @@ fn a_change_whose_key_is_collected(bug: SeededBug) -> Vec<String> {
     let [n0, n1, n2] = replicas();
     stage.put(&[n0, n1, n2], KEY, changed_cell(400, b"0"));
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    change(&mut proposer, &mut told, stage.store(n0), KEY, b"+");
+    change(&mut proposer, &mut told, KEY, b"+");
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);
     stage.wall = WallTime(WALL.0 + 400);
     let begun = 400_000_000;
     proposer.observe(Timestamp(begun), stage.wall);
-    change(&mut proposer, &mut told, stage.store(n0), KEY, b"+");
+    change(&mut proposer, &mut told, KEY, b"+");
     stage.deliver(&mut proposer, &mut told, &[n0]);
     for (node, bytes) in std::mem::take(&mut told.sent) {
         stage.serve(node, &bytes);

@@ -21,14 +21,14 @@ fn acceptances_that_are_asked_for_again() -> [Vec<String>; 2] {
     let [n0, n1, n2] = replicas();
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut first, &mut told, stage.store(n0), KEY);
+    increment(&mut first, &mut told, KEY);
     stage.deliver(&mut first, &mut told, &[n0, n1]);
     for (to, bytes) in std::mem::take(&mut told.sent) {
         stage.serve(to, &bytes);
     }
     println!("a second increment");
     let (mut second, mut second_told) = coordinator(view(n1, &[n0, n1]), 3, 50);
-    increment(&mut second, &mut second_told, stage.store(n0), KEY);
+    increment(&mut second, &mut second_told, KEY);
     stage.deliver(&mut second, &mut second_told, &[n0, n1, n0, n1]);
     println!("the first is asked for again");
     // The second timer ends the wait for the answers that were lost.
@@ -57,13 +57,13 @@ fn an_acceptance_that_is_held_below_a_promise() -> [Vec<String>; 2] {
     let [n0, n1, n2] = replicas();
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut first, &mut told, stage.store(n0), KEY);
+    increment(&mut first, &mut told, KEY);
     stage.deliver(&mut first, &mut told, &[n0, n1]);
     let (_, copy) = told.sent.iter().find(|(to, _)| *to == n0).expect("it has promised");
     stage.serve(n0, copy);
     println!("a second increment is promised by both");
     let (mut second, mut second_told) = coordinator(view(n1, &[n0, n1]), 3, 50);
-    increment(&mut second, &mut second_told, stage.store(n0), KEY);
+    increment(&mut second, &mut second_told, KEY);
     stage.deliver(&mut second, &mut second_told, &[n0, n1]);
     println!("the second copy, and what follows");
     stage.deliver(&mut first, &mut told, &[n0, n1].repeat(6));
@@ -91,7 +91,7 @@ fn a_condition_that_held_for_one_replica() -> Vec<String> {
     stage.put(&[n0, n1], KEY, cell(4_000, b"5"));
     stage.put(&[n2], KEY, Cell { version: version(3_000), content: Content::Tombstone });
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
-    change(&mut proposer, &mut told, stage.store(n0), KEY, b"!");
+    change(&mut proposer, &mut told, KEY, b"!");
     stage.deliver(&mut proposer, &mut told, &[n0, n2]);
     println!("a higher ballot comes between");
     let ballot =
@@ -127,7 +127,7 @@ fn a_look_behind_a_write_that_one_replica_missed() -> Vec<String> {
     let all = ring.preference_list(store().hash(KEY).token()).to_vec();
     let (n0, view) = (all[0], RoutingView::new(Epoch(1), ring, all[0], all.iter().copied()));
     let (mut proposer, mut told) = coordinator(view, 2, 0);
-    change(&mut proposer, &mut told, stage.store(n0), KEY, b"?");
+    change(&mut proposer, &mut told, KEY, b"?");
     stage.deliver(&mut proposer, &mut told, &all);
     let set = Version { stamp: Stamp::at(WallTime(WALL.0 + 550)), writer: WriterId::new(9, 0).expect("few") };
     let content = Content::string(b"5", None);
@@ -135,7 +135,7 @@ fn a_look_behind_a_write_that_one_replica_missed() -> Vec<String> {
     println!("another look");
     stage.wall = WallTime(WALL.0 + 600);
     proposer.observe(Timestamp(600_000_000), stage.wall);
-    change(&mut proposer, &mut told, stage.store(n0), KEY, b"?");
+    change(&mut proposer, &mut told, KEY, b"?");
     for _ in 0..4 {
         stage.deliver(&mut proposer, &mut told, &all);
     }
@@ -159,7 +159,7 @@ fn looks_at_what_one_replica_holds() -> Vec<String> {
     let [n0, n1, n2] = replicas();
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut proposer, &mut told, stage.store(n0), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n0]);
     look_twice(&stage, [view(n0, &[n0, n1]), view(n1, &[n1, n2])])
 }
@@ -172,7 +172,7 @@ fn look_twice(stage: &Stage, views: [RoutingView; 2]) -> Vec<String> {
         let reached: Vec<NodeNumber> = list.iter().copied().filter(|node| view.is_reachable(*node)).collect();
         println!("a look at {reached:?}");
         let (mut looker, mut told) = coordinator(view, writer, 10 * u64::from(writer));
-        change(&mut looker, &mut told, stage.store(reached[0]), KEY, b"?");
+        change(&mut looker, &mut told, KEY, b"?");
         // The looker ends as soon as it has answered.
         for node in reached.repeat(3) {
             if told.told.is_empty() {
@@ -202,10 +202,10 @@ fn looks_at_what_was_streamed() -> Vec<String> {
     let ([n0, n1, n2], new) = (replicas(), NodeNumber(4));
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut first, &mut told, stage.store(n0), KEY);
+    increment(&mut first, &mut told, KEY);
     stage.deliver(&mut first, &mut told, &[n0, n1, n0]);
     let (mut second, mut told) = coordinator(view(n2, &[n1, n2]), 3, 50);
-    change(&mut second, &mut told, stage.store(n0), KEY, b"*");
+    change(&mut second, &mut told, KEY, b"*");
     stage.deliver(&mut second, &mut told, &[n1, n2, n2]);
     stage.hand_over(n0, new);
     stage.hand_over(n1, new);
@@ -242,7 +242,7 @@ fn a_promise_that_is_evicted() -> Vec<String> {
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     println!("an addition of 10 is promised by n1 and n2");
     let (mut first, mut first_told) = coordinator(view(n2, &[n1, n2]), 2, 100);
-    change(&mut first, &mut first_told, stage.store(n0), KEY, b"*");
+    change(&mut first, &mut first_told, KEY, b"*");
     stage.deliver(&mut first, &mut first_told, &[n1, n2]);
     let stamp = Stamp::at(WallTime(WALL.0 + 200));
     let ballot = Version { stamp, writer: WriterId::new(9, 0).expect("few") };
@@ -251,7 +251,7 @@ fn a_promise_that_is_evicted() -> Vec<String> {
     }
     println!("an increment at n0 and n1");
     let (mut second, mut told) = coordinator(view(n0, &[n0, n1]), 3, 0);
-    increment(&mut second, &mut told, stage.store(n0), KEY);
+    increment(&mut second, &mut told, KEY);
     for _ in 0..6 {
         stage.deliver(&mut second, &mut told, &[n0, n1]);
     }
@@ -287,7 +287,7 @@ fn acceptances_of_an_old_epoch() -> [Vec<String>; 2] {
     stage.put(&[goes, n0, n1], key, cell(400, b"0"));
     let first_view = RoutingView::new(Epoch(1), old.clone(), n0, [n0, goes]);
     let (mut first, mut told) = coordinator(first_view, 2, 0);
-    increment(&mut first, &mut told, stage.store(n0), key);
+    increment(&mut first, &mut told, key);
     stage.deliver(&mut first, &mut told, &[n0, goes]);
     println!("the key has moved");
     stage.epoch = Epoch(3);
@@ -297,7 +297,7 @@ fn acceptances_of_an_old_epoch() -> [Vec<String>; 2] {
     stage.deliver(&mut first, &mut told, &[n0, goes]);
     let second_view = RoutingView::new(Epoch(3), new.clone(), n1, [n1, comes]);
     let (mut second, mut second_told) = coordinator(second_view, 3, 50);
-    increment(&mut second, &mut second_told, stage.store(n0), key);
+    increment(&mut second, &mut second_told, key);
     stage.deliver(&mut second, &mut second_told, &[n1, comes, n1, comes]);
     println!("the first proposer adopts the epoch");
     first.adopt(RoutingView::new(Epoch(3), new.clone(), n0, [n0, n1]).into(), &mut told);
@@ -321,7 +321,7 @@ fn replicas_that_hold_the_version_of_an_expired_value() -> usize {
     let stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
-    change(&mut proposer, &mut told, stage.store(n0), KEY, b"e");
+    change(&mut proposer, &mut told, KEY, b"e");
     for _ in 0..3 {
         stage.deliver(&mut proposer, &mut told, &[n0, n1, n2]);
     }

@@ -5,28 +5,24 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::Duration;
 
 use annulus::cluster::coordinator::{
     CellAction, ChangeInput, ClientTag, Coordinator, Effect, Effects, Evaluated,
 };
-use annulus::cluster::replica::{Replica, ReplicaRole};
+use annulus::cluster::replica::Replica;
 use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
-use annulus::config::{CoordinatorConfig, ShardCount, StoreConfig};
+use annulus::config::CoordinatorConfig;
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::failure::Failure;
-use annulus::message::peer::{OperationId, Proposal, Proposed, ReplicaRequest, ReplicaTask};
-use annulus::protocol::FrameLimits;
-use annulus::protocol::frame::{Split, split_frame};
-use annulus::protocol::peer::{PeerMessage, decode_peer, encode_answer, encode_replica_request};
+use annulus::message::peer::{Proposal, Proposed, ReplicaRequest, ReplicaTask};
+use annulus::protocol::peer::{PeerMessage, encode_answer, encode_replica_request};
 use annulus::store::Store;
 use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime, WriterId, Zone};
 
-use crate::scripted::stage;
+use crate::scripted::stage::{self, DRIFT_MAX, KEY, WALL, active_replica, next_message, proposal_of, store};
 
 const REPLICAS: u16 = 3;
-const WALL: WallTime = WallTime(1_700_000_000_000);
 
 /// Effects of a coordinator.
 #[derive(Default)]
@@ -90,8 +86,6 @@ impl Table {
         let member = |node| Member { node, token_owner: node, zone: Zone(0), virtual_nodes: 4 };
         let members: Vec<Member> = numbers().map(member).collect();
         let ring = Arc::new(Ring::new(&members, NonZeroUsize::new(3).expect("not zero"), 7));
-        let shards = ShardCount::new(2).expect("a power of two");
-        let config = StoreConfig { shards, hash_seed: 7, ..StoreConfig::default() };
         let proposer = |number: u16| {
             let view = RoutingView::new(Epoch(1), Arc::clone(&ring), NodeNumber(100 + number), numbers());
             let writer = WriterId::new(u32::from(number) + 1, 0).expect("few");
@@ -101,7 +95,7 @@ impl Table {
             (coordinator, Sink::default())
         };
         Self {
-            stores: (0..REPLICAS).map(|_| Store::new(&config)).collect(),
+            stores: (0..REPLICAS).map(|_| store()).collect(),
             proposers: (0..proposers).map(proposer).collect(),
             planned: BinaryHeap::new(),
             packets: std::collections::BTreeMap::new(),
@@ -116,12 +110,8 @@ impl Table {
     }
 
     fn increment(&mut self, proposer: usize) {
-        let operation = OperationId::Operation { slot: 0, round: 0 };
-        let proposed = Proposed::Change(b"+");
-        let (epoch, key, remaining_ms) = (Epoch(1), &b"key"[..], 60_000);
-        let proposal =
-            Proposal { operation, epoch, remaining_ms, key, report: None, proposed, durable: false };
-        let (wall, hash) = (self.wall(), self.stores[0].hash(key));
+        let proposal = Proposal { remaining_ms: 60_000, ..proposal_of(KEY, Proposed::Change(b"+")) };
+        let (wall, hash) = (self.wall(), self.stores[0].hash(KEY));
         let (coordinator, sink) = &mut self.proposers[proposer];
         coordinator.observe(Timestamp(self.now_ns), wall);
         coordinator.propose(ClientTag(0), None, hash, &proposal, sink);
@@ -161,14 +151,10 @@ impl Table {
         let Some(Reverse((at_ns, sequence))) = self.planned.pop() else { return };
         self.now_ns = at_ns;
         let (to_replica, to, from, bytes) = self.packets.remove(&sequence).expect("it was sent");
-        let limits = FrameLimits::default();
-        let Ok(Split::Frame(frame)) = split_frame(&bytes, &limits) else { panic!("it was encoded") };
         let wall = self.wall();
-        match decode_peer(frame, &limits).expect("it was encoded") {
+        match next_message(&bytes).expect("it was encoded").0 {
             PeerMessage::ReplicaRequest(request) if to_replica => {
-                let (drift_max, clock_bound) = (Duration::from_millis(500), WallTime(u64::MAX));
-                let role = ReplicaRole::Active;
-                let replica = Replica { epoch: Epoch(1), role, drift_max, clock_bound, suspended_ms: 0 };
+                let replica = Replica { drift_max: DRIFT_MAX, ..active_replica(Epoch(1)) };
                 let mut answer = Vec::new();
                 replica.serve(&request, &self.stores[to], wall, |said| encode_answer(&said, &mut answer));
                 self.send(false, from, to, answer);

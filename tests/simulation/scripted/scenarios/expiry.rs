@@ -29,7 +29,7 @@ fn a_value_that_a_change_has_found_expired_is_gone_for_slower_clocks() {
     let [n0, n1, n2] = replicas();
     let look_and_read = || {
         let (stage, (mut proposer, mut told)) = (stage(&replicas()), coordinator(view(n0, &[n0, n1]), 2, 70));
-        change(&mut proposer, &mut told, stage.store(n0), KEY, b"?");
+        change(&mut proposer, &mut told, KEY, b"?");
         stage.deliver(&mut proposer, &mut told, &[n0, n1].repeat(3));
         [told.told, stage.read(view(n1, &[n2]), KEY, 0)].concat()
     };
@@ -42,8 +42,8 @@ fn a_value_that_a_change_has_found_expired_in_the_round_of_its_write_is_gone_for
     let [n0, n1, n2] = replicas();
     let write_look_and_read = || {
         let (stage, (mut proposer, mut told)) = (stage(&[]), coordinator(view(n0, &[n0, n1]), 2, 70));
-        change(&mut proposer, &mut told, stage.store(n0), KEY, b"brief");
-        change(&mut proposer, &mut told, stage.store(n0), KEY, b"?");
+        change(&mut proposer, &mut told, KEY, b"brief");
+        change(&mut proposer, &mut told, KEY, b"?");
         stage.deliver(&mut proposer, &mut told, &[n0, n1].repeat(5));
         [told.told, stage.read(view(n1, &[n2]), KEY, 0)].concat()
     };

@@ -4,13 +4,12 @@
 use annulus::cluster::coordinator::Action;
 use annulus::cluster::forwarding::Forwarding;
 use annulus::cluster::view::RoutingView;
-use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, NodeNumber, WallTime};
 
 use crate::scripted::stage::{
-    FAR, KEY, Stage, WALL, active_replica, begin, cell, coordinator, moving_key, next_message, put, replicas,
-    ring, view,
+    FAR, KEY, Stage, WALL, active_replica, begin, cell, coordinator, decode_request, moving_key, put,
+    replicas, ring, view,
 };
 
 #[test]
@@ -46,9 +45,7 @@ fn a_node_that_receives_keys_shows_no_cell_from_an_earlier_time_as_their_owner()
         let (mut reader, mut read) = coordinator(view.clone(), 2, 0);
         begin((&mut reader, &mut read), key.as_bytes(), Level::All, Action::Get);
         let (_, bytes) = read.sent.iter().find(|(to, _)| *to == comes).expect("all owners are asked");
-        let Some((PeerMessage::ReplicaRequest(request), _)) = next_message(bytes) else {
-            panic!("it is a request")
-        };
+        let request = decode_request(bytes);
         !view.may_show_leftover(&request, cleaned, stage.store(comes))
     };
     assert!(!shows(Epoch(0)) && shows(Epoch(1)));

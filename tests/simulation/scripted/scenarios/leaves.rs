@@ -81,11 +81,11 @@ fn a_round_keeps_the_link_to_a_stopping_node_whose_earlier_promise_it_uses() {
         let all = ring.preference_list(store().hash(KEY).token()).to_vec();
         let view = RoutingView::new(Epoch(1), ring, all[0], all.iter().copied());
         let (mut proposer, mut told) = coordinator(view, 2, 0);
-        increment(&mut proposer, &mut told, stage.store(all[0]), KEY);
+        increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, &all.repeat(3));
         stage.wall = WallTime(WALL.0 + 600);
         proposer.observe(Timestamp(600 * MS), stage.wall);
-        increment(&mut proposer, &mut told, stage.store(all[0]), KEY);
+        increment(&mut proposer, &mut told, KEY);
         assert!(told.sent.iter().all(|(to, _)| *to == all[0]), "only the local replica is asked");
         for _ in 0..2 {
             told.told.push(if proposer.has_round_with(all[1]) { "needed" } else { "free" }.into());

@@ -1,29 +1,20 @@
 //! Cells that a proposer sends in full: to a replica that has refused them, and while they are long on their way.
 
 use annulus::cluster::replica::Cells;
-use annulus::message::peer::{
-    OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
-};
-use annulus::protocol::peer::PeerMessage;
+use annulus::message::peer::{OperationId, ReplicaRefusal, ReplicaResponse, ReplicaResult, ReplicaTask};
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
 
-use crate::scripted::stage::next_message;
-use crate::scripted::stage::{KEY, Sink, Stage, cell, change, coordinator, increment, replicas, view};
+use crate::scripted::stage::{
+    KEY, Sink, Stage, cell, change, coordinator, decode_request, increment, replicas, view,
+};
 
 const LONG_BYTES: usize = 1 << 20;
 
 /// Length of each pending message to a node, and whether it contains a whole cell.
 fn waiting(sink: &Sink, node: NodeNumber) -> Vec<(usize, bool)> {
     let is_whole = |bytes: &[u8]| {
-        let message = next_message(bytes).map(|(message, _)| message);
-        matches!(
-            message,
-            Some(PeerMessage::ReplicaRequest(ReplicaRequest {
-                task: ReplicaTask::Accept { .. } | ReplicaTask::Repair(_),
-                ..
-            }))
-        )
+        matches!(decode_request(bytes).task, ReplicaTask::Accept { .. } | ReplicaTask::Repair(_))
     };
     let sent = sink.sent.iter().filter(|(to, _)| *to == node);
     sent.map(|(_, bytes)| (bytes.len(), is_whole(bytes))).collect()
@@ -32,10 +23,7 @@ fn waiting(sink: &Sink, node: NodeNumber) -> Vec<(usize, bool)> {
 /// The operation of the last pending request to a node.
 fn operation_of(sink: &Sink, node: NodeNumber) -> OperationId {
     let (_, bytes) = sink.sent.iter().rfind(|(to, _)| *to == node).expect("something waits");
-    match next_message(bytes) {
-        Some((PeerMessage::ReplicaRequest(request), _)) => request.operation,
-        other => panic!("{other:?}"),
-    }
+    decode_request(bytes).operation
 }
 
 /// One of three replicas is late, and refuses the acceptance. Returns whether it holds the value in the end.
@@ -44,7 +32,7 @@ fn a_late_replica_that_refuses(refusal: ReplicaRefusal) -> bool {
     let [n0, n1, n2] = replicas();
     stage.put(&[n0, n1, n2], KEY, cell(400, b"1"));
     let (mut proposer, mut sink) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
-    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    increment(&mut proposer, &mut sink, KEY);
     stage.deliver(&mut proposer, &mut sink, &[n0, n1, n0, n1, n0]);
     assert_eq!(sink.told, ["told 2"]);
     let operation = operation_of(&sink, n2);
@@ -72,7 +60,7 @@ fn a_long_value_is_not_sent_again_while_it_is_on_its_way() {
     let before = vec![b'-'; LONG_BYTES];
     stage.put(&[n0], KEY, cell(400, &before));
     let (mut proposer, mut sink) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    change(&mut proposer, &mut sink, stage.store(n0), KEY, b"x");
+    change(&mut proposer, &mut sink, KEY, b"x");
     stage.deliver(&mut proposer, &mut sink, &[n0, n1, n0, n1]);
     assert!(matches!(waiting(&sink, n1)[..], [(LONG_BYTES.., true)]), "it lacked the value that was changed");
     sink.sent.clear();

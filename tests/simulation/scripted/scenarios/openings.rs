@@ -7,12 +7,11 @@ use annulus::cluster::coordinator::{Action, Coordinator};
 use annulus::cluster::replica::{Cells, Source};
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, ReplicaTask};
-use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version};
 
 use crate::scripted::stage::{
-    KEY, Sink, Stage, WALL, begin, cell, coordinator, differs, increment, next_message, quick_coordinator,
+    KEY, Sink, Stage, WALL, begin, cell, coordinator, decode_request, differs, increment, quick_coordinator,
     replicas, version, view,
 };
 
@@ -28,11 +27,8 @@ fn behind() -> Stage {
 fn finish(stage: &Stage, proposer: &mut Coordinator, sink: &mut Sink) -> usize {
     let ([own, ..], mut prepares) = (replicas(), 0);
     while let Some(&(to, _)) = sink.sent.first() {
-        let is_prepare = |(node, bytes): &&(NodeNumber, Vec<u8>)| match next_message(bytes) {
-            Some((PeerMessage::ReplicaRequest(request), _)) => {
-                *node == to && to != own && matches!(request.task, ReplicaTask::Prepare { .. })
-            }
-            _ => false,
+        let is_prepare = |(node, bytes): &&(NodeNumber, Vec<u8>)| {
+            *node == to && to != own && matches!(decode_request(bytes).task, ReplicaTask::Prepare { .. })
         };
         prepares += sink.sent.iter().filter(is_prepare).count();
         stage.deliver(proposer, sink, &[to]);
@@ -44,7 +40,7 @@ fn finish(stage: &Stage, proposer: &mut Coordinator, sink: &mut Sink) -> usize {
 fn increment_at_the_proposer(stage: &Stage) -> (Vec<String>, usize) {
     let [n0, ..] = replicas();
     let (mut proposer, mut sink) = quick_coordinator(view(n0, &replicas()), 2, 0);
-    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    increment(&mut proposer, &mut sink, KEY);
     let prepares = finish(stage, &mut proposer, &mut sink);
     (sink.told, prepares)
 }
@@ -120,7 +116,7 @@ fn a_report_counts_only_for_the_cell_that_it_names() {
 fn refusals_after_the_deadline() -> Vec<String> {
     let (stage, [n0, n1, n2]) = (behind(), replicas());
     let (mut proposer, mut sink) = quick_coordinator(view(n0, &replicas()), 2, 0);
-    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    increment(&mut proposer, &mut sink, KEY);
     stage.deliver(&mut proposer, &mut sink, &[n0, n0]);
     proposer.handle_timeout(Timestamp(2_000_000_000), &mut sink);
     stage.deliver(&mut proposer, &mut sink, &[n1, n2, n1, n2]);
@@ -138,9 +134,9 @@ fn a_replica_whose_promise_is_not_used_gets_the_cell_under_a_higher_ballot() {
     let (stage, [n0, n1, _]) = (Stage::new(3), replicas());
     let ((mut proposer, mut sink), (mut other, mut told)) =
         (quick_coordinator(view(n0, &replicas()), 2, 0), quick_coordinator(view(n1, &replicas()), 3, 20));
-    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    increment(&mut proposer, &mut sink, KEY);
     stage.deliver(&mut proposer, &mut sink, &[n0]);
-    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    increment(&mut proposer, &mut sink, KEY);
     begin((&mut other, &mut told), KEY, Level::Linearizable, Action::Change { change: b"+" });
     stage.deliver(&mut other, &mut told, &[n1]);
     stage.hand_on((&mut other, &mut told), n0, (&mut proposer, &mut sink));
@@ -153,9 +149,9 @@ fn a_replica_whose_promise_is_not_used_gets_the_cell_under_a_higher_ballot() {
 fn races_of_two_keys() -> Vec<String> {
     let (stage, [n0, n1, n2]) = (behind(), replicas());
     let (mut proposer, mut sink) = quick_coordinator(view(n0, &replicas()), 2, 0);
-    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    increment(&mut proposer, &mut sink, KEY);
     finish(&stage, &mut proposer, &mut sink);
-    increment(&mut proposer, &mut sink, stage.store(n0), b"other");
+    increment(&mut proposer, &mut sink, b"other");
     stage.deliver(&mut proposer, &mut sink, &[n0]);
     sink.sent.clear();
     let repeated_at = Timestamp(10_000_000).after(ACCEPT_REPEATED_AFTER);
@@ -181,7 +177,7 @@ fn race_at_the_end_of_a_rebalance() -> Vec<String> {
     let [mut during, mut after] = [(); 2].map(|()| view(n0, &replicas()));
     during.next_ring = Some(Arc::clone(&during.ring));
     let (mut proposer, mut sink) = coordinator(during, 2, 0);
-    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    increment(&mut proposer, &mut sink, KEY);
     stage.deliver(&mut proposer, &mut sink, &[n0, n1, n0]);
     sink.sent.clear();
     let version = Version { stamp: Stamp::last_of(WALL), ..version(0) };
@@ -201,12 +197,12 @@ fn a_plain_write_does_not_hide_a_change_that_the_end_of_a_rebalance_has_interrup
 }
 
 /// One replica reports a write that the others lack, and stops before it has sent the value.
-fn lose_the_only_holder(ask: impl Fn(&mut Coordinator, &mut Sink, &Stage)) -> Vec<String> {
+fn lose_the_only_holder(ask: impl Fn(&mut Coordinator, &mut Sink)) -> Vec<String> {
     let (stage, [n0, n1, n2]) = (Stage::new(3), replicas());
     stage.put(&replicas(), KEY, cell(400, b"0"));
     stage.put(&[n1], KEY, cell(300, b"5"));
     let (mut node, mut sink) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    ask(&mut node, &mut sink, &stage);
+    ask(&mut node, &mut sink);
     stage.deliver(&mut node, &mut sink, &[n0, n1]);
     assert!(sink.sent.iter().any(|(to, _)| *to == n1), "the value is asked for");
     node.adopt(Arc::new(view(n0, &[n0, n2])), &mut sink);
@@ -218,10 +214,9 @@ fn lose_the_only_holder(ask: impl Fn(&mut Coordinator, &mut Sink, &Stage)) -> Ve
 
 #[test]
 fn a_request_does_without_a_value_whose_only_holder_has_gone() {
-    let read = || lose_the_only_holder(|node, sink, _| begin((node, sink), KEY, Level::Quorum, Action::Get));
+    let read = || lose_the_only_holder(|node, sink| begin((node, sink), KEY, Level::Quorum, Action::Get));
     differs(read, &["reads 0"], SeededBug::GoneHolderAwaited, &["refused"]);
-    let change =
-        || lose_the_only_holder(|node, sink, stage| increment(node, sink, stage.store(replicas()[0]), KEY));
+    let change = || lose_the_only_holder(|node, sink| increment(node, sink, KEY));
     differs(change, &["told 1"], SeededBug::GoneHolderAwaited, &["refused"]);
 }
 
@@ -231,7 +226,7 @@ fn fetch_from_late_holders() -> Vec<String> {
     stage.put(&replicas(), KEY, cell(400, b"0"));
     stage.put(&[n1, n2], KEY, cell(300, b"5"));
     let (mut node, mut sink) = coordinator(view(n0, &replicas()), 2, 0);
-    increment(&mut node, &mut sink, stage.store(n0), KEY);
+    increment(&mut node, &mut sink, KEY);
     stage.deliver(&mut node, &mut sink, &[n0]);
     node.handle_timeout(Timestamp(50_000_000), &mut sink);
     stage.deliver(&mut node, &mut sink, &[n1, n2]);
@@ -255,13 +250,13 @@ fn a_proposer_checks_its_promised_ballot_after_a_deputy_may_have_proposed() {
     let [n0, n1, n2] = replicas();
     let come_back = || {
         let (stage, (mut proposer, mut sink)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
-        increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+        increment(&mut proposer, &mut sink, KEY);
         finish(&stage, &mut proposer, &mut sink);
         proposer.adopt(Arc::new(view(n0, &replicas())), &mut sink);
         let (mut deputy, mut told) = coordinator(view(n1, &[n0, n1]), 3, 20);
-        increment(&mut deputy, &mut told, stage.store(n1), KEY);
+        increment(&mut deputy, &mut told, KEY);
         stage.deliver(&mut deputy, &mut told, &[n0, n1].repeat(3));
-        increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+        increment(&mut proposer, &mut sink, KEY);
         stage.deliver(&mut proposer, &mut sink, &[n0, n1, n2].repeat(6));
         sink.told
     };

@@ -7,19 +7,17 @@ use annulus::cluster::coordinator::{
 };
 use annulus::cluster::replica::Cells;
 use annulus::message::peer::{
-    Cell, Content, OperationId, Proposal, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
-    ReplicaTask,
+    Cell, Content, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult, ReplicaTask,
 };
-use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
-use annulus::types::{Epoch, KeyHash, NodeNumber, Timestamp, Version};
+use annulus::types::{KeyHash, NodeNumber, Timestamp, Version};
 use annulus::{decide, encode_update, resp_reply};
 use bytes::Bytes;
 
 use crate::scripted::stage::{
-    KEY, Sink, Stage, WALL, cell, changed_cell, coordinator, decode_answer, differs, next_message, replicas,
-    version, view,
+    KEY, Sink, Stage, WALL, cell, changed_cell, coordinator, decode_answer, decode_request, differs,
+    proposal_of, replicas, version, view,
 };
 
 const LARGE: usize = 100_000;
@@ -68,10 +66,7 @@ impl<'s> Proposer<'s> {
     fn propose(&mut self, command: &str) {
         let change =
             encode_update(format!("{command}\r\n").as_bytes(), WALL, LARGE).expect("it is an update");
-        let (operation, proposed) = (OperationId::Operation { slot: 0, round: 0 }, Proposed::Change(&change));
-        let (epoch, remaining_ms) = (Epoch(1), 1000);
-        let proposal =
-            Proposal { operation, epoch, remaining_ms, key: KEY, report: None, proposed, durable: false };
+        let proposal = proposal_of(KEY, Proposed::Change(&change));
         self.coordinator.propose(ClientTag(0), None, self.node.store.hash(KEY), &proposal, &mut self.node);
     }
 
@@ -306,7 +301,7 @@ fn a_replica_that_cannot_store_the_value_is_not_sent_it_with_every_change() {
         proposer.run("APPEND key a", &all[..2]);
         while !proposer.node.sink.sent.is_empty() {
             let (_, bytes) = proposer.node.sink.sent.remove(0);
-            let Some((PeerMessage::ReplicaRequest(request), _)) = next_message(&bytes) else { panic!() };
+            let request = decode_request(&bytes);
             if !matches!(request.task, ReplicaTask::CatchUp { base: None, .. }) {
                 proposer.answer(all[2], &stage.serve(all[2], &bytes));
                 continue;

@@ -41,10 +41,10 @@ fn replace_across(epochs: [(usize, Option<usize>); 2], holders: &[usize]) -> Vec
         view
     };
     let (stage, (mut proposer, mut told)) = (Stage::new(5), coordinator(view(Epoch(1), epochs[0]), 2, 0));
-    increment(&mut proposer, &mut told, stage.store(nodes[0]), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &nodes.repeat(3));
     let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
-    propose(&mut proposer, &mut told, stage.store(nodes[0]), KEY, proposed);
+    propose(&mut proposer, &mut told, KEY, proposed);
     assert!(told.asks_to_accept(), "the ballot came with the last acceptance");
     stage.deliver(&mut proposer, &mut told, &nodes[..1]);
     let later = Stage { wall: WallTime(WALL.0 + 2_000), epoch: Epoch(2), ..stage };
@@ -75,10 +75,10 @@ fn a_former_proposer_does_not_repeat_a_write_on_which_the_next_one_may_have_buil
     let [n0, n1, n2] = replicas();
     let replace = || {
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n1, &[n1, n2]), 2, 0));
-        increment(&mut proposer, &mut told, stage.store(n1), KEY);
+        increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, &replicas().repeat(3));
         let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
-        propose(&mut proposer, &mut told, stage.store(n1), KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, proposed);
         stage.deliver(&mut proposer, &mut told, &[n1]);
         println!("n0 returns and proposes; whatever it has done is replaced by a plain write");
         let later = Stage { wall: WallTime(WALL.0 + 2_000), epoch: Epoch(2), ..stage };
@@ -98,7 +98,7 @@ fn a_write_that_was_built_on_is_not_stored_again_after_its_time_was_extended() {
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
         let first = cell(100, b"10");
         stage.put(&replicas(), KEY, first);
-        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, &replicas().repeat(4));
         println!(
             "three seconds later a change builds on another plain write, and then the first one arrives"
@@ -106,10 +106,10 @@ fn a_write_that_was_built_on_is_not_stored_again_after_its_time_was_extended() {
         let later = Stage { wall: WallTime(WALL.0 + 3_000), ..stage };
         later.put(&replicas(), KEY, plain_cell(later.wall, b"20"));
         proposer.observe(Timestamp(3_000 * MS), WallTime(later.wall.0 + 1));
-        increment(&mut proposer, &mut told, later.store(n0), KEY);
+        increment(&mut proposer, &mut told, KEY);
         later.deliver(&mut proposer, &mut told, &replicas().repeat(4));
         let proposed = Proposed::Write { content: first.content, above: first.version };
-        propose(&mut proposer, &mut told, later.store(n0), KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, proposed);
         later.deliver(&mut proposer, &mut told, &replicas().repeat(4));
         [told.told, later.read(view(n0, &replicas()), KEY, 3_001)].concat()
     };
@@ -125,7 +125,7 @@ fn replaced_writes_get_versions_above_a_change_that_another_proposer_has_made_wi
         for value in [b"4", b"5"] {
             let proposed =
                 Proposed::Write { content: Content::string(value, None), above: Version::default() };
-            propose(&mut proposer, &mut told, stage.store(n0), KEY, proposed);
+            propose(&mut proposer, &mut told, KEY, proposed);
         }
         println!("a new epoch makes n0 prepare for both writes, and only n0 accepts them");
         let stage = Stage { epoch: Epoch(2), ..stage };
@@ -134,7 +134,7 @@ fn replaced_writes_get_versions_above_a_change_that_another_proposer_has_made_wi
         stage.deliver(&mut proposer, &mut told, &[n0, n1, n0]);
         println!("the others agree on a change, and then get a plain write");
         let (mut other, mut changed) = coordinator(view(n1, n2), 3, 5);
-        increment(&mut other, &mut changed, stage.store(n1), KEY);
+        increment(&mut other, &mut changed, KEY);
         stage.deliver(&mut other, &mut changed, &[n1, n2].repeat(3));
         assert_eq!(changed.told, ["told 1"]);
         let change = Cells::inspect(stage.store(n1), KEY, |cell| cell.expect("it is stored").version);

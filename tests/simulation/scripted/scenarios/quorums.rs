@@ -63,7 +63,7 @@ fn a_write_back_that_a_promise_keeps_out_is_not_done() {
         stage.put(&[n0], KEY, cell(300, b"5"));
         println!("an increment of 0 is promised by n1 and n2, and accepted after a read");
         let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2]), 2, 0);
-        increment(&mut proposer, &mut told, stage.store(n1), KEY);
+        increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, &[n1, n2]);
         let read = stage.read(view(n0, &[n1]), KEY, 50);
         stage.deliver(&mut proposer, &mut told, &[n1, n2].repeat(6));

@@ -22,13 +22,13 @@ use crate::scripted::stage::{
 
 /// Two of three replicas hold the newest value; the first sends its version and then does not respond. Returns the
 /// result of a get or a change.
-fn silent_holder(begins: impl Fn(&Stage, &mut Coordinator, &mut Sink)) -> Vec<String> {
+fn silent_holder(begins: impl Fn(&mut Coordinator, &mut Sink)) -> Vec<String> {
     let stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
     stage.put(&[n0], KEY, cell(400, b"0"));
     stage.put(&[n1, n2], KEY, cell(300, b"5"));
     let (mut coordinator, mut sink) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
-    begins(&stage, &mut coordinator, &mut sink);
+    begins(&mut coordinator, &mut sink);
     sink.sent.retain(|(to, _)| *to != n2);
     stage.deliver(&mut coordinator, &mut sink, &[n0, n1]);
     for hedge_after in 1..20 {
@@ -41,14 +41,8 @@ fn silent_holder(begins: impl Fn(&Stage, &mut Coordinator, &mut Sink)) -> Vec<St
 
 #[test]
 fn a_value_is_asked_of_another_holder_when_the_first_is_silent() {
-    let read = |_: &Stage, coordinator: &mut Coordinator, sink: &mut Sink| {
-        begin((coordinator, sink), KEY, Level::Quorum, Action::Get);
-    };
-    assert_eq!(silent_holder(read), ["reads 5"]);
-    let changed = |stage: &Stage, coordinator: &mut Coordinator, sink: &mut Sink| {
-        increment(coordinator, sink, stage.store(replicas()[0]), KEY);
-    };
-    assert_eq!(silent_holder(changed), ["told 6"]);
+    assert_eq!(silent_holder(|node, sink| begin((node, sink), KEY, Level::Quorum, Action::Get)), ["reads 5"]);
+    assert_eq!(silent_holder(|node, sink| increment(node, sink, KEY)), ["told 6"]);
 }
 
 /// A value expires after an increment of it was promised, and all replicas free it. Returns the results of a read and
@@ -60,7 +54,7 @@ fn an_increment_of_a_value_that_expires() -> Vec<String> {
     stage.put(&[n0, n1, n2], KEY, Cell { version: version(400), content });
     println!("an increment: promised by n1 and n2 while the value is there");
     let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2]), 2, 15);
-    increment(&mut proposer, &mut told, stage.store(n0), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n1, n2]);
     println!("it expires");
     stage.wall = WallTime(WALL.0 + 70);
@@ -108,7 +102,7 @@ fn a_repair_of_what_was_streamed() -> Vec<String> {
     stage.deliver(&mut writer, &mut written, &[n0]);
     println!("an increment is promised by three others, and accepted at n3 = {n3:?}");
     let (mut proposer, mut told) = coordinator(view(goes, &[goes, n1, n3]), 3, 50);
-    increment(&mut proposer, &mut told, stage.store(n0), key);
+    increment(&mut proposer, &mut told, key);
     stage.deliver(&mut proposer, &mut told, &[goes, n1, n3, n3]);
     println!("the key moves");
     for source in [n0, n1, goes] {
@@ -173,7 +167,7 @@ fn reads_after_a_movement_was_called_off() -> Vec<String> {
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"100"));
     stage.deliver(&mut writer, &mut written, &[n0]);
     let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2, n3]), 3, 50);
-    increment(&mut proposer, &mut told, stage.store(n0), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n1, n2, n3, n2]);
     stage.hand_over(n0, n1);
     println!("the movement is called off");
@@ -204,10 +198,10 @@ fn a_repair_that_comes_too_late() -> Vec<String> {
     let [n0, n1, n2] = replicas();
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut first, &mut told, stage.store(n0), KEY);
+    increment(&mut first, &mut told, KEY);
     stage.deliver(&mut first, &mut told, &[n0, n1, n0]);
     let (mut second, mut told) = coordinator(view(n1, &[n1, n2]), 3, 50);
-    change(&mut second, &mut told, stage.store(n0), KEY, b"*");
+    change(&mut second, &mut told, KEY, b"*");
     stage.deliver(&mut second, &mut told, &[n1, n2]);
     let (mut reader, mut read) = coordinator(view(n0, &[n1]), 4, LATER_MS.into());
     begin((&mut reader, &mut read), KEY, Level::Quorum, Action::Get);
@@ -337,7 +331,7 @@ fn a_read_during_a_round(meets_write: bool) -> Vec<String> {
     stage.put(&[n0, n1, n2], KEY, changed_cell(400, b"0"));
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     for nodes in [&[n0, n1, n0, n1][..], &[n0]] {
-        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, nodes);
     }
     let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 3, 50);

@@ -7,7 +7,7 @@ use annulus::cluster::coordinator::{Action, ClientTag, Coordinator};
 use annulus::cluster::replica::{Cells, ReplicaRole};
 use annulus::cluster::view::RoutingView;
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
-use annulus::message::peer::{Cell, Content, OperationId, Proposal, Proposed};
+use annulus::message::peer::{Cell, Content, Proposal, Proposed};
 use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
@@ -15,7 +15,7 @@ use crate::MS;
 use crate::panics::unless_asserted;
 use crate::scripted::stage::{
     FAR, KEY, Sink, Stage, WALL, begin, cell, coordinator, decode_answer, differs, increment, is_acceptance,
-    propose, put, replicas, ring, view,
+    proposal_of, propose, put, replicas, ring, view,
 };
 
 #[test]
@@ -95,7 +95,7 @@ fn a_proposer_knows_each_of_its_attempts() {
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
         let now_ms = &mut 0;
         stage.put(&replicas(), KEY, cell(400, b"0"));
-        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        increment(&mut proposer, &mut told, KEY);
         println!("the first attempt is accepted at n2 only");
         stage.deliver(&mut proposer, &mut told, &replicas());
         promise(&stage, &[n0, n1], 10);
@@ -124,7 +124,7 @@ fn accept_before_an_epoch(accepting: &[NodeNumber], replaced: &[NodeNumber]) -> 
     let [n0, n1, _] = replicas();
     let (mut stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
     stage.put(&replicas(), KEY, cell(400, b"0"));
-    increment(&mut proposer, &mut told, stage.store(n0), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n0, n1]);
     let is_accepted = |(to, bytes): &(NodeNumber, Vec<u8>)| accepting.contains(to) && is_acceptance(bytes);
     let answers: Vec<_> =
@@ -158,15 +158,7 @@ fn a_change_that_a_majority_has_accepted_is_done_when_the_epoch_ends_before_the_
     let [n0, n1, n2] = replicas();
     let interrupt = || {
         let (mut stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
-        let proposal = Proposal {
-            operation: OperationId::Operation { slot: 0, round: 0 },
-            epoch: Epoch(1),
-            remaining_ms: 1000,
-            key: KEY,
-            report: None,
-            proposed: Proposed::Change(b"+"),
-            durable: false,
-        };
+        let proposal = proposal_of(KEY, Proposed::Change(b"+"));
         proposer.propose(ClientTag(0), Some(n1), stage.store(n0).hash(KEY), &proposal, &mut told);
         stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n2]);
         assert!(told.told.is_empty(), "the reply is left to n1");
@@ -200,7 +192,7 @@ fn a_proposed_write_counts_as_made_before_a_plain_write_that_has_replaced_it() {
     let replace_by = |writer: WriterId| {
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &[n0, n1]), 2, 0));
         let proposed = Proposed::Write { content: Content::string(b"1", None), above: Version::default() };
-        propose(&mut proposer, &mut told, stage.store(n0), KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, proposed);
         stage.deliver(&mut proposer, &mut told, &[n0, n1]);
         println!("n1 accepts the write, and then all get another cell");
         stage.deliver(&mut proposer, &mut told, &[n1]);
@@ -222,10 +214,10 @@ fn a_write_under_an_earlier_promise_counts_as_replaced_only_if_a_majority_lacked
     let [n0, n1, n2] = replicas();
     let replace_at = |holders: &[NodeNumber]| {
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
-        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, &replicas().repeat(3));
         let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
-        propose(&mut proposer, &mut told, stage.store(n0), KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, proposed);
         assert!(told.asks_to_accept(), "the ballot came with the last acceptance");
         println!("only n0 accepts the write, and then some get a plain one");
         promise(&stage, &[n1, n2], 10);
@@ -257,10 +249,10 @@ fn answers_of_two_epochs_show_together_that_a_majority_lacked_the_plain_write() 
     let [n0, n1, n2] = replicas();
     let replace_in = |epoch: Epoch| {
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
-        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, &replicas().repeat(3));
         let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
-        propose(&mut proposer, &mut told, stage.store(n0), KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, proposed);
         println!("only n0 accepts the write before the epoch ends, and then two get a plain one");
         stage.deliver(&mut proposer, &mut told, &[n0]);
         let (wall, writer) = (WallTime(WALL.0 + 2_000), WriterId::new(9, 0).expect("few"));
@@ -288,7 +280,7 @@ fn a_lock_at_a_majority_does_not_hide_the_attempt_of_a_write_that_has_replaced_i
         stage.put(&[n2], KEY, cell(300, b"5"));
         let proposed =
             Proposed::Write { content: Content::string(b"5", None), above: cell(300, b"").version };
-        propose(&mut proposer, &mut told, stage.store(n0), KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, proposed);
         stage.deliver(&mut proposer, &mut told, &[n0, n2, n2]);
         println!("only n2 accepts the write, and answers last in the next round");
         promise(&stage, &[n0, n1], 10);
@@ -304,7 +296,7 @@ fn a_proposer_that_keeps_losing_rests_for_a_quarter_of_the_timeout_at_most() {
     let [n0, ..] = replicas();
     let longest_rest = || {
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
-        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        increment(&mut proposer, &mut told, KEY);
         let (mut ahead_ms, mut rests) = (0, String::new());
         for now_ms in (130..1_000).step_by(130) {
             while !told.sent.is_empty() {
@@ -328,11 +320,11 @@ fn a_first_change_that_an_epoch_interrupts_is_repeated_although_a_read_had_its_b
         let nodes = [1, 2, 3, 4, 5].map(NodeNumber);
         let view = |epoch| RoutingView::new(epoch, ring(5, 5), nodes[0], nodes);
         let (stage, (mut proposer, mut told)) = (Stage::new(5), coordinator(view(Epoch(1)), 2, 0));
-        propose(&mut proposer, &mut told, stage.store(nodes[0]), KEY, Proposed::Confirm);
+        propose(&mut proposer, &mut told, KEY, Proposed::Confirm);
         stage.deliver(&mut proposer, &mut told, &nodes.repeat(2));
         let mut later = Stage { wall: WallTime(WALL.0 + 2_000), ..stage };
         proposer.observe(Timestamp(2_000 * MS), later.wall);
-        increment(&mut proposer, &mut told, later.store(nodes[0]), KEY);
+        increment(&mut proposer, &mut told, KEY);
         until_accepting(&later, &mut proposer, &mut told, &mut 2_000, &nodes);
         told.sent.clear();
         later.epoch = Epoch(2);
@@ -356,7 +348,7 @@ fn decline_and_refuse(
     let (mut stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(ahead, 2, 0));
     stage.put(&replicas(), KEY, cell(400, b"0"));
     stage.epoch = Epoch(2);
-    increment(&mut proposer, &mut told, stage.store(n0), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n0, n1]);
     assert!(told.asks_to_accept());
     (stage.epoch, stage.role) = state;
@@ -407,10 +399,10 @@ fn a_former_proposer_passes_on_a_write_of_which_replicas_have_copies() {
     let [_, n1, n2] = replicas();
     let hand_over = || {
         let (mut stage, (mut deputy, mut told)) = (Stage::new(3), coordinator(view(n1, &[n1, n2]), 2, 0));
-        increment(&mut deputy, &mut told, stage.store(n1), KEY);
+        increment(&mut deputy, &mut told, KEY);
         let proposed =
             Proposed::Write { content: Content::string(b"1", None), above: cell(400, b"1").version };
-        propose(&mut deputy, &mut told, stage.store(n1), KEY, proposed);
+        propose(&mut deputy, &mut told, KEY, proposed);
         let mut next = view(n1, &replicas());
         (next.epoch, stage.epoch) = (Epoch(2), Epoch(2));
         deputy.expect_handover(Timestamp(1));
@@ -429,20 +421,13 @@ fn a_former_proposer_lets_a_write_that_it_keeps_wait_for_a_lock() {
         stage.syncs_at_once = true;
         let written = cell(400, b"1");
         stage.put(&replicas(), KEY, written);
-        increment(&mut deputy, &mut told, stage.store(n1), KEY);
+        increment(&mut deputy, &mut told, KEY);
         stage.deliver(&mut deputy, &mut told, &[n1, n2].repeat(2));
         let version = Version { stamp: Stamp::at(WallTime(WALL.0 + 1)), writer: WriterId(9).of_ballots() };
         stage.put(&replicas(), KEY, Cell { version, content: Content::string(b"2", Some(WallTime::LOCKED)) });
         // Only the deputy knows that the increment has built on this write, which still needs a round for the disks.
-        let proposal = Proposal {
-            operation: OperationId::Operation { slot: 0, round: 0 },
-            epoch: Epoch(1),
-            remaining_ms: 1000,
-            key: KEY,
-            report: None,
-            proposed: Proposed::Write { content: written.content, above: written.version },
-            durable: true,
-        };
+        let proposed = Proposed::Write { content: written.content, above: written.version };
+        let proposal = Proposal { durable: true, ..proposal_of(KEY, proposed) };
         deputy.propose(ClientTag(0), None, stage.store(n1).hash(KEY), &proposal, &mut told);
         let mut next = view(n1, &replicas());
         (next.epoch, stage.epoch) = (Epoch(2), Epoch(2));

@@ -8,55 +8,24 @@
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::Duration;
 
-use annulus::cluster::coordinator::KeyReply;
-use annulus::cluster::coordinator::{
-    Action, Ask, CellAction, ChangeInput, ClientTag, Coordinator, Effect, Effects, Evaluated,
-};
-use annulus::cluster::replica::{Cells, Replica, ReplicaRole, Source};
+use annulus::cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
+use annulus::cluster::replica::{Cells, Replica, Source};
 use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
-use annulus::config::{CoordinatorConfig, ShardCount, StoreConfig};
+use annulus::config::CoordinatorConfig;
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::peer::{Cell, Content, ReplicaResponse, ReplicaResult};
-use annulus::protocol::FrameLimits;
-use annulus::protocol::frame::{Split, split_frame};
-use annulus::protocol::peer::{PeerMessage, decode_peer, encode_answer, encode_replica_request};
+use annulus::protocol::peer::encode_answer;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{
     Epoch, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version, WallTime, WriterId, Zone,
 };
 
-const KEY: &[u8] = b"key";
-const WALL: WallTime = WallTime(1_700_000_000_000);
-
-#[derive(Default)]
-struct Sink {
-    sent: Vec<(NodeNumber, Vec<u8>)>,
-    told: Vec<Vec<u8>>,
-}
-
-impl Effects for Sink {
-    fn emit(&mut self, effect: Effect<'_>) {
-        match effect {
-            Effect::Send { to, request, .. } => {
-                let mut bytes = Vec::new();
-                encode_replica_request(&request, &mut bytes);
-                self.sent.push((to, bytes));
-            }
-            Effect::Reply { outcome: Ok(KeyReply::Value { value, .. }), .. } => {
-                self.told.push(value.into());
-            }
-            _ => panic!("the reader proposes for the key itself, and what it reads is there"),
-        }
-    }
-
-    fn decide(&mut self, _: &ChangeInput<'_>, _: &mut Evaluated) -> CellAction {
-        unreachable!("nobody changes anything")
-    }
-}
+use crate::scripted::stage::{
+    DRIFT_MAX, KEY, Sink, WALL, active_replica, decode_answer, decode_request, store,
+};
 
 fn version(milliseconds_ago: u64) -> Version {
     let stamp = Stamp::last_of(WallTime(WALL.0 - milliseconds_ago));
@@ -67,17 +36,12 @@ fn cell(milliseconds_ago: u64, value: &[u8]) -> Cell<'_> {
     Cell { version: version(milliseconds_ago), content: Content::string(value, None) }
 }
 
-fn store() -> Store {
-    let shards = ShardCount::new(2).expect("a power of two");
-    Store::new(&StoreConfig { shards, hash_seed: 7, ..StoreConfig::default() })
-}
-
 fn promises(store: &Store, milliseconds_ago: u64) {
     assert!(store.prepare(KEY, version(milliseconds_ago), |found| found.is_ok()));
 }
 
 /// Reads at the fourth node, first when it reaches only the first, then when it reaches only the third.
-fn read_twice() -> Vec<Vec<u8>> {
+fn read_twice() -> Vec<String> {
     let (first, second, third, fourth) = (store(), store(), store(), store());
     for store in [&first, &second, &third] {
         Cells::merge(store, KEY, cell(400, b"u"), Source::Repair, WALL).expect("there is room");
@@ -112,13 +76,7 @@ fn read_twice() -> Vec<Vec<u8>> {
     let mut coordinator = Coordinator::new(view(list[1]), HybridClock::new(writer), config, 1);
     coordinator.set_clock_bound(WallTime(u64::MAX));
     let mut sink = Sink::default();
-    let replica = Replica {
-        epoch: Epoch(1),
-        role: ReplicaRole::Active,
-        drift_max: Duration::from_millis(500),
-        clock_bound: WallTime(u64::MAX),
-        suspended_ms: 0,
-    };
+    let replica = Replica { drift_max: DRIFT_MAX, ..active_replica(Epoch(1)) };
     for (round, reached) in [list[1], list[2]].into_iter().enumerate() {
         coordinator.observe(Timestamp(1), WALL);
         coordinator.adopt(view(reached), &mut sink);
@@ -130,33 +88,27 @@ fn read_twice() -> Vec<Vec<u8>> {
             &mut sink,
         );
         while let Some((to, bytes)) = sink.sent.pop() {
-            let limits = FrameLimits::default();
-            let Ok(Split::Frame(frame)) = split_frame(&bytes, &limits) else { panic!("it was encoded") };
-            let Ok(PeerMessage::ReplicaRequest(request)) = decode_peer(frame, &limits) else {
-                panic!("it is one")
-            };
+            let request = decode_request(&bytes);
             let place = list.iter().position(|node| *node == to).expect("it holds the key");
             let mut answer = Vec::new();
             replica.serve(&request, stores[place], WALL, |said| encode_answer(&said, &mut answer));
-            let Ok(Split::Frame(frame)) = split_frame(&answer, &limits) else { panic!("it was encoded") };
-            let Ok(PeerMessage::ReplicaResponse(answer)) = decode_peer(frame, &limits) else {
-                panic!("it is one")
-            };
+            let answer = decode_answer(&answer);
             let refused = matches!(answer, ReplicaResponse { result: ReplicaResult::Refused(_), .. });
             assert!(!refused, "{answer:?}");
             coordinator.answer(to, &answer, &mut sink);
         }
     }
+    assert!(sink.proposed.is_empty(), "the reader proposes for the key itself");
     sink.told
 }
 
 #[test]
 fn what_was_handed_over_is_agreed_on_before_it_is_told() {
-    assert_eq!(read_twice(), [b"v", b"v"], "the first read has v agreed on, above b");
+    assert_eq!(read_twice(), ["reads v", "reads v"], "the first read has v agreed on, above b");
 }
 
 #[test]
 fn what_was_handed_over_and_counts_is_read_and_then_lost() {
     let read = with_bug(SeededBug::StreamedCounted, read_twice);
-    assert_eq!(read, [b"v", b"b"], "b was made of u: nobody had v when it was");
+    assert_eq!(read, ["reads v", "reads b"], "b was made of u: nobody had v when it was");
 }

@@ -36,12 +36,12 @@ fn increments_around_a_page() -> [Vec<String>; 2] {
     let (mut first, mut first_sink) = coordinator(view(n0), 2, 0);
     let (mut second, mut second_sink) = coordinator(view(n2), 3, 1);
     println!("first: promised by n0 n1 n3; accepted at n0 and n3, late at n1");
-    increment(&mut first, &mut first_sink, world.store(n0), KEY);
+    increment(&mut first, &mut first_sink, KEY);
     world.deliver(&mut first, &mut first_sink, &[n0, n1, n3]);
     first_sink.sent.retain(|(to, _)| [n0, n1, n3].contains(to));
     world.deliver(&mut first, &mut first_sink, &[n0, n3]);
     println!("second: promised by n1 n2 n4, none of which has the first's");
-    increment(&mut second, &mut second_sink, world.store(n0), KEY);
+    increment(&mut second, &mut second_sink, KEY);
     world.deliver(&mut second, &mut second_sink, &[n2, n1, n4]);
     second_sink.sent.retain(|(to, _)| [n1, n2, n4].contains(to));
     println!("the movement's pages");
@@ -103,7 +103,7 @@ fn a_write_that_was_handed_over_to_a_new_owner() -> Vec<String> {
     world.deliver(&mut writer, &mut written, &[a]);
     written.sent.clear();
     println!("an increment: promised by b and c, accepted at c; its proposer ends");
-    increment(&mut proposer, &mut proposed, world.store(a), key);
+    increment(&mut proposer, &mut proposed, key);
     world.deliver(&mut proposer, &mut proposed, &[b, c]);
     proposed.sent.retain(|(to, _)| *to == c);
     world.deliver(&mut proposer, &mut proposed, &[c]);
@@ -192,10 +192,10 @@ fn a_page_that_comes_after_it_was_reported_up_to_when_cells_were_streamed() {
     println!("d has said Filled, and has not heard yet that the movement has ended");
     let (mut first, mut first_sink) = coordinator(view(2, c, &all, for_ever), 2, 2);
     let (mut second, mut second_sink) = coordinator(view(2, a, &all, for_ever), 3, 3);
-    change(&mut first, &mut first_sink, world.store(a), key, b"+");
+    change(&mut first, &mut first_sink, key, b"+");
     world.deliver(&mut first, &mut first_sink, &[c, a]);
     world.deliver(&mut first, &mut first_sink, &[c]);
-    change(&mut second, &mut second_sink, world.store(a), key, b"*");
+    change(&mut second, &mut second_sink, key, b"*");
     world.deliver(&mut second, &mut second_sink, &[a, b, d]);
     world.deliver(&mut second, &mut second_sink, &[a]);
     println!("the slow source's page");

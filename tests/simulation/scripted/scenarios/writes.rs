@@ -22,7 +22,7 @@ fn a_late_copy_of_a_write_that_was_handed_over() -> Vec<String> {
     stage.put(&[n0, n1, n2], KEY, changed_cell(400, b"0"));
     println!("an increment: accepted at n0 and n1, which promise the next ballot");
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
-    increment(&mut proposer, &mut told, stage.store(n0), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);
     println!("a put of 100, of a later clock: n0 and n1 have promised, n2's copy is late");
     let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 3, 50);
@@ -73,7 +73,7 @@ fn a_write_below_a_ballot_and_a_later_write() -> Vec<String> {
     stage.deliver(&mut writer, &mut written, &[n0, n1, n0]);
     println!("an increment: promised by n1 and n2, accepted at n1");
     let (mut proposer, mut told) = coordinator(view(n2, &[n1, n2]), 3, 50);
-    increment(&mut proposer, &mut told, stage.store(n0), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n1, n2, n1]);
     println!("a put of 7, of a later clock, is applied at n1");
     let (mut later, mut later_sink) = coordinator(view(FAR, &all), 4, 100);
@@ -273,7 +273,7 @@ fn a_proposed_put_in_a_cache(room_at_ms: [u64; 3]) -> (String, u64) {
     let (stage, all) = (Stage::new(3), replicas());
     stage.put(&all, KEY, changed_cell(400, b"0"));
     let (mut proposer, mut told) = coordinator(view(all[0], &all), 3, 50);
-    increment(&mut proposer, &mut told, stage.store(all[0]), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &all.repeat(3));
     let (mut writer, mut written) = coordinator(view(FAR, &all), 2, 0);
     writer.set_evicted_bytes_max(Some(1 << 20));
@@ -316,7 +316,7 @@ fn a_removal_that_is_handed_over_tells_what_it_had_removed() {
     let [n0, n1, n2] = replicas();
     stage.put(&[n0, n1, n2], KEY, cell(400, b"5"));
     let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2]), 2, 50);
-    increment(&mut proposer, &mut told, stage.store(n1), KEY);
+    increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n1, n2]);
     let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 3, 0);
     begin((&mut writer, &mut written), KEY, Level::Quorum, Action::Remove);
