@@ -192,6 +192,16 @@ pub(crate) fn cell(milliseconds_ago: u64, value: &[u8]) -> Cell<'_> {
     Cell { version: version(milliseconds_ago), content: Content::string(value, None) }
 }
 
+/// The version that another node issues at this time.
+pub(crate) fn rival_version(wall: WallTime) -> Version {
+    Version { stamp: Stamp::at(wall), writer: WriterId::new(9, 0).expect("few") }
+}
+
+/// A cell that another node has written plainly at this time.
+pub(crate) fn plain_cell(wall: WallTime, value: &[u8]) -> Cell<'_> {
+    Cell { version: rival_version(wall), ..cell(0, value) }
+}
+
 /// A cell that a change has stored. Its next change has the replicas promise a further ballot with their acceptance.
 pub(crate) fn changed_cell(milliseconds_ago: u64, value: &[u8]) -> Cell<'_> {
     let plain = cell(milliseconds_ago, value);
@@ -225,6 +235,15 @@ pub(crate) fn moving_key(ring: &Ring, node: NodeNumber) -> String {
     (0..1000).map(|number| format!("key {number}")).find(moves).expect("a part of the ring is its")
 }
 
+/// The owners of a key that moves when a fourth node joins: the one that goes, and the two that stay.
+pub(crate) fn former_owners(key: &[u8]) -> [NodeNumber; 3] {
+    let owners = |nodes| ring(nodes, 3).preference_list(store().hash(key).token()).to_vec();
+    let (mut before, after) = (owners(3), owners(4));
+    before.sort_by_key(|node| after.contains(node));
+    assert!(!after.contains(&before[0]) && after.contains(&before[1]), "one goes, and two stay");
+    before.try_into().expect("three")
+}
+
 /// Nodes by number, each with an epoch.
 pub(crate) struct Stage {
     pub(crate) stores: Vec<Store>,
@@ -246,6 +265,13 @@ impl Stage {
         }
     }
 
+    /// Three replicas that all hold this cell of [`KEY`].
+    pub(crate) fn holding(cell: Cell<'_>) -> Self {
+        let stage = Self::new(3);
+        stage.put(&replicas(), KEY, cell);
+        stage
+    }
+
     pub(crate) fn store(&self, node: NodeNumber) -> &Store {
         &self.stores[usize::from(node.0)]
     }
@@ -254,6 +280,14 @@ impl Stage {
     pub(crate) fn put(&self, nodes: &[NodeNumber], key: &[u8], cell: Cell<'_>) {
         for &node in nodes {
             Cells::merge(self.store(node), key, cell, Source::Repair, self.wall).expect("there is room");
+        }
+    }
+
+    /// Another proposer, whose clock is ahead by so much, gets a promise for [`KEY`] from these replicas, and ends.
+    pub(crate) fn promise(&self, nodes: &[NodeNumber], ahead_ms: u64) {
+        let ballot = rival_version(WallTime(WALL.0 + ahead_ms));
+        for &node in nodes {
+            assert!(Cells::prepare(self.store(node), KEY, ballot, |found| found.is_ok()));
         }
     }
 
@@ -347,9 +381,7 @@ impl Stage {
         println!("a read at {reached:?}");
         let (mut reader, mut read) = coordinator(view, 100 + ahead_ms, u64::from(ahead_ms));
         begin((&mut reader, &mut read), key, Level::Quorum, Action::Get);
-        for _ in 0..4 {
-            self.deliver(&mut reader, &mut read, &reached);
-        }
+        self.deliver(&mut reader, &mut read, &reached.repeat(4));
         read.told
     }
 
@@ -414,6 +446,11 @@ pub(crate) fn propose(coordinator: &mut Coordinator, sink: &mut Sink, key: &[u8]
 pub(crate) fn proposal_of<'a>(key: &'a [u8], proposed: Proposed<'a>) -> Proposal<'a> {
     let operation = OperationId::Operation { slot: 0, round: 0 };
     Proposal { operation, epoch: Epoch(1), remaining_ms: 1000, key, report: None, proposed, durable: false }
+}
+
+/// A plain write that is handed to a proposer, which must store it above this version.
+pub(crate) fn write_above(above: Version, value: &[u8]) -> Proposed<'_> {
+    Proposed::Write { content: Content::string(value, None), above }
 }
 
 /// Starts a plain operation with this level.

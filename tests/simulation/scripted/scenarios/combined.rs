@@ -12,9 +12,8 @@ use crate::scripted::stage::{KEY, Stage, WALL, cell, change, changed_cell, coord
 /// Changes arrive while the first of them waits for promises. Returns the results after one more round trip, and the
 /// number of accept requests to each replica.
 fn changes_that_wait(changes: &[&[u8]]) -> (Vec<String>, usize) {
-    let stage = Stage::new(3);
-    let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
+    let stage = Stage::holding(cell(400, b"0"));
+    let [n0, n1, _] = replicas();
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     for wanted in changes {
         change(&mut proposer, &mut told, KEY, wanted);
@@ -61,9 +60,8 @@ fn a_change_that_makes_the_value_long_has_a_round_of_its_own() {
 
 #[test]
 fn changes_whose_round_is_lost_are_all_unknown_to_their_clients() {
-    let stage = Stage::new(3);
-    let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
+    let stage = Stage::holding(cell(400, b"0"));
+    let [n0, n1, _] = replicas();
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     for _ in 0..2 {
         change(&mut proposer, &mut told, KEY, b"+");
@@ -82,9 +80,8 @@ fn changes_whose_round_is_lost_are_all_unknown_to_their_clients() {
 /// Replicas accept a change under a ballot that was promised long before, but their answers are lost. Then the key is
 /// removed, and the tombstone collected. Returns what the client is told.
 fn a_change_whose_key_is_collected(bug: SeededBug) -> Vec<String> {
-    let mut stage = Stage::new(3);
-    let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, changed_cell(400, b"0"));
+    let mut stage = Stage::holding(changed_cell(400, b"0"));
+    let [n0, n1, _] = replicas();
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     change(&mut proposer, &mut told, KEY, b"+");
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);

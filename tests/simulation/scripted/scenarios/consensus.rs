@@ -8,18 +8,18 @@ use annulus::cluster::view::RoutingView;
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, Content};
 use annulus::seeded_bug::{SeededBug, with_bug};
-use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
+use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
 use crate::scripted::stage::{
-    KEY, Stage, WALL, cell, change, coordinator, increment, moving_key, replicas, ring, store, version, view,
+    KEY, Stage, WALL, cell, change, coordinator, differs, former_owners, increment, moving_key, plain_cell,
+    replicas, ring, rival_version, store, version, view,
 };
 
 /// Both accept requests of an increment arrive, and their responses are lost. Another increment is based on it; then
 /// the first accept requests are repeated, and refused. Returns both results.
 fn acceptances_that_are_asked_for_again() -> [Vec<String>; 2] {
-    let stage = Stage::new(3);
-    let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
+    let stage = Stage::holding(cell(400, b"0"));
+    let [n0, n1, _] = replicas();
     let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     increment(&mut first, &mut told, KEY);
     stage.deliver(&mut first, &mut told, &[n0, n1]);
@@ -42,20 +42,15 @@ fn acceptances_that_are_asked_for_again() -> [Vec<String>; 2] {
 #[test]
 fn an_acceptance_that_is_refused_when_asked_for_again_may_have_been_given_before() {
     assert_eq!(acceptances_that_are_asked_for_again(), [["unknown"], ["told 2"]]);
-    let twice = [["told 3"], ["told 2"]];
-    assert_eq!(
-        with_bug(SeededBug::LaterCopyCountsAsFirst, acceptances_that_are_asked_for_again),
-        twice,
-        "two increments of 0 make 3"
-    );
+    let told = with_bug(SeededBug::LaterCopyCountsAsFirst, acceptances_that_are_asked_for_again);
+    assert_eq!(told, [["told 3"], ["told 2"]], "two increments of 0 make 3");
 }
 
 /// An accept request arrives twice at n0, which promises a higher ballot in between. n1 has promised that before the
 /// request arrives. Returns the results of both increments.
 fn an_acceptance_that_is_held_below_a_promise() -> [Vec<String>; 2] {
-    let stage = Stage::new(3);
-    let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
+    let stage = Stage::holding(cell(400, b"0"));
+    let [n0, n1, _] = replicas();
     let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     increment(&mut first, &mut told, KEY);
     stage.deliver(&mut first, &mut told, &[n0, n1]);
@@ -75,12 +70,8 @@ fn an_acceptance_that_is_held_below_a_promise() -> [Vec<String>; 2] {
 fn a_replica_that_holds_a_version_below_a_promise_has_not_refused_it() {
     let right = an_acceptance_that_is_held_below_a_promise();
     assert_eq!(right, [["told 1"], ["told 2"]]);
-    let twice = [["told 2"], ["told 3"]];
-    assert_eq!(
-        with_bug(SeededBug::HeldCountsAsRefused, an_acceptance_that_is_held_below_a_promise),
-        twice,
-        "two increments of 0 make 3"
-    );
+    let told = with_bug(SeededBug::HeldCountsAsRefused, an_acceptance_that_is_held_below_a_promise);
+    assert_eq!(told, [["told 2"], ["told 3"]], "two increments of 0 make 3");
 }
 
 /// Only n2 has the removal of a key. A change that requires the key to be absent is accepted there, and refused by the
@@ -94,11 +85,7 @@ fn a_condition_that_held_for_one_replica() -> Vec<String> {
     change(&mut proposer, &mut told, KEY, b"!");
     stage.deliver(&mut proposer, &mut told, &[n0, n2]);
     println!("a higher ballot comes between");
-    let ballot =
-        Version { stamp: Stamp::at(WallTime(WALL.0 + 1)), writer: WriterId::new(9, 0).expect("few") };
-    for node in [n0, n1] {
-        assert!(Cells::prepare(stage.store(node), KEY, ballot, |found| found.is_ok()));
-    }
+    stage.promise(&[n0, n1], 1);
     stage.deliver(&mut proposer, &mut told, &[n2]);
     for hedge_after in 1..20 {
         told.sent.retain(|(to, _)| *to != n2);
@@ -110,12 +97,8 @@ fn a_condition_that_held_for_one_replica() -> Vec<String> {
 
 #[test]
 fn a_change_that_is_told_to_be_none_does_not_come_later() {
-    assert_eq!(a_condition_that_held_for_one_replica(), ["told 5", "told 5", "told 5"]);
-    assert_eq!(
-        with_bug(SeededBug::AttemptLeftBehind, a_condition_that_held_for_one_replica),
-        ["told 5", "told 100", "told 100"],
-        "the seeded bug is found"
-    );
+    let (right, wrong) = (["told 5", "told 5", "told 5"], ["told 5", "told 100", "told 100"]);
+    differs(a_condition_that_held_for_one_replica, &right, SeededBug::AttemptLeftBehind, &wrong);
 }
 
 /// A read by consensus finds no key, and all replicas have promised a ballot for it. Then the key is set at all but
@@ -129,35 +112,26 @@ fn a_look_behind_a_write_that_one_replica_missed() -> Vec<String> {
     let (mut proposer, mut told) = coordinator(view, 2, 0);
     change(&mut proposer, &mut told, KEY, b"?");
     stage.deliver(&mut proposer, &mut told, &all);
-    let set = Version { stamp: Stamp::at(WallTime(WALL.0 + 550)), writer: WriterId::new(9, 0).expect("few") };
-    let content = Content::string(b"5", None);
-    stage.put(&all[1..], KEY, Cell { version: set, content });
+    stage.put(&all[1..], KEY, plain_cell(WallTime(WALL.0 + 550), b"5"));
     println!("another look");
     stage.wall = WallTime(WALL.0 + 600);
     proposer.observe(Timestamp(600_000_000), stage.wall);
     change(&mut proposer, &mut told, KEY, b"?");
-    for _ in 0..4 {
-        stage.deliver(&mut proposer, &mut told, &all);
-    }
+    stage.deliver(&mut proposer, &mut told, &all.repeat(4));
     told.told
 }
 
 #[test]
 fn that_a_key_is_not_there_is_told_when_most_replicas_say_so() {
-    assert_eq!(a_look_behind_a_write_that_one_replica_missed(), ["told 0", "told 5"]);
-    assert_eq!(
-        with_bug(SeededBug::RecalledWordSuffices, a_look_behind_a_write_that_one_replica_missed),
-        ["told 0", "told 0"],
-        "the seeded bug is found"
-    );
+    let (right, wrong) = (["told 0", "told 5"], ["told 0", "told 0"]);
+    differs(a_look_behind_a_write_that_one_replica_missed, &right, SeededBug::RecalledWordSuffices, &wrong);
 }
 
 /// An increment is accepted only at n0, and its proposer ends. Returns the results of two successive reads by
 /// consensus, the second without n0.
 fn looks_at_what_one_replica_holds() -> Vec<String> {
-    let stage = Stage::new(3);
+    let stage = Stage::holding(cell(400, b"0"));
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n0]);
@@ -186,12 +160,8 @@ fn look_twice(stage: &Stage, views: [RoutingView; 2]) -> Vec<String> {
 
 #[test]
 fn a_number_that_one_replica_holds_is_settled_before_it_is_told() {
-    assert_eq!(looks_at_what_one_replica_holds(), ["told 1", "told 1"]);
-    assert_eq!(
-        with_bug(SeededBug::ConfirmationSkipped, looks_at_what_one_replica_holds),
-        ["told 1", "told 0"],
-        "the seeded bug is found"
-    );
+    let (right, wrong) = (["told 1", "told 1"], ["told 1", "told 0"]);
+    differs(looks_at_what_one_replica_holds, &right, SeededBug::ConfirmationSkipped, &wrong);
 }
 
 /// An increment is accepted only at n0. An addition of 10, promised by n1 and n2, which do not have the increment, is
@@ -224,12 +194,9 @@ fn looks_at_what_was_streamed() -> Vec<String> {
 
 #[test]
 fn a_number_that_was_streamed_is_settled_before_it_is_told() {
-    assert_eq!(looks_at_what_was_streamed(), ["told 1", "told 1"]);
-    assert_eq!(
-        with_bug(SeededBug::StreamedCountsAsConfirmed, looks_at_what_was_streamed),
-        ["told 1", "told 10"],
-        "10 was made of 0"
-    );
+    // With the bug, 10 was made of 0.
+    let (right, wrong) = (["told 1", "told 1"], ["told 1", "told 10"]);
+    differs(looks_at_what_was_streamed, &right, SeededBug::StreamedCountsAsConfirmed, &wrong);
 }
 
 /// n1 promises a ballot of a clock that is ahead, and then so many others that its table evicts it. An increment with a
@@ -244,17 +211,14 @@ fn a_promise_that_is_evicted() -> Vec<String> {
     let (mut first, mut first_told) = coordinator(view(n2, &[n1, n2]), 2, 100);
     change(&mut first, &mut first_told, KEY, b"*");
     stage.deliver(&mut first, &mut first_told, &[n1, n2]);
-    let stamp = Stamp::at(WallTime(WALL.0 + 200));
-    let ballot = Version { stamp, writer: WriterId::new(9, 0).expect("few") };
+    let ballot = rival_version(WallTime(WALL.0 + 200));
     for other in 0..8_u8 {
         assert!(Cells::prepare(stage.store(n1), &[other], ballot, |found| found.is_ok()));
     }
     println!("an increment at n0 and n1");
     let (mut second, mut told) = coordinator(view(n0, &[n0, n1]), 3, 0);
     increment(&mut second, &mut told, KEY);
-    for _ in 0..6 {
-        stage.deliver(&mut second, &mut told, &[n0, n1]);
-    }
+    stage.deliver(&mut second, &mut told, &[n0, n1].repeat(6));
     println!("the addition is accepted at n2, and its proposer ends");
     stage.deliver(&mut first, &mut first_told, &[n1, n2]);
     [told.told, stage.read(view(n1, &[n2]), KEY, 300)].concat()
@@ -262,13 +226,9 @@ fn a_promise_that_is_evicted() -> Vec<String> {
 
 #[test]
 fn a_promise_that_a_full_table_forgot_still_binds() {
-    assert_eq!(a_promise_that_is_evicted(), ["told 1", "reads 1"]);
-    let lost = ["told 1", "reads 10"];
-    assert_eq!(
-        with_bug(SeededBug::EvictedPromiseForgotten, a_promise_that_is_evicted),
-        lost,
-        "10 was made of 0"
-    );
+    // With the bug, 10 was made of 0.
+    let (right, wrong) = (["told 1", "reads 1"], ["told 1", "reads 10"]);
+    differs(a_promise_that_is_evicted, &right, SeededBug::EvictedPromiseForgotten, &wrong);
 }
 
 /// A node replaces another. A proposer that is still in the old epoch has its increment accepted, after promises of two
@@ -278,12 +238,7 @@ fn acceptances_of_an_old_epoch() -> [Vec<String>; 2] {
     let (old, new, comes) = (ring(3, 3), ring(4, 3), NodeNumber(4));
     let key = moving_key(&new, comes);
     let key = key.as_bytes();
-    let token = store().hash(key).token();
-    let (before, after) = (old.preference_list(token), new.preference_list(token));
-    let goes = *before.iter().find(|node| !after.contains(node)).expect("one goes");
-    let [n0, n1] = before.iter().copied().filter(|node| *node != goes).collect::<Vec<_>>()[..] else {
-        panic!("two stay")
-    };
+    let [goes, n0, n1] = former_owners(key);
     stage.put(&[goes, n0, n1], key, cell(400, b"0"));
     let first_view = RoutingView::new(Epoch(1), old.clone(), n0, [n0, goes]);
     let (mut first, mut told) = coordinator(first_view, 2, 0);
@@ -308,12 +263,8 @@ fn acceptances_of_an_old_epoch() -> [Vec<String>; 2] {
 #[test]
 fn a_replica_accepts_nothing_of_another_epoch() {
     assert_eq!(acceptances_of_an_old_epoch(), [["told 2"], ["told 1"]]);
-    let same = [["told 1"], ["told 1"]];
-    assert_eq!(
-        with_bug(SeededBug::EpochIgnored, acceptances_of_an_old_epoch),
-        same,
-        "the seeded bug is found"
-    );
+    let told = with_bug(SeededBug::EpochIgnored, acceptances_of_an_old_epoch);
+    assert_eq!(told, [["told 1"], ["told 1"]], "the seeded bug is found");
 }
 
 /// A value expires before it is stored, and its client gets a version. Returns how many replicas hold that version.
@@ -322,9 +273,7 @@ fn replicas_that_hold_the_version_of_an_expired_value() -> usize {
     let [n0, n1, n2] = replicas();
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
     change(&mut proposer, &mut told, KEY, b"e");
-    for _ in 0..3 {
-        stage.deliver(&mut proposer, &mut told, &[n0, n1, n2]);
-    }
+    stage.deliver(&mut proposer, &mut told, &[n0, n1, n2].repeat(3));
     let [told] = told.told.try_into().expect("the client is told once");
     let version = |cell: Option<Cell<'_>>| cell.map(|cell| format!("told {}", cell.version));
     let holds = |node: &NodeNumber| Cells::inspect(stage.store(*node), KEY, version).as_ref() == Some(&told);

@@ -8,8 +8,7 @@ use crate::scripted::stage::{KEY, Stage, WALL, cell, change, coordinator, differ
 
 /// All replicas have held 0, and these hold 5, which expires in 20 ms.
 fn stage(holders: &[NodeNumber]) -> Stage {
-    let (stage, expires_at) = (Stage::new(3), Some(WallTime(WALL.0 + 20)));
-    stage.put(&replicas(), KEY, cell(400, b"0"));
+    let (stage, expires_at) = (Stage::holding(cell(400, b"0")), Some(WallTime(WALL.0 + 20)));
     stage.put(holders, KEY, Cell { version: version(300), content: Content::string(b"5", expires_at) });
     stage
 }

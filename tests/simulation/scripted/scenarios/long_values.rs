@@ -28,9 +28,8 @@ fn operation_of(sink: &Sink, node: NodeNumber) -> OperationId {
 
 /// One of three replicas is late, and refuses the acceptance. Returns whether it holds the value in the end.
 fn a_late_replica_that_refuses(refusal: ReplicaRefusal) -> bool {
-    let stage = Stage::new(3);
+    let stage = Stage::holding(cell(400, b"1"));
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"1"));
     let (mut proposer, mut sink) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
     increment(&mut proposer, &mut sink, KEY);
     stage.deliver(&mut proposer, &mut sink, &[n0, n1, n0, n1, n0]);

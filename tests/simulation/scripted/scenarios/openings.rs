@@ -67,11 +67,7 @@ fn busy(stage: Stage) -> Stage {
 
 #[test]
 fn no_other_node_is_asked_for_a_promise_if_the_replicas_agree() {
-    let agreeing = || {
-        let stage = Stage::new(3);
-        stage.put(&replicas(), KEY, cell(300, b"5"));
-        stage
-    };
+    let agreeing = || Stage::holding(cell(300, b"5"));
     let told = |reply: &str| (vec![format!("told {reply}")], 0);
     assert_eq!(increment_at_the_proposer(&Stage::new(3)), told("1"));
     assert_eq!(increment_at_the_proposer(&agreeing()), told("6"));
@@ -172,8 +168,7 @@ fn promises_come_first_while_plain_writes_race_with_changes() {
 /// A rebalance ends when only the proposer's replica has accepted an increment. A plain write reaches that replica and
 /// one that has promised nothing, before the proposer asks again.
 fn race_at_the_end_of_a_rebalance() -> Vec<String> {
-    let (mut stage, [n0, n1, n2]) = (Stage::new(3), replicas());
-    stage.put(&replicas(), KEY, cell(400, b"0"));
+    let (mut stage, [n0, n1, n2]) = (Stage::holding(cell(400, b"0")), replicas());
     let [mut during, mut after] = [(); 2].map(|()| view(n0, &replicas()));
     during.next_ring = Some(Arc::clone(&during.ring));
     let (mut proposer, mut sink) = coordinator(during, 2, 0);
@@ -198,8 +193,7 @@ fn a_plain_write_does_not_hide_a_change_that_the_end_of_a_rebalance_has_interrup
 
 /// One replica reports a write that the others lack, and stops before it has sent the value.
 fn lose_the_only_holder(ask: impl Fn(&mut Coordinator, &mut Sink)) -> Vec<String> {
-    let (stage, [n0, n1, n2]) = (Stage::new(3), replicas());
-    stage.put(&replicas(), KEY, cell(400, b"0"));
+    let (stage, [n0, n1, n2]) = (Stage::holding(cell(400, b"0")), replicas());
     stage.put(&[n1], KEY, cell(300, b"5"));
     let (mut node, mut sink) = coordinator(view(n0, &[n0, n1]), 2, 0);
     ask(&mut node, &mut sink);
@@ -222,8 +216,7 @@ fn a_request_does_without_a_value_whose_only_holder_has_gone() {
 
 /// The holders of the newest value are late, and so are asked twice for their promises.
 fn fetch_from_late_holders() -> Vec<String> {
-    let (stage, [n0, n1, n2]) = (Stage::new(3), replicas());
-    stage.put(&replicas(), KEY, cell(400, b"0"));
+    let (stage, [n0, n1, n2]) = (Stage::holding(cell(400, b"0")), replicas());
     stage.put(&[n1, n2], KEY, cell(300, b"5"));
     let (mut node, mut sink) = coordinator(view(n0, &replicas()), 2, 0);
     increment(&mut node, &mut sink, KEY);

@@ -76,9 +76,7 @@ impl<'s> Reader<'s> {
 }
 
 fn agreeing() -> Stage {
-    let stage = Stage::new(3);
-    stage.put(&replicas(), KEY, cell(300, b"5"));
-    stage
+    Stage::holding(cell(300, b"5"))
 }
 
 #[test]

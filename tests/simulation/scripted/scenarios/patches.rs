@@ -110,9 +110,7 @@ impl<'s> Proposer<'s> {
 
 /// Three replicas with a large value of dashes.
 fn stage() -> Stage {
-    let stage = Stage::new(3);
-    stage.put(&replicas(), KEY, changed_cell(400, &vec![b'-'; LARGE]));
-    stage
+    Stage::holding(changed_cell(400, &vec![b'-'; LARGE]))
 }
 
 /// The first bytes of each replica's value.

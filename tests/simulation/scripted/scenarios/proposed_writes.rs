@@ -6,23 +6,18 @@ use std::sync::Arc;
 
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
-use annulus::message::peer::{Cell, Content, Proposed};
+use annulus::message::peer::{Cell, Proposed};
 use annulus::seeded_bug::SeededBug;
-use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
+use annulus::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
 
 use crate::MS;
 use crate::scripted::stage::{
-    KEY, Stage, WALL, cell, coordinator, differs, increment, propose, replicas, ring, store, view,
+    KEY, Stage, WALL, cell, coordinator, differs, increment, plain_cell, propose, replicas, ring, store,
+    view, write_above,
 };
 
 const REPLACED: [&str; 3] = ["told 1", "written", "holds 7"];
 const REPEATED: [&str; 3] = ["told 1", "written", "holds 5"];
-
-/// A cell that another node has written plainly at this time.
-fn plain_cell(wall: WallTime, value: &[u8]) -> Cell<'_> {
-    let version = Version { stamp: Stamp::at(wall), writer: WriterId::new(9, 0).expect("few") };
-    Cell { version, ..cell(0, value) }
-}
 
 /// The newest value that any node holds.
 fn newest(stage: &Stage) -> Vec<String> {
@@ -43,8 +38,7 @@ fn replace_across(epochs: [(usize, Option<usize>); 2], holders: &[usize]) -> Vec
     let (stage, (mut proposer, mut told)) = (Stage::new(5), coordinator(view(Epoch(1), epochs[0]), 2, 0));
     increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &nodes.repeat(3));
-    let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
-    propose(&mut proposer, &mut told, KEY, proposed);
+    propose(&mut proposer, &mut told, KEY, write_above(Version::default(), b"5"));
     assert!(told.asks_to_accept(), "the ballot came with the last acceptance");
     stage.deliver(&mut proposer, &mut told, &nodes[..1]);
     let later = Stage { wall: WallTime(WALL.0 + 2_000), epoch: Epoch(2), ..stage };
@@ -77,8 +71,7 @@ fn a_former_proposer_does_not_repeat_a_write_on_which_the_next_one_may_have_buil
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n1, &[n1, n2]), 2, 0));
         increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, &replicas().repeat(3));
-        let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
-        propose(&mut proposer, &mut told, KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, write_above(Version::default(), b"5"));
         stage.deliver(&mut proposer, &mut told, &[n1]);
         println!("n0 returns and proposes; whatever it has done is replaced by a plain write");
         let later = Stage { wall: WallTime(WALL.0 + 2_000), epoch: Epoch(2), ..stage };
@@ -123,9 +116,7 @@ fn replaced_writes_get_versions_above_a_change_that_another_proposer_has_made_wi
     let order = || {
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &[n0, n1]), 2, 0));
         for value in [b"4", b"5"] {
-            let proposed =
-                Proposed::Write { content: Content::string(value, None), above: Version::default() };
-            propose(&mut proposer, &mut told, KEY, proposed);
+            propose(&mut proposer, &mut told, KEY, write_above(Version::default(), value));
         }
         println!("a new epoch makes n0 prepare for both writes, and only n0 accepts them");
         let stage = Stage { epoch: Epoch(2), ..stage };

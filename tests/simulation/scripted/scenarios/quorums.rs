@@ -13,9 +13,7 @@ use crate::scripted::stage::{
 
 /// All replicas hold 0.
 fn stage() -> Stage {
-    let stage = Stage::new(3);
-    stage.put(&replicas(), KEY, cell(400, b"0"));
-    stage
+    Stage::holding(cell(400, b"0"))
 }
 
 /// Writes a value through a node whose clock is ahead by so much, and returns what its client is told.

@@ -7,17 +7,16 @@
 use std::sync::Arc;
 
 use annulus::cluster::coordinator::{Action, Coordinator, Share};
-use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content};
 use annulus::message::topology::{RingMembers, TopologyChange};
 use annulus::seeded_bug::{SeededBug, with_bug};
-use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
+use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime};
 
 use crate::scripted::founding::founded;
 use crate::scripted::stage::{
-    FAR, KEY, LATER_MS, Sink, Stage, WALL, begin, cell, change, changed_cell, coordinator, increment, put,
-    replicas, ring, store, version, view,
+    FAR, KEY, LATER_MS, Sink, Stage, WALL, begin, cell, change, changed_cell, coordinator, differs,
+    increment, put, replicas, ring, store, version, view,
 };
 
 /// Two of three replicas hold the newest value; the first sends its version and then does not respond. Returns the
@@ -122,21 +121,14 @@ fn a_repair_of_what_was_streamed() -> Vec<String> {
     println!("the link to n1 = {n1:?} is lost, and the new node is reached");
     reader.adopt(Arc::new(view(n0, &[n2, joining])), &mut read);
     reader.link_lost(n1, &mut read);
-    for _ in 0..4 {
-        stage.deliver(&mut reader, &mut read, &[n0, n2, joining]);
-    }
+    stage.deliver(&mut reader, &mut read, &[n0, n2, joining].repeat(4));
     [read.told, stage.read(view(n3, &[n1, n2]), key, LATER_MS)].concat()
 }
 
 #[test]
 fn a_repair_does_not_count_where_the_cell_was_streamed() {
-    assert_eq!(a_repair_of_what_was_streamed(), ["reads 100", "reads 100"]);
-    let lost = ["reads 100", "reads 1"];
-    assert_eq!(
-        with_bug(SeededBug::HeldIsRepaired, a_repair_of_what_was_streamed),
-        lost,
-        "the seeded bug is found"
-    );
+    let (right, wrong) = (["reads 100", "reads 100"], ["reads 100", "reads 1"]);
+    differs(a_repair_of_what_was_streamed, &right, SeededBug::HeldIsRepaired, &wrong);
 }
 
 /// While keys move to a fourth replica, a write is applied at n0 and streamed to n1, which has promised an increment
@@ -182,21 +174,15 @@ fn reads_after_a_movement_was_called_off() -> Vec<String> {
 
 #[test]
 fn what_a_movement_streamed_does_not_count_when_it_is_called_off() {
-    assert_eq!(reads_after_a_movement_was_called_off(), ["reads 100", "reads 100"]);
-    let lost = ["reads 100", "reads 1"];
-    assert_eq!(
-        with_bug(SeededBug::CalledOffVouched, reads_after_a_movement_was_called_off),
-        lost,
-        "the seeded bug is found"
-    );
+    let (right, wrong) = (["reads 100", "reads 100"], ["reads 100", "reads 1"]);
+    differs(reads_after_a_movement_was_called_off, &right, SeededBug::CalledOffVouched, &wrong);
 }
 
 /// An increment is accepted only at n0. A read finds it there. Before it is written back to n1, n1 and n2 accept an
 /// addition of 10 that is based on their own values. Returns the result of the read.
 fn a_repair_that_comes_too_late() -> Vec<String> {
-    let stage = Stage::new(3);
+    let stage = Stage::holding(cell(400, b"0"));
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut first, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     increment(&mut first, &mut told, KEY);
     stage.deliver(&mut first, &mut told, &[n0, n1, n0]);
@@ -208,20 +194,14 @@ fn a_repair_that_comes_too_late() -> Vec<String> {
     stage.deliver(&mut reader, &mut read, &[n0, n1]);
     println!("the addition is accepted before the repair arrives");
     stage.deliver(&mut second, &mut told, &[n1, n2]);
-    for _ in 0..4 {
-        stage.deliver(&mut reader, &mut read, &[n0, n1]);
-    }
+    stage.deliver(&mut reader, &mut read, &[n0, n1].repeat(4));
     read.told
 }
 
 #[test]
 fn a_replica_that_holds_something_newer_has_not_been_repaired() {
-    assert_eq!(a_repair_that_comes_too_late(), ["reads 10"]);
-    assert_eq!(
-        with_bug(SeededBug::NewerCountsAsRepaired, a_repair_that_comes_too_late),
-        ["reads 1"],
-        "10 was made without it"
-    );
+    // With the bug, 10 was made without the increment that the read returns.
+    differs(a_repair_that_comes_too_late, &["reads 10"], SeededBug::NewerCountsAsRepaired, &["reads 1"]);
 }
 
 /// Two replicas differ, and the stale one has promised a ballot, so a read needs consensus. It starts at a worker that
@@ -231,9 +211,7 @@ fn a_read_at_a_worker_that_does_not_propose(level: Level) -> [Vec<String>; 2] {
     let [n0, n1, _] = replicas();
     stage.put(&[n0], KEY, cell(400, b"0"));
     stage.put(&[n1], KEY, cell(300, b"5"));
-    let stamp = Stamp::at(WallTime(WALL.0 + 1));
-    let ballot = Version { stamp, writer: WriterId::new(9, 0).expect("few") };
-    assert!(Cells::prepare(stage.store(n0), KEY, ballot, |found| found.is_ok()));
+    stage.promise(&[n0], 1);
     let owner = Share { worker: 0, workers: 2 }.owner(store().hash(KEY));
     let [(mut reader, mut read), (mut proposer, mut proposed)] = [1 - owner, owner].map(|worker| {
         let (mut own, sink) = coordinator(view(n0, &[n0, n1]), 2 + worker, 10);
@@ -241,14 +219,10 @@ fn a_read_at_a_worker_that_does_not_propose(level: Level) -> [Vec<String>; 2] {
         (own, sink)
     });
     begin((&mut reader, &mut read), KEY, level, Action::Get);
-    for _ in 0..6 {
-        stage.deliver(&mut reader, &mut read, &[n0, n1]);
-    }
+    stage.deliver(&mut reader, &mut read, &[n0, n1].repeat(6));
     let before = read.told.clone();
     stage.hand_on((&mut reader, &mut read), n0, (&mut proposer, &mut proposed));
-    for _ in 0..6 {
-        stage.deliver(&mut proposer, &mut proposed, &[n0, n1]);
-    }
+    stage.deliver(&mut proposer, &mut proposed, &[n0, n1].repeat(6));
     stage.hand_on((&mut reader, &mut read), n0, (&mut proposer, &mut proposed));
     [before, read.told]
 }
@@ -272,9 +246,7 @@ fn reads_of_an_only_copy_that_expires(level: Level) -> Vec<String> {
     let view = || RoutingView::new(Epoch(1), ring(3, 1), n0, [n0]);
     let (mut reader, mut read) = coordinator(view(), 2, 70);
     begin((&mut reader, &mut read), KEY, level, Action::Get);
-    for _ in 0..4 {
-        stage.deliver(&mut reader, &mut read, &[n0]);
-    }
+    stage.deliver(&mut reader, &mut read, &[n0].repeat(4));
     [read.told, stage.read(view(), KEY, 10)].concat()
 }
 
@@ -326,9 +298,8 @@ fn all_replicas_have_what_a_read_at_level_all_returns() {
 /// An increment is accepted at the proposer only. A plain write reaches the third replica, which has promised nothing.
 /// A reader of the second one finds the write if it `meets_write`, and otherwise the increment.
 fn a_read_during_a_round(meets_write: bool) -> Vec<String> {
-    let stage = Stage::new(3);
+    let stage = Stage::holding(changed_cell(400, b"0"));
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, changed_cell(400, b"0"));
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     for nodes in [&[n0, n1, n0, n1][..], &[n0]] {
         increment(&mut proposer, &mut told, KEY);
@@ -350,7 +321,7 @@ fn a_read_during_a_round(meets_write: bool) -> Vec<String> {
 fn a_reader_lets_no_plain_write_pass_a_round() {
     for meets_write in [false, true] {
         let read = || a_read_during_a_round(meets_write);
-        assert_eq!(read(), ["told 1", "told 2"]);
-        assert_eq!(with_bug(SeededBug::ReaderPassesPromise, read), ["told 1", "unknown"], "{meets_write}");
+        println!("the reader meets the write: {meets_write}");
+        differs(read, &["told 1", "told 2"], SeededBug::ReaderPassesPromise, &["told 1", "unknown"]);
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use annulus::cluster::coordinator::{Action, ClientTag, Coordinator};
-use annulus::cluster::replica::{Cells, ReplicaRole};
+use annulus::cluster::replica::ReplicaRole;
 use annulus::cluster::view::RoutingView;
 use annulus::config::coordinator::ACCEPT_REPEATED_AFTER;
 use annulus::message::peer::{Cell, Content, Proposal, Proposed};
@@ -15,7 +15,7 @@ use crate::MS;
 use crate::panics::unless_asserted;
 use crate::scripted::stage::{
     FAR, KEY, Sink, Stage, WALL, begin, cell, coordinator, decode_answer, differs, increment, is_acceptance,
-    proposal_of, propose, put, replicas, ring, view,
+    plain_cell, proposal_of, propose, put, replicas, ring, view, write_above,
 };
 
 #[test]
@@ -58,13 +58,6 @@ fn a_change_is_not_forwarded_again_when_the_link_to_its_proposer_breaks() {
     differs(lose_the_answer, &["reads 1"], SeededBug::ChangesRepeated, &["reads 2"]);
 }
 
-/// Another proposer, whose clock is ahead by so much, gets a promise from these replicas, and ends.
-fn promise(stage: &Stage, nodes: &[NodeNumber], ahead_ms: u64) {
-    let ballot =
-        Version { stamp: Stamp::at(WallTime(WALL.0 + ahead_ms)), writer: WriterId::new(9, 0).expect("few") };
-    assert!(nodes.iter().all(|node| Cells::prepare(stage.store(*node), KEY, ballot, |found| found.is_ok())));
-}
-
 /// Lets a proposer talk to these replicas only, until it asks for an acceptance or has nothing more to say.
 fn until_accepting(
     stage: &Stage,
@@ -98,13 +91,13 @@ fn a_proposer_knows_each_of_its_attempts() {
         increment(&mut proposer, &mut told, KEY);
         println!("the first attempt is accepted at n2 only");
         stage.deliver(&mut proposer, &mut told, &replicas());
-        promise(&stage, &[n0, n1], 10);
+        stage.promise(&[n0, n1], 10);
         stage.deliver(&mut proposer, &mut told, &[n2, n0, n1]);
         println!(
             "the second one, which n0 and n1 have promised, is accepted nowhere; its proposer cannot know that"
         );
         until_accepting(&stage, &mut proposer, &mut told, now_ms, &[n0, n1]);
-        promise(&stage, &[n0, n1], 100);
+        stage.promise(&[n0, n1], 100);
         *now_ms += 1 + ACCEPT_REPEATED_AFTER.as_millis() as u64;
         proposer.handle_timeout(Timestamp(*now_ms * MS), &mut told);
         stage.deliver(&mut proposer, &mut told, &[n0, n1]);
@@ -162,9 +155,7 @@ fn a_change_that_a_majority_has_accepted_is_done_when_the_epoch_ends_before_the_
         proposer.propose(ClientTag(0), Some(n1), stage.store(n0).hash(KEY), &proposal, &mut told);
         stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n2]);
         assert!(told.told.is_empty(), "the reply is left to n1");
-        let writer = WriterId::new(9, 0).expect("few");
-        let version = Version { stamp: Stamp::at(WallTime(WALL.0 + 10)), writer };
-        stage.put(&replicas(), KEY, Cell { version, ..cell(0, b"7") });
+        stage.put(&replicas(), KEY, plain_cell(WallTime(WALL.0 + 10), b"7"));
         let mut next = view(n0, &replicas());
         (next.epoch, stage.epoch) = (Epoch(2), Epoch(2));
         proposer.observe(Timestamp(2), WallTime(WALL.0 + 20));
@@ -191,8 +182,7 @@ fn a_proposed_write_counts_as_made_before_a_plain_write_that_has_replaced_it() {
     let [n0, n1, _] = replicas();
     let replace_by = |writer: WriterId| {
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &[n0, n1]), 2, 0));
-        let proposed = Proposed::Write { content: Content::string(b"1", None), above: Version::default() };
-        propose(&mut proposer, &mut told, KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, write_above(Version::default(), b"1"));
         stage.deliver(&mut proposer, &mut told, &[n0, n1]);
         println!("n1 accepts the write, and then all get another cell");
         stage.deliver(&mut proposer, &mut told, &[n1]);
@@ -216,19 +206,14 @@ fn a_write_under_an_earlier_promise_counts_as_replaced_only_if_a_majority_lacked
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
         increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, &replicas().repeat(3));
-        let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
-        propose(&mut proposer, &mut told, KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, write_above(Version::default(), b"5"));
         assert!(told.asks_to_accept(), "the ballot came with the last acceptance");
         println!("only n0 accepts the write, and then some get a plain one");
-        promise(&stage, &[n1, n2], 10);
+        stage.promise(&[n1, n2], 10);
         stage.deliver(&mut proposer, &mut told, &[n0, n1, n2]);
-        let (wall, writer) = (WallTime(WALL.0 + 2_000), WriterId::new(9, 0).expect("few"));
+        let wall = WallTime(WALL.0 + 2_000);
         let later = Stage { wall, ..stage };
-        later.put(
-            holders,
-            KEY,
-            Cell { version: Version { stamp: Stamp::at(wall), writer }, ..cell(0, b"7") },
-        );
+        later.put(holders, KEY, plain_cell(wall, b"7"));
         proposer.observe(Timestamp(2), WallTime(wall.0 + 1));
         later.deliver(&mut proposer, &mut told, &[n1, n0, n2].repeat(6));
         [told.told, later.read(view(n0, &replicas()), KEY, 2_001)].concat()
@@ -251,14 +236,12 @@ fn answers_of_two_epochs_show_together_that_a_majority_lacked_the_plain_write() 
         let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
         increment(&mut proposer, &mut told, KEY);
         stage.deliver(&mut proposer, &mut told, &replicas().repeat(3));
-        let proposed = Proposed::Write { content: Content::string(b"5", None), above: Version::default() };
-        propose(&mut proposer, &mut told, KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, write_above(Version::default(), b"5"));
         println!("only n0 accepts the write before the epoch ends, and then two get a plain one");
         stage.deliver(&mut proposer, &mut told, &[n0]);
-        let (wall, writer) = (WallTime(WALL.0 + 2_000), WriterId::new(9, 0).expect("few"));
+        let wall = WallTime(WALL.0 + 2_000);
         let (later, mut next) = (Stage { wall, epoch, ..stage }, view(n0, &replicas()));
-        let version = Version { stamp: Stamp::at(wall), writer };
-        later.put(&[n0, n2], KEY, Cell { version, ..cell(0, b"7") });
+        later.put(&[n0, n2], KEY, plain_cell(wall, b"7"));
         next.epoch = epoch;
         proposer.observe(Timestamp(2), WallTime(wall.0 + 1));
         proposer.adopt(Arc::new(next.clone()), &mut told);
@@ -278,12 +261,10 @@ fn a_lock_at_a_majority_does_not_hide_the_attempt_of_a_write_that_has_replaced_i
         let locked = Content::string(&[0; 64], Some(WallTime::LOCKED));
         stage.put(&[n0, n1], KEY, Cell { content: locked, ..cell(400, b"") });
         stage.put(&[n2], KEY, cell(300, b"5"));
-        let proposed =
-            Proposed::Write { content: Content::string(b"5", None), above: cell(300, b"").version };
-        propose(&mut proposer, &mut told, KEY, proposed);
+        propose(&mut proposer, &mut told, KEY, write_above(cell(300, b"").version, b"5"));
         stage.deliver(&mut proposer, &mut told, &[n0, n2, n2]);
         println!("only n2 accepts the write, and answers last in the next round");
-        promise(&stage, &[n0, n1], 10);
+        stage.promise(&[n0, n1], 10);
         stage.deliver(&mut proposer, &mut told, &[n2]);
         stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1, n2].repeat(8));
         told.told
@@ -301,7 +282,7 @@ fn a_proposer_that_keeps_losing_rests_for_a_quarter_of_the_timeout_at_most() {
         for now_ms in (130..1_000).step_by(130) {
             while !told.sent.is_empty() {
                 ahead_ms += 5;
-                promise(&stage, &replicas(), ahead_ms);
+                stage.promise(&replicas(), ahead_ms);
                 for (to, bytes) in std::mem::take(&mut told.sent) {
                     proposer.answer(to, &decode_answer(&stage.serve(to, &bytes)), &mut told);
                 }
@@ -353,13 +334,9 @@ fn decline_and_refuse(
     assert!(told.asks_to_accept());
     (stage.epoch, stage.role) = state;
     stage.deliver(&mut proposer, &mut told, &behind.repeat(2));
-    let (wall, writer) = (WallTime(WALL.0 + 20), WriterId::new(9, 0).expect("few"));
+    let wall = WallTime(WALL.0 + 20);
     (stage.epoch, stage.role, stage.wall) = (Epoch(2), ReplicaRole::Active, wall);
-    stage.put(
-        &replicas(),
-        KEY,
-        Cell { version: Version { stamp: Stamp::at(wall), writer }, ..cell(0, b"7") },
-    );
+    stage.put(&replicas(), KEY, plain_cell(wall, b"7"));
     proposer.observe(Timestamp(21 * MS), WallTime(wall.0 + 1));
     stage.deliver(&mut proposer, &mut told, quick);
     proposer.handle_timeout(Timestamp(21 * MS), &mut told);
@@ -400,9 +377,7 @@ fn a_former_proposer_passes_on_a_write_of_which_replicas_have_copies() {
     let hand_over = || {
         let (mut stage, (mut deputy, mut told)) = (Stage::new(3), coordinator(view(n1, &[n1, n2]), 2, 0));
         increment(&mut deputy, &mut told, KEY);
-        let proposed =
-            Proposed::Write { content: Content::string(b"1", None), above: cell(400, b"1").version };
-        propose(&mut deputy, &mut told, KEY, proposed);
+        propose(&mut deputy, &mut told, KEY, write_above(cell(400, b"1").version, b"1"));
         let mut next = view(n1, &replicas());
         (next.epoch, stage.epoch) = (Epoch(2), Epoch(2));
         deputy.expect_handover(Timestamp(1));

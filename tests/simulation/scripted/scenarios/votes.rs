@@ -5,27 +5,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::cluster::coordinator::{Action, Ask, ClientTag};
+use annulus::cluster::coordinator::Action;
 use annulus::cluster::recovery::{MergedPage, Recovery};
-use annulus::cluster::replica::{Cells, Source};
 use annulus::cluster::view::RoutingView;
 use annulus::seeded_bug::{SeededBug, with_bug};
-use annulus::types::{Epoch, Level, NodeNumber, RequestContext, Timestamp, WallTime};
+use annulus::types::{Epoch, Level, NodeNumber, Timestamp, WallTime};
 
-use crate::scripted::stage::{Stage, WALL, cell, change, coordinator, increment, moving_key, ring, store};
+use crate::scripted::stage::{
+    KEY, Stage, WALL, begin, cell, change, coordinator, former_owners, increment, moving_key, put, ring,
+    store,
+};
 
 /// The replication factor changes from five to three, and two clients increment the key. Returns their results.
 fn increments_around_a_page() -> [Vec<String>; 2] {
-    const KEY: &[u8] = b"key";
     let world = Stage::new(5);
     let (old, new) = (ring(5, 5), ring(5, 3));
     let token = store().hash(KEY).token();
     let list = old.preference_list(token).to_vec();
     let [n0, n1, n2, n3, n4] = list[..] else { panic!("five") };
     assert_eq!(new.preference_list(token), [n0, n1, n2], "they stay");
-    for &node in &list {
-        Cells::merge(world.store(node), KEY, cell(400, b"0"), Source::Repair, WALL).expect("there is room");
-    }
+    world.put(&list, KEY, cell(400, b"0"));
     let view = |own| {
         let mut view = RoutingView::new(Epoch(1), Arc::clone(&old), own, list.iter().copied());
         view.next_ring = Some(Arc::clone(&new));
@@ -72,17 +71,9 @@ fn a_write_that_was_handed_over_to_a_new_owner() -> Vec<String> {
     let (old, new) = (ring(3, 3), ring(4, 3));
     let key = moving_key(&new, NodeNumber(4));
     let key = key.as_bytes();
-    let hash = store().hash(key);
-    let before = old.preference_list(hash.token()).to_vec();
-    let after = new.preference_list(hash.token()).to_vec();
-    let d = NodeNumber(4);
-    let b = *before.iter().find(|node| !after.contains(node)).expect("one goes");
-    let [a, c] = before.iter().copied().filter(|node| *node != b).collect::<Vec<_>>()[..] else {
-        panic!("two stay")
-    };
-    for node in [a, b, c] {
-        Cells::merge(world.store(node), key, cell(400, b"0"), Source::Repair, WALL).expect("there is room");
-    }
+    let after = new.preference_list(store().hash(key).token()).to_vec();
+    let ([b, a, c], d) = (former_owners(key), NodeNumber(4));
+    world.put(&[a, b, c], key, cell(400, b"0"));
     let all = [1, 2, 3, 4].map(NodeNumber);
     let view = |epoch: u64, own: u16| {
         let ring = if epoch < 3 { &old } else { &new };
@@ -97,9 +88,7 @@ fn a_write_that_was_handed_over_to_a_new_owner() -> Vec<String> {
     let (mut writer, mut written) = coordinator(view(1, 100), 2, 0);
     let (mut proposer, mut proposed) = coordinator(view(1, b.0), 3, 1);
     println!("a put of 100: applied at a; b and c do not answer");
-    let action = Action::Put { value: b"100", expires_at: None };
-    let ask = Ask { client: ClientTag(0), key, hash, context: RequestContext::at(Level::Quorum), action };
-    writer.begin(Timestamp(1), &ask, &mut written);
+    begin((&mut writer, &mut written), key, Level::Quorum, put(b"100"));
     world.deliver(&mut writer, &mut written, &[a]);
     written.sent.clear();
     println!("an increment: promised by b and c, accepted at c; its proposer ends");
@@ -123,12 +112,8 @@ fn a_write_that_was_handed_over_to_a_new_owner() -> Vec<String> {
     writer.adopt(Arc::new(view(3, 100)), &mut written);
     world.deliver(&mut writer, &mut written, &[a, d]);
     let (mut reader, mut read) = coordinator(view(3, after[0].0), 4, 3);
-    let context = RequestContext::at(Level::Quorum);
-    let ask = Ask { client: ClientTag(0), key, hash, context, action: Action::Get };
-    reader.begin(Timestamp(1), &ask, &mut read);
-    for _ in 0..8 {
-        world.deliver(&mut reader, &mut read, &[a, d, c]);
-    }
+    begin((&mut reader, &mut read), key, Level::Quorum, Action::Get);
+    world.deliver(&mut reader, &mut read, &[a, d, c].repeat(8));
     println!("{:?} {:?}", written.told, read.told);
     [written.told, read.told].concat()
 }
@@ -151,16 +136,8 @@ fn a_page_that_comes_after_it_was_reported_up_to_when_cells_were_streamed() {
     let d = NodeNumber(4);
     let key = moving_key(&new, d);
     let key = key.as_bytes();
-    let hash = store().hash(key);
-    let before = old.preference_list(hash.token()).to_vec();
-    let after = new.preference_list(hash.token()).to_vec();
-    let b = *before.iter().find(|node| !after.contains(node)).expect("one goes");
-    let [a, c] = before.iter().copied().filter(|node| *node != b).collect::<Vec<_>>()[..] else {
-        panic!("two stay")
-    };
-    for node in [a, b, c] {
-        Cells::merge(world.store(node), key, cell(400, b"0"), Source::Repair, WALL).expect("there is room");
-    }
+    let [b, a, c] = former_owners(key);
+    world.put(&[a, b, c], key, cell(400, b"0"));
     let view = |epoch: u64, own: NodeNumber, reached: &[NodeNumber], streamed_until: WallTime| {
         let ring = if epoch < 3 { &old } else { &new };
         let mut view = RoutingView::new(Epoch(epoch), Arc::clone(ring), own, reached.iter().copied());
@@ -204,15 +181,11 @@ fn a_page_that_comes_after_it_was_reported_up_to_when_cells_were_streamed() {
     }
     println!("the movement has ended; those who proposed have ended too");
     world.epoch = Epoch(3);
-    let context = RequestContext::at(Level::Quorum);
-    let ask = Ask { client: ClientTag(0), key, hash, context, action: Action::Get };
     let mut told = Vec::new();
     for (own, other) in [(d, c), (a, d)] {
         let (mut reader, mut read) = coordinator(view(3, own, &[other], latest), 3 + u32::from(own.0), 4);
-        reader.begin(Timestamp(1), &ask, &mut read);
-        for _ in 0..8 {
-            world.deliver(&mut reader, &mut read, &[own, other]);
-        }
+        begin((&mut reader, &mut read), key, Level::Quorum, Action::Get);
+        world.deliver(&mut reader, &mut read, &[own, other].repeat(8));
         println!("{:?}", read.told);
         told.extend(read.told);
     }

@@ -10,16 +10,15 @@ use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, Stamp, Timestamp, Version, WallTime, WriterId};
 
 use crate::scripted::stage::{
-    FAR, KEY, LATER_MS, Stage, WALL, begin, cell, changed_cell, coordinator, increment, put, replicas, ring,
-    view,
+    FAR, KEY, LATER_MS, Stage, WALL, begin, cell, changed_cell, coordinator, differs, increment, put,
+    replicas, ring, view,
 };
 
 /// A proposer's clock is behind that of a writer, whose write meets its promise and is forwarded to it. A late copy of
 /// the write arrives after the write and a later change are done. Returns the result of a read.
 fn a_late_copy_of_a_write_that_was_handed_over() -> Vec<String> {
-    let stage = Stage::new(3);
+    let stage = Stage::holding(changed_cell(400, b"0"));
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, changed_cell(400, b"0"));
     println!("an increment: accepted at n0 and n1, which promise the next ballot");
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     increment(&mut proposer, &mut told, KEY);
@@ -47,13 +46,8 @@ fn a_late_copy_of_a_write_that_was_handed_over() -> Vec<String> {
 
 #[test]
 fn a_write_that_is_proposed_below_its_own_copies() {
-    assert_eq!(a_late_copy_of_a_write_that_was_handed_over(), ["reads 200"]);
-    let lost = ["reads 100"];
-    assert_eq!(
-        with_bug(SeededBug::BallotBelowTheCopies, a_late_copy_of_a_write_that_was_handed_over),
-        lost,
-        "the seeded bug is found"
-    );
+    let (right, wrong) = (["reads 200"], ["reads 100"]);
+    differs(a_late_copy_of_a_write_that_was_handed_over, &right, SeededBug::BallotBelowTheCopies, &wrong);
 }
 
 /// The second version of a write is applied at n0, and its copy for n1 is late. Meanwhile n1 accepts a higher ballot,
@@ -86,9 +80,7 @@ fn a_write_below_a_ballot_and_a_later_write() -> Vec<String> {
     println!("the put of 100 reaches n2, and is proposed if it is not done");
     stage.deliver(&mut writer, &mut written, &[n2]);
     stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut told));
-    for _ in 0..4 {
-        stage.deliver(&mut proposer, &mut told, &[n1, n2]);
-    }
+    stage.deliver(&mut proposer, &mut told, &[n1, n2].repeat(4));
     stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut told));
     [written.told, stage.read(view(n0, &[n2]), KEY, 110)].concat()
 }
@@ -155,21 +147,15 @@ fn a_write_that_is_refused_in_the_next_epoch() -> Vec<String> {
 
 #[test]
 fn a_write_that_was_under_way_when_the_epoch_changed_is_not_refused() {
-    assert_eq!(a_write_that_is_refused_in_the_next_epoch(), ["unknown"]);
-    let wrong = ["refused"];
-    assert_eq!(
-        with_bug(SeededBug::PendingForgotten, a_write_that_is_refused_in_the_next_epoch),
-        wrong,
-        "the seeded bug is found"
-    );
+    let (right, wrong) = (["unknown"], ["refused"]);
+    differs(a_write_that_is_refused_in_the_next_epoch, &right, SeededBug::PendingForgotten, &wrong);
 }
 
 /// One replica applies a write, and the others do not respond until its deadline. Returns the results of the write and
 /// of a read.
 fn a_write_that_runs_out_of_time() -> Vec<String> {
-    let stage = Stage::new(3);
+    let stage = Stage::holding(cell(400, b"0"));
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     let (mut writer, mut written) = coordinator(view(FAR, &[n0, n1, n2]), 2, 0);
     begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"100"));
     stage.deliver(&mut writer, &mut written, &[n0]);
@@ -179,13 +165,8 @@ fn a_write_that_runs_out_of_time() -> Vec<String> {
 
 #[test]
 fn a_write_that_one_replica_applied_is_not_refused_at_its_deadline() {
-    assert_eq!(a_write_that_runs_out_of_time(), ["unknown", "reads 100"]);
-    let wrong = ["refused", "reads 100"];
-    assert_eq!(
-        with_bug(SeededBug::UnknownReportedAsRefused, a_write_that_runs_out_of_time),
-        wrong,
-        "the seeded bug is found"
-    );
+    let (right, wrong) = (["unknown", "reads 100"], ["refused", "reads 100"]);
+    differs(a_write_that_runs_out_of_time, &right, SeededBug::UnknownReportedAsRefused, &wrong);
 }
 
 /// Some replicas have no memory for a put, and one has. This is unknown before one was tried.
@@ -312,9 +293,8 @@ fn a_proposed_put_waits_for_the_replicas_of_a_cache_and_not_until_its_deadline()
 /// value.
 #[test]
 fn a_removal_that_is_handed_over_tells_what_it_had_removed() {
-    let stage = Stage::new(3);
+    let stage = Stage::holding(cell(400, b"5"));
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"5"));
     let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2]), 2, 50);
     increment(&mut proposer, &mut told, KEY);
     stage.deliver(&mut proposer, &mut told, &[n1, n2]);
