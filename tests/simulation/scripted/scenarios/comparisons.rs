@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, answer, answer_copy};
+use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, answer};
 use annulus::cluster::replica::{Cells, Merged, Source};
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content, RangeStep, SliceDigest};
@@ -11,6 +11,7 @@ use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId};
 
+use super::copies::{FLOOR, deliver_copy, deliver_request};
 use crate::MS;
 use crate::scripted::stage::{PART_BITS, active_replica, next_message, ring, store};
 
@@ -23,14 +24,13 @@ fn write_after_the_digests() -> [bool; 3] {
         let all = stores.each_ref().map(|store| store.digest(span, above, until, 1, usize::MAX));
         all.windows(2).all(|pair| pair[0] == pair[1])
     };
-    let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
-    stores.iter().for_each(|store| store.fence_clients(floor.stamp));
-    assert!(digests(Stamp(0), floor.stamp));
+    stores.iter().for_each(|store| store.fence_clients(FLOOR.stamp));
+    assert!(digests(Stamp(0), FLOOR.stamp));
     let version = Version { stamp: Stamp::at(WallTime(900)), writer: WriterId(1) };
     let cell = Cell { version, content: Content::string(b"late", None) };
     let stored = Cells::merge(&stores[0], b"key", cell, Source::Client, WallTime(2_000));
-    stores.iter().for_each(|store| store.raise_floor(span, floor));
-    let found = !digests(floor.stamp, Stamp(u64::MAX));
+    stores.iter().for_each(|store| store.raise_floor(span, FLOOR));
+    let found = !digests(FLOOR.stamp, Stamp(u64::MAX));
     let held = stores.each_ref().map(Store::live_len);
     [stored == Ok(Merged::Stored { existed: false }), found, held != [held[0]; 3]]
 }
@@ -80,21 +80,20 @@ fn store_with((at_ms, content): (u64, Content<'_>)) -> Store {
 fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) -> bool {
     let (mut stores, nodes) = (cells.map(store_with), [1, 2, 3].map(NodeNumber));
     let mut view = RoutingView::new(Epoch(1), ring(3, 3), nodes[0], nodes[1..].iter().copied());
-    let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
     let mut replica = active_replica(view.epoch);
     let token = ComparedCells::token(&stores[0], b"key");
     let covers = |span: TokenSpan| (span.first..=span.last).contains(&token);
     let mut rounds = AntiEntropy::new(PART_BITS);
     for step in 1..10_000 {
         let (mut orders, mut is_compared) = (Vec::new(), false);
-        rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
+        rounds.resume(Timestamp(step * 10 * MS), &view, FLOOR, Duration::from_secs(1), &mut orders);
         for order in orders {
             let RoundOrder::Ask(to, request) = order else { return true };
             if matches!(request.step, RangeStep::Raise { span } if covers(span)) {
                 return false;
             }
             let (store, mut bytes) = (&stores[usize::from(to.0) - 1], Vec::new());
-            answer(&request, &replica, floor, store, &mut bytes);
+            answer(&request, &replica, FLOOR, store, &mut bytes);
             let (message, _) = next_message(&bytes).expect("it answers");
             rounds.handle(to, &message, store);
             let has_key = |digest: SliceDigest| digest.cells > 0;
@@ -126,28 +125,20 @@ fn what_was_compared_in_one_epoch_raises_no_floor_in_the_next() {
 fn named_beside_a_full_replica() -> Vec<u16> {
     let (stores, nodes) = ([store_with(OLD), store_with(OLD), store()], [1, 2, 3].map(NodeNumber));
     let view = RoutingView::new(Epoch(1), ring(3, 3), nodes[0], nodes);
-    let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
     let mut rounds = AntiEntropy::new(PART_BITS);
     for step in 1..1_000 {
         let mut orders = Vec::new();
-        rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
+        rounds.resume(Timestamp(step * 10 * MS), &view, FLOOR, Duration::from_secs(1), &mut orders);
         for order in orders {
             match order {
                 RoundOrder::Copy(to, frame) => {
                     // The cells go to a store of their own, so the replica still lacks them.
-                    let Some((PeerMessage::RangeCopy(copy), _)) = next_message(&frame) else {
-                        panic!("no copy")
-                    };
-                    let (held, mut bytes) =
-                        (if to == nodes[2] { store() } else { store_with(OLD) }, Vec::new());
-                    answer_copy(&copy, &active_replica(view.epoch), floor, &held, &mut bytes);
-                    rounds.handle(to, &next_message(&bytes).expect("it answers").0, &held);
+                    let held = if to == nodes[2] { store() } else { store_with(OLD) };
+                    deliver_copy(&mut rounds, to, &frame, &held);
                 }
                 RoundOrder::Repair(number, _) => rounds.repaired(number, false),
                 RoundOrder::Ask(to, request) => {
-                    let (store, mut bytes) = (&stores[usize::from(to.0) - 1], Vec::new());
-                    answer(&request, &active_replica(view.epoch), floor, store, &mut bytes);
-                    rounds.handle(to, &next_message(&bytes).expect("it answers").0, store);
+                    deliver_request(&mut rounds, to, &request, &stores);
                 }
             }
         }
@@ -172,11 +163,10 @@ fn a_floor_rises_only_above_what_was_compared() {
 fn rises_without_one_digest() -> bool {
     let (stores, nodes) = ([REMOVED, REMOVED, OLD].map(store_with), [1, 2, 3].map(NodeNumber));
     let view = RoutingView::new(Epoch(1), ring(3, 3), nodes[0], nodes);
-    let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
     let mut rounds = AntiEntropy::new(PART_BITS);
     for step in 1..1_000 {
         let mut orders = Vec::new();
-        rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
+        rounds.resume(Timestamp(step * 10 * MS), &view, FLOOR, Duration::from_secs(1), &mut orders);
         for order in orders {
             let RoundOrder::Ask(to, request) = order else { panic!("no difference is known") };
             match request.step {
@@ -184,9 +174,7 @@ fn rises_without_one_digest() -> bool {
                 RangeStep::Digest { .. } if to == nodes[2] => continue,
                 _ => {}
             }
-            let (store, mut bytes) = (&stores[usize::from(to.0) - 1], Vec::new());
-            answer(&request, &active_replica(view.epoch), floor, store, &mut bytes);
-            rounds.handle(to, &next_message(&bytes).expect("it answers").0, store);
+            deliver_request(&mut rounds, to, &request, &stores);
         }
     }
     false

@@ -8,7 +8,7 @@ use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, ans
 use annulus::cluster::replica::{Cells, Source};
 use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
-use annulus::message::peer::{Cell, CollectionFloor, Content};
+use annulus::message::peer::{Cell, CollectionFloor, Content, RangeRequest};
 use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
@@ -20,7 +20,7 @@ use crate::MS;
 use crate::scripted::stage::{PART_BITS, active_replica, next_message, store};
 
 const NODES: [NodeNumber; 3] = [NodeNumber(1), NodeNumber(2), NodeNumber(3)];
-const FLOOR: CollectionFloor =
+pub(super) const FLOOR: CollectionFloor =
     CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
 
 fn cell(value: &[u8]) -> Cell<'_> {
@@ -44,6 +44,26 @@ fn stores(holders: &[usize], values: &[Vec<u8>]) -> [Store; 3] {
     })
 }
 
+/// Has a replica of the first epoch answer a request of a round.
+pub(super) fn deliver_request(
+    rounds: &mut AntiEntropy,
+    to: NodeNumber,
+    request: &RangeRequest,
+    stores: &[Store],
+) {
+    let (store, mut bytes) = (&stores[usize::from(to.0) - 1], Vec::new());
+    answer(request, &active_replica(Epoch(1)), FLOOR, store, &mut bytes);
+    rounds.handle(to, &next_message(&bytes).expect("it answers").0, store);
+}
+
+/// Has a replica of the first epoch take the cells in `frame`.
+pub(super) fn deliver_copy(rounds: &mut AntiEntropy, to: NodeNumber, frame: &[u8], store: &Store) {
+    let Some((PeerMessage::RangeCopy(copy), _)) = next_message(frame) else { panic!("no copy") };
+    let mut bytes = Vec::new();
+    answer_copy(&copy, &active_replica(Epoch(1)), FLOOR, store, &mut bytes);
+    rounds.handle(to, &next_message(&bytes).expect("it answers").0, store);
+}
+
 /// Runs one comparison in which every repair of a single key fails. Returns the number of keys for which one was
 /// ordered, and that of the cells that were counted as repaired.
 fn compare(stores: &[Store; 3], change: impl FnOnce(&mut RoutingView)) -> (usize, u64) {
@@ -51,7 +71,7 @@ fn compare(stores: &[Store; 3], change: impl FnOnce(&mut RoutingView)) -> (usize
     let ring = Ring::new(&NODES.map(member), NonZeroUsize::new(3).expect("not zero"), 7);
     let mut view = RoutingView::new(Epoch(1), Arc::new(ring), NODES[0], NODES);
     change(&mut view);
-    let (mut rounds, replica, mut singles) = (AntiEntropy::new(PART_BITS), active_replica(view.epoch), 0);
+    let (mut rounds, mut singles) = (AntiEntropy::new(PART_BITS), 0);
     for step in 1.. {
         let mut orders = Vec::new();
         rounds.resume(Timestamp(step * MS), &view, FLOOR, Duration::from_secs(60), &mut orders);
@@ -59,26 +79,16 @@ fn compare(stores: &[Store; 3], change: impl FnOnce(&mut RoutingView)) -> (usize
             break;
         }
         for order in orders {
-            let (store, mut bytes) = (|to: NodeNumber| &stores[usize::from(to.0) - 1], Vec::new());
-            let to = match order {
+            match order {
                 RoundOrder::Repair(number, _) => {
                     singles += 1;
                     rounds.repaired(number, false);
-                    continue;
                 }
-                RoundOrder::Ask(to, request) => {
-                    answer(&request, &replica, FLOOR, store(to), &mut bytes);
-                    to
-                }
+                RoundOrder::Ask(to, request) => deliver_request(&mut rounds, to, &request, stores),
                 RoundOrder::Copy(to, frame) => {
-                    let Some((PeerMessage::RangeCopy(copy), _)) = next_message(&frame) else {
-                        panic!("no copy")
-                    };
-                    answer_copy(&copy, &replica, FLOOR, store(to), &mut bytes);
-                    to
+                    deliver_copy(&mut rounds, to, &frame, &stores[usize::from(to.0) - 1]);
                 }
-            };
-            rounds.handle(to, &next_message(&bytes).expect("it answers").0, store(to));
+            }
         }
     }
     (singles, rounds.counts().repaired)
