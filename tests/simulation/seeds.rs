@@ -87,7 +87,7 @@ fn end_for(name: &str, seed: u64) {
 pub(crate) fn hold<T: Total>(
     name: &str,
     seeds: impl Iterator<Item = u64> + Send,
-    run: impl Fn(u64) -> (T, Option<String>) + Sync,
+    run: impl Fn(u64) -> Result<T, String> + Sync,
 ) -> (u64, T) {
     let (seeds, total) = (Mutex::new(seeds), Mutex::new((0, T::default())));
     let (broken, stop) = (Mutex::new(Vec::new()), AtomicBool::new(false));
@@ -95,12 +95,11 @@ pub(crate) fn hold<T: Total>(
         while !stop.load(Ordering::Relaxed) {
             let Some(seed) = seeds.lock().expect("no thread panics with it").next() else { break };
             let running = Running(name, seed);
-            let (counted, why) = with_limit(SEED_SECONDS_MAX, || end_for(name, seed), || run(seed));
+            let verdict = with_limit(SEED_SECONDS_MAX, || end_for(name, seed), || run(seed));
             drop(running);
             let mut total = total.lock().expect("no thread panics with it");
             total.0 += 1;
-            total.1.add(&counted);
-            if let Some(why) = why {
+            if let Err(why) = verdict.map(|counted| total.1.add(&counted)) {
                 println!("seed {seed} breaks {why}");
                 let mut broken = broken.lock().expect("no thread panics with it");
                 broken.push(seed);

@@ -41,7 +41,7 @@ fn run(seed: u64, prints: bool, invariants: &[Invariant]) -> (World, Option<Stri
 fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     let (seeds, count) = hold("AGREEMENT", seeds, |seed| {
         let (world, broken) = run(seed, false, &Invariant::ALL);
-        (world.count, broken)
+        broken.map_or(Ok(world.count), Err)
     });
     println!(
         "{seeds} seeds: {} leaders elected, {} commands carried out, {} nodes let in, {} messages ({} lost)",

@@ -132,10 +132,7 @@ fn run(seed: u64, is_shown: bool) -> Verdict<Tally> {
 }
 
 fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
-    let (seeds, tally) = hold("STANDALONE", seeds, |seed| match run(seed, false) {
-        Ok(tally) => (tally, None),
-        Err(why) => (Tally::default(), Some(why)),
-    });
+    let (seeds, tally) = hold("STANDALONE", seeds, |seed| run(seed, false));
     let [done, unknown, messages, undecided] =
         ["done", "unknown", "message", "undecided"].map(|what| tally.of(what));
     println!(

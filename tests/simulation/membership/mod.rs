@@ -36,7 +36,7 @@ fn run(seed: u64, prints: bool, invariants: &[Invariant]) -> (World, Option<Stri
 fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     let (seeds, count) = hold("MEMBERSHIP", seeds, |seed| {
         let (world, broken) = run(seed, false, &Invariant::ALL);
-        (world.count, broken)
+        broken.map_or(Ok(world.count), Err)
     });
     println!(
         "{} seeds: {} messages ({} lost), {} suspicions, {} verdicts, {} renewals",

@@ -156,10 +156,7 @@ fn run(seed: u64, is_shown: bool) -> Verdict<Count> {
 /// Runs seeds, and prints what has happened. Many seeds fail if something never has.
 fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     let started = cpu_seconds();
-    let (seeds, count) = hold("MIRROR", seeds, |seed| match run(seed, false) {
-        Ok(count) => (count, None),
-        Err(why) => (Count::default(), Some(why)),
-    });
+    let (seeds, count) = hold("MIRROR", seeds, |seed| run(seed, false));
     let [done, refused, unknown, messages, undecided] =
         ["done", "refused", "unknown", "message", "undecided"].map(|what| count.requests.of(what));
     let [seconds, terms, copies, rewinds, entries] =

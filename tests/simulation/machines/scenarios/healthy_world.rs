@@ -219,10 +219,7 @@ fn run_and_tell(name: &str, load: fn(&Rc<Cluster>) -> Verdict<Requests>, usual: 
     }
     let seeds: Vec<u64> = many(name).map_or_else(|| usual.collect(), Iterator::collect);
     let (seeds, Requests(requests)) =
-        hold(name, seeds.into_iter(), |seed| match simulate(seed, false, random_layout, load) {
-            Ok(requests) => (requests, None),
-            Err(why) => (Requests::default(), Some(why)),
-        });
+        hold(name, seeds.into_iter(), |seed| simulate(seed, false, random_layout, load));
     println!("{seeds} seeds of healthy rings: {requests} requests, and no error");
 }
 

@@ -201,10 +201,7 @@ fn run(seed: u64, is_shown: bool) -> Verdict<Count> {
 /// Runs seeds, prints what has happened, and fails if something never has.
 fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     let started = cpu_seconds();
-    let (seeds, count) = hold("MACHINES", seeds, |seed| match run(seed, false) {
-        Ok(count) => (count, None),
-        Err(why) => (Count::default(), Some(why)),
-    });
+    let (seeds, count) = hold("MACHINES", seeds, |seed| run(seed, false));
     let Count {
         outcomes: [done, refused, unknown],
         transactions,
