@@ -34,6 +34,19 @@ fn change_is(change: TopologyChange, golden: &str) {
     control_is(ControlMessage::Request { id: 0, command: Box::new(change) }, golden);
 }
 
+#[track_caller]
+fn response_is(id: u32, response: ChangeResponse, golden: &str) {
+    control_is(ControlMessage::Response { id, response: Box::new(response) }, golden);
+}
+
+/// The bytes of a topology, which must decode to the same topology.
+#[track_caller]
+fn bytes_of(topology: &Topology) -> Vec<u8> {
+    let bytes = postcard::to_stdvec(topology).expect("it can be written");
+    assert_eq!(postcard::from_bytes(&bytes).as_ref(), Ok(topology));
+    bytes
+}
+
 fn join_request() -> JoinRequest {
     JoinRequest {
         name: "n1".parse().expect("a name"),
@@ -90,27 +103,20 @@ fn control_messages() {
         "0C 00 00 00 42 00 00 00 00 00 00 00 01 00 F4 03",
     );
     change_is(TopologyChange::Remove { node: NodeNumber(3) }, "0A 00 00 00 42 00 00 00 00 00 00 00 03 03");
-    control_is(
-        ControlMessage::Response { id: 0, response: Box::new(ChangeResponse::Done(topology())) },
+    response_is(
+        0,
+        ChangeResponse::Done(topology()),
         "48 00 00 00 43 00 00 00 00 00 00 00 00 0C 07 08 02 01 00 03 01 F4 03 E8 07 80 80 80 08 03 00 00 \
          00 01 01 02 6E 31 01 82 02 00 7F 00 00 01 CC 3A 0A 5B 3A 3A 31 5D 3A 37 34 30 30 00 80 02 01 02 \
          00 0C 0C 01 01 61 02 02 00 00 00 00",
     );
-    control_is(
-        ControlMessage::Response { id: 0, response: Box::new(ChangeResponse::Retry) },
-        "09 00 00 00 43 00 00 00 00 00 00 00 01",
-    );
-    control_is(
-        ControlMessage::Response {
-            id: 0,
-            response: Box::new(ChangeResponse::NotLeader("127.0.0.1:7501".parse().expect("an address"))),
-        },
+    response_is(0, ChangeResponse::Retry, "09 00 00 00 43 00 00 00 00 00 00 00 01");
+    response_is(
+        0,
+        ChangeResponse::NotLeader("127.0.0.1:7501".parse().expect("an address")),
         "10 00 00 00 43 00 00 00 00 00 00 00 02 00 7F 00 00 01 CD 3A",
     );
-    control_is(
-        ControlMessage::Response { id: 0, response: Box::new(ChangeResponse::Denied(Denial::NumbersSpent)) },
-        "0A 00 00 00 43 00 00 00 00 00 00 00 03 05",
-    );
+    response_is(0, ChangeResponse::Denied(Denial::NumbersSpent), "0A 00 00 00 43 00 00 00 00 00 00 00 03 05");
     let response = ClockReadings { machine: WallTime(0x0300), in_use: Some(WallTime(0x0100)) };
     control_is(
         ControlMessage::Time(ClockMessage { asked_at: Timestamp(0x0200), clocks: Some(response) }),
@@ -200,8 +206,9 @@ fn movements() {
         "0D 00 00 00 42 00 00 00 00 00 00 00 09 03 04 80 06",
     );
     let denied = Denial::NodesMissing { nodes: "n3 is".into(), permille: 400 };
-    control_is(
-        ControlMessage::Response { id: 7, response: Box::new(ChangeResponse::Denied(denied)) },
+    response_is(
+        7,
+        ChangeResponse::Denied(denied),
         "12 00 00 00 43 00 00 00 07 00 00 00 03 0E 05 6E 33 20 69 73 90 03",
     );
 }
@@ -241,9 +248,8 @@ fn what_version_13_adds() {
     topology.apply(&flush).expect("it is possible");
     let next = Box::new(RingMembers { other_zone: Some((node, Zone(7))), ..topology.members() });
     topology.rebalance = Some(Rebalance { since: epoch, next, pending: [node].into() });
-    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
+    let bytes = bytes_of(&topology);
     assert!(hex(&bytes).ends_with("03 01 01 01 01 01 05 01 01 07 00"), "{}", hex(&bytes));
-    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
 }
 
 #[test]
@@ -262,9 +268,8 @@ fn what_version_14_adds() {
     let predecessors = vec![(NodeState::Revoked, topology.nodes[&node].process_id)];
     (topology.protocol, topology.lineages) =
         (14, [(node, Lineage { predecessors, keeps_values: true })].into());
-    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
+    let bytes = bytes_of(&topology);
     assert!(hex(&bytes).ends_with("01 01 01 04 82 02 01"), "{}", hex(&bytes));
-    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
 }
 
 #[test]
@@ -276,9 +281,8 @@ fn what_version_15_adds() {
     let mut topology = persistent_state().snapshot.topology;
     topology.protocol = 15;
     topology.apply(&flush).expect("it is possible");
-    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
+    let bytes = bytes_of(&topology);
     assert!(hex(&bytes).ends_with("01 03 03 01 01 00"), "{}", hex(&bytes));
-    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
 }
 
 #[test]
@@ -314,22 +318,14 @@ fn the_changes_that_version_18_adds() {
     );
     mirror_change_is(MirrorChange::Leave { node }, "0B 00 00 00 42 00 00 00 00 00 00 00 16 05 02");
     let denied = ChangeResponse::Denied(Denial::OtherLayout(ClusterLayout::Mirror, "x".into()));
-    control_is(
-        ControlMessage::Response { id: 7, response: Box::new(denied) },
-        "0D 00 00 00 43 00 00 00 07 00 00 00 03 20 01 01 78",
-    );
+    response_is(7, denied, "0D 00 00 00 43 00 00 00 07 00 00 00 03 20 01 01 78");
 }
 
 #[test]
 fn the_state_that_version_18_adds() {
-    let bytes_of = |topology: &Topology| {
-        let bytes = postcard::to_stdvec(topology).expect("it can be written");
-        assert_eq!(postcard::from_bytes(&bytes).as_ref(), Ok(topology));
-        hex(&bytes)
-    };
     // Only the first byte, the version, differs in what version 17 has too.
-    let earlier = bytes_of(&Topology { protocol: 17, ..topology() }).replacen("11", "12", 1);
-    assert_eq!(bytes_of(&Topology { protocol: 18, ..topology() }), format!("{earlier} 00"));
+    let earlier = hex(&bytes_of(&Topology { protocol: 17, ..topology() })).replacen("11", "12", 1);
+    assert_eq!(hex(&bytes_of(&Topology { protocol: 18, ..topology() })), format!("{earlier} 00"));
     let [one, two, three] = [1, 2, 3].map(NodeNumber);
     let reign =
         |node, is_open| Reign { process: MemberProcess { node, incarnation: Incarnation(4) }, is_open };
@@ -352,7 +348,7 @@ fn the_state_that_version_18_adds() {
     let golden = "01 05 02 01 02 01 01 04 00 01 02 04 01 01 00 01 02 01 01 03 09 00 07 01 02 01 01 02 00 01 03 01 03 \
                   01 02";
     let topology = Topology { protocol: 18, mirror: Some(Box::new(mirror)), ..topology() };
-    assert_eq!(bytes_of(&topology), format!("{earlier} {golden}"));
+    assert_eq!(hex(&bytes_of(&topology)), format!("{earlier} {golden}"));
 }
 
 #[test]
@@ -360,10 +356,9 @@ fn what_version_20_adds() {
     let mut topology = Topology { protocol: 19, ..topology() };
     let earlier = postcard::to_stdvec(&topology).expect("it can be written");
     (topology.protocol, topology.settings.default_level) = (20, annulus::types::Level::Linearizable);
-    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
+    let bytes = bytes_of(&topology);
     let added = (1..earlier.len()).find(|&at| bytes[at] != earlier[at]).unwrap_or(earlier.len());
     assert_eq!((bytes[0], bytes[added], &bytes[added + 1..]), (20, 3, &earlier[added..]));
-    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
 }
 
 #[test]
@@ -374,9 +369,8 @@ fn what_version_21_adds() {
     let classes = annulus::message::notification::EventClasses::parse(b"EnAK").expect("they are letters");
     (topology.protocol, topology.settings.redis_mode) = (21, mode);
     topology.settings.notify_keyspace_events = classes;
-    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
+    let bytes = bytes_of(&topology);
     assert_eq!(bytes, [&[21], &earlier[1..], b"\x02\x04AnKE"].concat());
-    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
     assert_eq!(postcard::to_stdvec(&Setting::RedisMode(mode)), Ok(vec![6, 2]));
     assert_eq!(postcard::to_stdvec(&Setting::NotifyKeyspaceEvents(classes)), Ok(b"\x07\x04AnKE".to_vec()));
 }

@@ -15,17 +15,10 @@ use annulus::protocol::gossip::GossipCodec;
 use annulus::protocol::preamble::{
     Greeting, Preamble, decode_greeting, decode_preamble, encode_greeting, encode_preamble,
 };
-use annulus::types::{Incarnation, Level, NodeNumber, Stamp, Version, WallTime, WriterId};
+use annulus::types::{Incarnation, Level, NodeNumber, Stamp, Version};
 use foca::{Codec, Header, Member, Message, State};
 
-use crate::protocol::{hex, only_frame};
-
-const VERSION: Version = Version { stamp: Stamp(0x0198_C868_E500_0002), writer: WriterId(0x0401) };
-const EXPIRES_AT: WallTime = WallTime(0x0198_C868_F000);
-
-fn bytes(hex: &str) -> Vec<u8> {
-    hex.split_whitespace().map(|byte| u8::from_str_radix(byte, 16).expect("two hexadecimal digits")).collect()
-}
+use crate::protocol::{EXPIRES_AT, VERSION, bytes, hex, only_frame};
 
 #[track_caller]
 fn request_is(level: Option<Level>, request: Request<'_>, golden: &str) {
@@ -44,6 +37,11 @@ fn response_is(outcome: &Outcome<'_>, golden: &str) {
     assert_eq!(decode_response(only_frame(&out)), Ok((RequestId(7), outcome.clone())));
 }
 
+#[track_caller]
+fn reply_is(reply: Reply<'_>, golden: &str) {
+    response_is(&Outcome::Done(reply), golden);
+}
+
 fn example(name: &str) -> String {
     let document = include_str!("../../docs/reference/protocol.md");
     let (_, block) = document.split_once(&format!("```hexdump {name}\n")).expect("an example of this name");
@@ -55,7 +53,7 @@ fn example(name: &str) -> String {
 fn examples_of_the_specification() {
     request_is(Some(Level::Quorum), Request::Get { key: b"user:1" }, &example("get_request"));
     let value = Reply::Value { version: VERSION, expires_at: Some(EXPIRES_AT), value: b"alice" };
-    response_is(&Outcome::Done(value), &example("value_response"));
+    reply_is(value, &example("value_response"));
     let put = Request::Put {
         key: b"user:1",
         value: b"bob",
@@ -191,41 +189,35 @@ fn a_batch_of_requests() {
 
 #[test]
 fn plain_replies() {
-    response_is(&Outcome::Done(Reply::Pong), "08 00 00 00  07 00 00 00  00 01 00 00");
-    response_is(&Outcome::Done(Reply::Authenticated), "08 00 00 00  07 00 00 00  00 02 00 00");
-    response_is(&Outcome::Done(Reply::Absent), "08 00 00 00  07 00 00 00  00 10 00 00");
-    response_is(
-        &Outcome::Done(Reply::Removed { existed: true }),
-        "09 00 00 00  07 00 00 00  00 21 00 00  01",
-    );
-    response_is(
-        &Outcome::Done(Reply::Removed { existed: false }),
-        "09 00 00 00  07 00 00 00  00 21 00 00  00",
-    );
+    reply_is(Reply::Pong, "08 00 00 00  07 00 00 00  00 01 00 00");
+    reply_is(Reply::Authenticated, "08 00 00 00  07 00 00 00  00 02 00 00");
+    reply_is(Reply::Absent, "08 00 00 00  07 00 00 00  00 10 00 00");
+    reply_is(Reply::Removed { existed: true }, "09 00 00 00  07 00 00 00  00 21 00 00  01");
+    reply_is(Reply::Removed { existed: false }, "09 00 00 00  07 00 00 00  00 21 00 00  00");
 }
 
 #[test]
 fn versioned_replies() {
-    response_is(
-        &Outcome::Done(Reply::Value { version: VERSION, expires_at: None, value: b"v" }),
+    reply_is(
+        Reply::Value { version: VERSION, expires_at: None, value: b"v" },
         "15 00 00 00  07 00 00 00  00 11 01 00  02 00 00 E5 68 C8 98 01  01 04 00 00  76",
     );
-    response_is(
-        &Outcome::Done(Reply::Value { version: VERSION, expires_at: Some(EXPIRES_AT), value: b"v" }),
+    reply_is(
+        Reply::Value { version: VERSION, expires_at: Some(EXPIRES_AT), value: b"v" },
         "1D 00 00 00  07 00 00 00  00 11 03 00
          02 00 00 E5 68 C8 98 01  01 04 00 00  00 F0 68 C8 98 01 00 00  76",
     );
-    response_is(
-        &Outcome::Done(Reply::Written { version: VERSION }),
+    reply_is(
+        Reply::Written { version: VERSION },
         "14 00 00 00  07 00 00 00  00 20 01 00  02 00 00 E5 68 C8 98 01  01 04 00 00",
     );
-    response_is(
-        &Outcome::Done(Reply::Integer { version: VERSION, value: -1 }),
+    reply_is(
+        Reply::Integer { version: VERSION, value: -1 },
         "1C 00 00 00  07 00 00 00  00 22 01 00
          02 00 00 E5 68 C8 98 01  01 04 00 00  FF FF FF FF FF FF FF FF",
     );
-    response_is(
-        &Outcome::Done(Reply::Length { version: VERSION, bytes: 3 }),
+    reply_is(
+        Reply::Length { version: VERSION, bytes: 3 },
         "1C 00 00 00  07 00 00 00  00 23 01 00
          02 00 00 E5 68 C8 98 01  01 04 00 00  03 00 00 00 00 00 00 00",
     );
@@ -257,10 +249,7 @@ fn shortcuts_lay_down_what_the_general_encoder_does() {
 
 #[test]
 fn a_cluster() {
-    response_is(
-        &Outcome::Done(Reply::Cluster { json: "{}" }),
-        "0A 00 00 00  07 00 00 00  00 06 00 00  7B 7D",
-    );
+    reply_is(Reply::Cluster { json: "{}" }, "0A 00 00 00  07 00 00 00  00 06 00 00  7B 7D");
 }
 
 #[test]
@@ -276,8 +265,8 @@ fn stats() {
         max_ns: 7,
     };
     let stats = Stats { counters: vec![Counter { name: "keys", value: 258 }], operations: vec![operation] };
-    response_is(
-        &Outcome::Done(Reply::Stats(stats)),
+    reply_is(
+        Reply::Stats(stats),
         "5F 00 00 00  07 00 00 00  00 03 00 00  01 00 00 00  01 00 00 00
          04 00 00 00  6B 65 79 73  02 01 00 00 00 00 00 00
          03 00 00 00  67 65 74

@@ -8,8 +8,23 @@ mod peer_golden;
 mod properties;
 mod resp_properties;
 
+use annulus::message::peer::{Cell, Content, OperationId};
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Frame, Split, split_frame};
+use annulus::types::{Stamp, Version, WallTime, WriterId};
+
+const OPERATION: OperationId = OperationId::Operation { slot: 0x0201, round: 0x0403 };
+const VERSION: Version = Version { stamp: Stamp(0x0198_C868_E500_0002), writer: WriterId(0x0401) };
+const EXPIRES_AT: WallTime = WallTime(0x0198_C868_F000);
+
+fn cell(content: Content<'_>) -> Cell<'_> {
+    Cell { version: VERSION, content }
+}
+
+/// The inverse of [`hex`].
+fn bytes(hex: &str) -> Vec<u8> {
+    hex.split_whitespace().map(|byte| u8::from_str_radix(byte, 16).expect("two hexadecimal digits")).collect()
+}
 
 /// Bytes as people read them.
 pub(crate) fn hex(bytes: &[u8]) -> String {

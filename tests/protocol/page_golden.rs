@@ -1,22 +1,14 @@
 //! Pins the bytes of messages between nodes about many keys, as `peer_golden` does for single keys.
 
 use annulus::message::peer::{
-    Cell, CollectionFloor, Content, Fetch, HeldSpan, List, OperationId, RangeRequest, RangeStep, SliceDigest,
+    CollectionFloor, Content, Fetch, HeldSpan, List, RangeRequest, RangeStep, SliceDigest,
 };
 use annulus::protocol::page::{
     PageWriter, begin_inventory, encode_digests, encode_fetch, encode_list, encode_range_request,
 };
-use annulus::types::{Epoch, Stamp, Token, TokenSpan, Version, WallTime, WriterId};
+use annulus::types::{Epoch, Stamp, Token, TokenSpan, WallTime};
 
-use crate::protocol::hex;
-
-const OPERATION: OperationId = OperationId::Operation { slot: 0x0201, round: 0x0403 };
-const EXPIRES_AT: WallTime = WallTime(0x0198_C868_F000);
-
-fn cell(content: Content<'_>) -> Cell<'_> {
-    let version = Version { stamp: Stamp(0x0198_C868_E500_0002), writer: WriterId(0x0401) };
-    Cell { version, content }
-}
+use crate::protocol::{EXPIRES_AT, OPERATION, cell, hex};
 
 #[test]
 fn recovery() {

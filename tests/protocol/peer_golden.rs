@@ -15,24 +15,18 @@ use annulus::protocol::peer::{
     Heartbeat, PeerMessage, decode_peer, encode_answer, encode_heartbeat, encode_last_acceptance,
     encode_proposal, encode_replica_request,
 };
-use annulus::types::{Epoch, Stamp, Version, WallTime, WriterId};
+use annulus::types::{Epoch, Stamp, Version, WriterId};
 
-use crate::protocol::{hex, only_frame};
+use crate::protocol::{EXPIRES_AT, OPERATION, VERSION, bytes, cell, hex, only_frame};
 
-const OPERATION: OperationId = OperationId::Operation { slot: 0x0201, round: 0x0403 };
-const VERSION: Version = Version { stamp: Stamp(0x0198_C868_E500_0002), writer: WriterId(0x0401) };
-const EXPIRES_AT: WallTime = WallTime(0x0198_C868_F000);
+fn request(task: ReplicaTask<'_>) -> ReplicaRequest<'_> {
+    let epoch = Epoch(5);
+    ReplicaRequest { operation: OPERATION, epoch, remaining_ms: 1000, key: b"key", task, durable: false }
+}
 
 #[track_caller]
 fn request_is(task: ReplicaTask<'_>, golden: &str) {
-    let request = ReplicaRequest {
-        operation: OPERATION,
-        epoch: Epoch(5),
-        remaining_ms: 1000,
-        key: b"key",
-        task,
-        durable: false,
-    };
+    let request = request(task);
     let mut out = Vec::new();
     encode_replica_request(&request, &mut out);
     assert_eq!(hex(&out), golden, "{task:?}");
@@ -86,11 +80,8 @@ fn patches_that_are_malformed_or_make_a_value_too_long_are_refused() {
             ReplicaTask::Patch { base: VERSION, cell, next: None },
             ReplicaTask::CatchUp { base: Some(VERSION), cell },
         ] {
-            let (operation, epoch, mut out) = (OPERATION, Epoch(5), Vec::new());
-            encode_replica_request(
-                &ReplicaRequest { operation, epoch, remaining_ms: 1, key: b"k", task, durable: false },
-                &mut out,
-            );
+            let mut out = Vec::new();
+            encode_replica_request(&ReplicaRequest { remaining_ms: 1, key: b"k", ..request(task) }, &mut out);
             assert_eq!(decode_peer(only_frame(&out), &limits).is_ok(), is_valid, "{task:?}");
         }
     }
@@ -103,10 +94,6 @@ fn answer_is(result: ReplicaResult<'_>, golden: &str) {
     encode_answer(&answer, &mut out);
     assert_eq!(hex(&out), golden, "{result:?}");
     assert_eq!(decode_peer(only_frame(&out), &Default::default()), Ok(PeerMessage::ReplicaResponse(answer)));
-}
-
-fn cell(content: Content<'_>) -> Cell<'_> {
-    Cell { version: VERSION, content }
 }
 
 #[test]
@@ -198,9 +185,8 @@ fn answers() {
 
 #[test]
 fn a_durable_request() {
-    let (epoch, task, mut out) = (Epoch(5), ReplicaTask::Read, Vec::new());
-    let request =
-        ReplicaRequest { operation: OPERATION, epoch, remaining_ms: 9, key: b"key", task, durable: true };
+    let mut out = Vec::new();
+    let request = ReplicaRequest { remaining_ms: 9, durable: true, ..request(ReplicaTask::Read) };
     encode_replica_request(&request, &mut out);
     assert_eq!(
         hex(&out),
@@ -229,9 +215,8 @@ fn agreement() {
     let splice = "40 00 00 00 0B 02 E8 03 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 02 00 00 E5 \
         68 C8 98 01 01 04 00 00 06 00 00 00 02 00 00 E5 68 C8 98 01 01 04 00 00 00 F0 68 C8 98 01 00 00 6B \
         65 79 76";
-    let bytes: Vec<u8> = splice.split(' ').map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect();
     assert!(matches!(
-        decode_peer(only_frame(&bytes), &FrameLimits::default()),
+        decode_peer(only_frame(&bytes(splice)), &FrameLimits::default()),
         Ok(PeerMessage::ReplicaRequest(ReplicaRequest { key: b"key", task: ReplicaTask::Splice, .. }))
     ));
     answer_is(Refused(ReplicaRefusal::NeedsWhole), "0C 00 00 00 14 09 00 00 01 02 00 00 03 04 00 00");
