@@ -229,6 +229,7 @@ fn control() -> Vec<Vec<u8>> {
     let time = ClockMessage { asked_at: Timestamp(1), clocks: Some(clocks) };
     let denied = ChangeResponse::Denied(Denial::NameTaken("n1".parse().expect("a name")));
     let other_layout = Denial::OtherLayout(ClusterLayout::Mirror, "a rebalance".into());
+    let respond = |response| ControlMessage::Response { id: 0, response: Box::new(response) };
     let said = [
         ControlMessage::Gossip(vec![1, 2, 3]),
         message(MessageKind::Append, entries(), None),
@@ -238,16 +239,10 @@ fn control() -> Vec<Vec<u8>> {
         message(MessageKind::Vote, vec![], None),
         ControlMessage::Request { id: 0, command: Box::new(TopologyChange::Join(an_entrance())) },
         ControlMessage::Request { id: 0, command: Box::new(TopologyChange::Remove { node: NodeNumber(2) }) },
-        ControlMessage::Response {
-            id: 0,
-            response: Box::new(ChangeResponse::Done(a_snapshot(ClusterLayout::Ring).topology)),
-        },
-        ControlMessage::Response {
-            id: 0,
-            response: Box::new(ChangeResponse::NotLeader("127.0.0.1:7500".parse().expect("an address"))),
-        },
-        ControlMessage::Response { id: 0, response: Box::new(denied) },
-        ControlMessage::Response { id: 0, response: Box::new(ChangeResponse::Denied(other_layout)) },
+        respond(ChangeResponse::Done(a_snapshot(ClusterLayout::Ring).topology)),
+        respond(ChangeResponse::NotLeader("127.0.0.1:7500".parse().expect("an address"))),
+        respond(denied),
+        respond(ChangeResponse::Denied(other_layout)),
         ControlMessage::Time(time),
         ControlMessage::Received { permille: 300 },
         ControlMessage::FindKey { id: 1, key: b"key".to_vec() },
@@ -258,12 +253,14 @@ fn control() -> Vec<Vec<u8>> {
         ControlMessage::SentinelAt("n1.example:26379".parse().expect("an address")),
         ControlMessage::TlsAt("n1.example:7440".parse().expect("an address")),
     ];
-    let encode = |control: &ControlMessage| {
-        let mut input = Vec::new();
-        encode_control(control, &mut input);
-        input
-    };
-    said.iter().map(encode).collect()
+    encode_each(&said, encode_control)
+}
+
+/// One input for each message.
+fn encode_each<T>(messages: &[T], encode: impl Fn(&T, &mut Vec<u8>)) -> Vec<Vec<u8>> {
+    let mut inputs = vec![Vec::new(); messages.len()];
+    messages.iter().zip(&mut inputs).for_each(|(message, input)| encode(message, input));
+    inputs
 }
 
 fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
@@ -337,12 +334,7 @@ fn responses() -> Vec<Vec<u8>> {
         Outcome::Refused { reason: Refusal::ConditionFailed { current: Some(version) }, message: "" },
         Outcome::Unknown { message: "late" },
     ];
-    let encode = |outcome: &Outcome<'_>| {
-        let mut input = Vec::new();
-        encode_response(RequestId(3), outcome, &mut input);
-        input
-    };
-    outcomes.iter().map(encode).collect()
+    encode_each(&outcomes, |outcome, out| encode_response(RequestId(3), outcome, out))
 }
 
 fn messages() -> Vec<Vec<u8>> {
@@ -370,33 +362,15 @@ fn messages() -> Vec<Vec<u8>> {
         tasks.extend([ReplicaTask::Write(cell), ReplicaTask::Repair(cell)]);
         verdicts.extend([ReplicaResult::Cell(Some(cell)), ReplicaResult::Summary(Some(cell.summary()))]);
     }
-    let mut inputs = Vec::new();
-    for task in tasks {
-        let mut input = Vec::new();
-        encode_replica_request(
-            &ReplicaRequest {
-                operation,
-                epoch: Epoch(2),
-                remaining_ms: 7,
-                key: b"key",
-                task,
-                durable: false,
-            },
-            &mut input,
-        );
-        inputs.push(input);
-    }
-    for result in verdicts {
-        let mut input = Vec::new();
-        encode_answer(&ReplicaResponse { operation, result }, &mut input);
-        inputs.push(input);
-    }
-    for heartbeat in [Heartbeat::Call, Heartbeat::Response, Heartbeat::Goodbye] {
-        let mut input = Vec::new();
-        encode_heartbeat(heartbeat, &mut input);
-        inputs.push(input);
-    }
-    inputs
+    let requests = encode_each(&tasks, |&task, out| {
+        let (epoch, key) = (Epoch(2), b"key");
+        let request = ReplicaRequest { operation, epoch, remaining_ms: 7, key, task, durable: false };
+        encode_replica_request(&request, out);
+    });
+    let answers =
+        encode_each(&verdicts, |&result, out| encode_answer(&ReplicaResponse { operation, result }, out));
+    let heartbeats = [Heartbeat::Call, Heartbeat::Response, Heartbeat::Goodbye];
+    [requests, answers, encode_each(&heartbeats, |&heartbeat, out| encode_heartbeat(heartbeat, out))].concat()
 }
 
 fn openings() -> Vec<Vec<u8>> {
