@@ -11,6 +11,9 @@ use annulus::types::Level;
 
 pub(crate) const KEY: Key = Key(7);
 
+/// The times at which an operation was invoked and has returned.
+type Span = RangeInclusive<u64>;
+
 /// A history of one key in the making, all at one level.
 pub(crate) struct Script {
     history: History,
@@ -30,45 +33,26 @@ impl Script {
         self.history.invoke(ClientId(client), KEY, self.level, ask, at)
     }
 
-    fn done(
-        &mut self,
-        client: u32,
-        time: RangeInclusive<u64>,
-        ask: Invocation,
-        answer: Answer,
-        version: u128,
-    ) -> &mut Self {
+    fn done(&mut self, client: u32, time: Span, ask: Invocation, answer: Answer, version: u128) -> &mut Self {
         let id = self.invoke(client, *time.start(), ask);
         self.history.done(id, answer, VersionRank::new(version), *time.end());
         self
     }
 
     /// Took effect; version 0 was not told, here and below.
-    pub(crate) fn applied(
-        &mut self,
-        client: u32,
-        time: RangeInclusive<u64>,
-        ask: Invocation,
-        version: u128,
-    ) -> &mut Self {
+    pub(crate) fn applied(&mut self, client: u32, time: Span, ask: Invocation, version: u128) -> &mut Self {
         self.done(client, time, ask, Answer::Applied, version)
     }
 
-    pub(crate) fn write(&mut self, client: u32, time: RangeInclusive<u64>, value: u64) -> &mut Self {
+    pub(crate) fn write(&mut self, client: u32, time: Span, value: u64) -> &mut Self {
         self.applied(client, time, Invocation::write(value), 0)
     }
 
-    pub(crate) fn remove(&mut self, client: u32, time: RangeInclusive<u64>) -> &mut Self {
+    pub(crate) fn remove(&mut self, client: u32, time: Span) -> &mut Self {
         self.applied(client, time, Invocation::remove(), 0)
     }
 
-    pub(crate) fn not_met(
-        &mut self,
-        client: u32,
-        time: RangeInclusive<u64>,
-        ask: Invocation,
-        version: u128,
-    ) -> &mut Self {
+    pub(crate) fn not_met(&mut self, client: u32, time: Span, ask: Invocation, version: u128) -> &mut Self {
         self.done(client, time, ask, Answer::NotMet, version)
     }
 
@@ -76,7 +60,7 @@ impl Script {
     pub(crate) fn holds(
         &mut self,
         client: u32,
-        time: RangeInclusive<u64>,
+        time: Span,
         ask: Invocation,
         tokens: &[u64],
         version: u128,
@@ -85,21 +69,21 @@ impl Script {
         self.done(client, time, ask, Answer::Holds(value), version)
     }
 
-    pub(crate) fn read(&mut self, client: u32, time: RangeInclusive<u64>, value: u64) -> &mut Self {
+    pub(crate) fn read(&mut self, client: u32, time: Span, value: u64) -> &mut Self {
         self.holds(client, time, Invocation::Read, &[value], 0)
     }
 
-    pub(crate) fn read_absent(&mut self, client: u32, time: RangeInclusive<u64>) -> &mut Self {
+    pub(crate) fn read_absent(&mut self, client: u32, time: Span) -> &mut Self {
         self.holds(client, time, Invocation::Read, &[], 0)
     }
 
-    pub(crate) fn refused(&mut self, client: u32, time: RangeInclusive<u64>, ask: Invocation) -> &mut Self {
+    pub(crate) fn refused(&mut self, client: u32, time: Span, ask: Invocation) -> &mut Self {
         let id = self.invoke(client, *time.start(), ask);
         self.history.refused(id, *time.end());
         self
     }
 
-    pub(crate) fn unknown(&mut self, client: u32, time: RangeInclusive<u64>, ask: Invocation) -> &mut Self {
+    pub(crate) fn unknown(&mut self, client: u32, time: Span, ask: Invocation) -> &mut Self {
         let id = self.invoke(client, *time.start(), ask);
         self.history.unknown(id, *time.end());
         self
