@@ -2,7 +2,9 @@
 #![allow(dead_code, reason = "each bench uses a part of this")]
 
 use std::env;
+use std::time::Duration;
 
+use criterion::Criterion;
 use regex::Regex;
 
 /// The options that take no value.
@@ -45,4 +47,9 @@ pub(crate) fn entries_of(case: &str, full: u64) -> Option<u64> {
         return None;
     }
     is_named.then_some(entries)
+}
+
+/// Takes so many samples of each case within `time`, after a short warm-up. The command line can override all three.
+pub(crate) fn sampling(samples: usize, time: Duration) -> Criterion {
+    Criterion::default().sample_size(samples).warm_up_time(Duration::from_millis(300)).measurement_time(time)
 }

@@ -2,6 +2,8 @@
 //! replica's value of the part that changed. Machines and store only, no socket. Only ratios of one run mean anything.
 #![allow(clippy::disallowed_methods, missing_docs)]
 
+mod arguments;
+
 use std::hint::black_box;
 use std::time::Duration;
 
@@ -96,10 +98,7 @@ fn patch(criterion: &mut Criterion) {
 
 criterion_group! {
     name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(1));
+    config = arguments::sampling(20, Duration::from_secs(1));
     targets = evaluate, patch
 }
 criterion_main!(benches);

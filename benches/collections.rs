@@ -107,11 +107,7 @@ fn operations(criterion: &mut Criterion) {
 
 criterion_group! {
     name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .nresamples(10_000)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(1));
+    config = arguments::sampling(20, Duration::from_secs(1)).nresamples(10_000);
     targets = operations
 }
 criterion_main!(benches);

@@ -113,11 +113,7 @@ fn loads(criterion: &mut Criterion) {
 
 criterion_group! {
     name = benches;
-    config = Criterion::default()
-        .sample_size(10)
-        .nresamples(10_000)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(2));
+    config = arguments::sampling(10, Duration::from_secs(2)).nresamples(10_000);
     targets = writes, loads
 }
 criterion_main!(benches);

@@ -231,10 +231,7 @@ fn codec(criterion: &mut Criterion) {
 
 criterion_group! {
     name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(2));
+    config = arguments::sampling(20, Duration::from_secs(2));
     targets = operations, codec
 }
 criterion_main!(benches);

@@ -2,6 +2,8 @@
 //! depends on the one before it, as a request's does on its bytes, so these are latencies and not what a loop overlaps.
 #![allow(missing_docs)]
 
+mod arguments;
+
 use std::hint::black_box;
 use std::time::Duration;
 
@@ -52,10 +54,7 @@ fn places(criterion: &mut Criterion) {
 
 criterion_group! {
     name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(1));
+    config = arguments::sampling(20, Duration::from_secs(1));
     targets = hashes, places
 }
 criterion_main!(benches);

@@ -3,6 +3,8 @@
 //! one core judges in a second.
 #![allow(missing_docs)]
 
+mod arguments;
+
 use std::cell::LazyCell;
 use std::hint::black_box;
 use std::time::Duration;
@@ -55,10 +57,7 @@ fn judged(criterion: &mut Criterion) {
 
 criterion_group! {
     name = benches;
-    config = Criterion::default()
-        .sample_size(10)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(1));
+    config = arguments::sampling(10, Duration::from_secs(1));
     targets = judged
 }
 criterion_main!(benches);

@@ -2,6 +2,8 @@
 //! sockets and no store. Keys of 16 bytes, values of 64. Times are per iteration, rates per request or reply.
 #![allow(missing_docs)]
 
+mod arguments;
+
 use std::hint::black_box;
 use std::time::Duration;
 
@@ -108,10 +110,7 @@ fn native_protocol(criterion: &mut Criterion) {
 
 criterion_group! {
     name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(1));
+    config = arguments::sampling(20, Duration::from_secs(1));
     targets = resp, native_protocol
 }
 criterion_main!(benches);

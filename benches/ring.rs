@@ -65,10 +65,7 @@ fn lookups(criterion: &mut Criterion) {
 
 criterion_group! {
     name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(2));
+    config = arguments::sampling(20, Duration::from_secs(2));
     targets = lookups
 }
 criterion_main!(benches);

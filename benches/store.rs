@@ -18,7 +18,7 @@ use annulus::hybrid_clock::HybridClock;
 use annulus::message::{Condition, ExpiryChange};
 use annulus::store::{LiveCell, RecentShards, Store};
 use annulus::types::{KeyHash, WallTime, WriterId};
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Bencher, Criterion, Throughput, criterion_group, criterion_main};
 use dashmap::DashMap;
 
 static STORED: LazyLock<u64> = LazyLock::new(|| arguments::size(1_000_000));
@@ -157,6 +157,11 @@ fn timed(threads: u64, operations: u64, work: impl Fn(u64, u64) + Sync) -> Durat
     })
 }
 
+/// Measures `work`, which gets the number of its thread and of its operations.
+fn measure(bencher: &mut Bencher<'_>, threads: u64, work: impl Fn(u64, u64) + Sync) {
+    bencher.iter_custom(|operations| timed(threads, operations, &work));
+}
+
 fn reads(criterion: &mut Criterion) {
     let (store, bare) = (LazyCell::new(filled_store), LazyCell::new(filled_bare));
     let mut group = criterion.benchmark_group("get");
@@ -164,35 +169,29 @@ fn reads(criterion: &mut Criterion) {
     for threads in [1, 2] {
         group.bench_function(format!("bare dashmap, {threads} threads"), |bencher| {
             let bare = &*bare;
-            bencher.iter_custom(|operations| {
-                timed(threads, operations, |thread, operations| {
-                    let (mut random, mut out) = (Random::new(thread), [0; 64]);
-                    for _ in 0..operations {
-                        get_bare(bare, &random.key(), black_box(&mut out));
-                    }
-                })
+            measure(bencher, threads, |thread, operations| {
+                let (mut random, mut out) = (Random::new(thread), [0; 64]);
+                for _ in 0..operations {
+                    get_bare(bare, &random.key(), black_box(&mut out));
+                }
             });
         });
         group.bench_function(format!("store, {threads} threads"), |bencher| {
             let store = &*store;
-            bencher.iter_custom(|operations| {
-                timed(threads, operations, |thread, operations| {
-                    let (mut random, mut out) = (Random::new(thread), [0; 64]);
-                    for _ in 0..operations {
-                        get(store, &random.key(), black_box(&mut out));
-                    }
-                })
+            measure(bencher, threads, |thread, operations| {
+                let (mut random, mut out) = (Random::new(thread), [0; 64]);
+                for _ in 0..operations {
+                    get(store, &random.key(), black_box(&mut out));
+                }
             });
         });
         group.bench_function(format!("store, batches of 16, {threads} threads"), |bencher| {
             let store = &*store;
-            bencher.iter_custom(|operations| {
-                timed(threads, operations, |thread, operations| {
-                    let (mut random, mut out) = (Random::new(thread), [0; 64]);
-                    for _ in 0..operations.div_ceil(16) {
-                        get_batch::<16>(store, || random.key(), &mut out);
-                    }
-                })
+            measure(bencher, threads, |thread, operations| {
+                let (mut random, mut out) = (Random::new(thread), [0; 64]);
+                for _ in 0..operations.div_ceil(16) {
+                    get_batch::<16>(store, || random.key(), &mut out);
+                }
             });
         });
     }
@@ -235,18 +234,16 @@ fn contended(criterion: &mut Criterion) {
                 (0..*STORED).map(key).filter(|it| shard(it) == shard(&key(0))).take(count).collect();
             // This ends the lease of an earlier case.
             put(store, &mut HybridClock::new(WriterId(0)), &key(0));
-            bencher.iter_custom(|operations| {
-                timed(threads, operations, |_, operations| {
-                    let (mut keys, mut out) = (keys.iter().cycle(), [0; 64]);
-                    let mut recent = RecentShards::default();
-                    for batch in 0..operations.div_ceil(16) {
-                        // As the workers of a node do, if there are several.
-                        if threads > 1 && batch % (REQUESTS_PER_SAMPLE as u64).div_ceil(16) == 0 {
-                            store.note_sample(store.hash(keys.next().expect("it cycles")), &mut recent);
-                        }
-                        get_batch::<16>(store, || *keys.next().expect("it cycles"), &mut out);
+            measure(bencher, threads, |_, operations| {
+                let (mut keys, mut out) = (keys.iter().cycle(), [0; 64]);
+                let mut recent = RecentShards::default();
+                for batch in 0..operations.div_ceil(16) {
+                    // As the workers of a node do, if there are several.
+                    if threads > 1 && batch % (REQUESTS_PER_SAMPLE as u64).div_ceil(16) == 0 {
+                        store.note_sample(store.hash(keys.next().expect("it cycles")), &mut recent);
                     }
-                })
+                    get_batch::<16>(store, || *keys.next().expect("it cycles"), &mut out);
+                }
             });
         });
     }
@@ -261,23 +258,21 @@ fn hot(criterion: &mut Criterion) {
     for threads in [1, cores.max(2)] {
         group.bench_function(format!("store, {threads} threads"), |bencher| {
             let store = &*store;
-            bencher.iter_custom(|operations| {
-                timed(threads, operations, |thread, operations| {
-                    let mut clock = HybridClock::new(WriterId(thread as u32));
-                    let (mut random, mut out) = (Random::new(thread), [0; 64]);
-                    let mut recent = RecentShards::default();
-                    for operation in 0..operations {
-                        let key = random.hot_key();
-                        if threads > 1 && operation % REQUESTS_PER_SAMPLE as u64 == 0 {
-                            store.note_sample(store.hash(&key), &mut recent);
-                        }
-                        if operation % 10 == 0 {
-                            put(store, &mut clock, &key);
-                        } else {
-                            get(store, &key, black_box(&mut out));
-                        }
+            measure(bencher, threads, |thread, operations| {
+                let mut clock = HybridClock::new(WriterId(thread as u32));
+                let (mut random, mut out) = (Random::new(thread), [0; 64]);
+                let mut recent = RecentShards::default();
+                for operation in 0..operations {
+                    let key = random.hot_key();
+                    if threads > 1 && operation % REQUESTS_PER_SAMPLE as u64 == 0 {
+                        store.note_sample(store.hash(&key), &mut recent);
                     }
-                })
+                    if operation % 10 == 0 {
+                        put(store, &mut clock, &key);
+                    } else {
+                        get(store, &key, black_box(&mut out));
+                    }
+                }
             });
         });
     }
@@ -286,10 +281,7 @@ fn hot(criterion: &mut Criterion) {
 
 criterion_group! {
     name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .warm_up_time(Duration::from_millis(500))
-        .measurement_time(Duration::from_secs(2));
+    config = arguments::sampling(20, Duration::from_secs(2)).warm_up_time(Duration::from_millis(500));
     targets = reads, writes, contended, hot
 }
 criterion_main!(benches);
