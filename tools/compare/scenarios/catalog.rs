@@ -1,6 +1,6 @@
 //! The names of the scenarios, in the order of their tables in the documentation.
 //!
-//! Invariant: values only. To add a scenario, add it here, with its rows in [`tables`].
+//! Invariant: nothing is measured here. To add a scenario, add it here, with its rows in [`tables`].
 
 use super::rows::Row;
 use super::{
@@ -15,6 +15,8 @@ pub(super) struct Scenario {
     pub(super) peers: &'static [&'static str],
     pub(super) rounds: usize,
     pub(super) method: Method,
+    /// The scenario whose table has these rows too. `name` is then an alias, which measures only these rows.
+    pub(super) part_of: Option<&'static str>,
 }
 
 pub(super) enum Method {
@@ -37,11 +39,29 @@ impl Scenario {
         method: Method,
         about: &'static str,
     ) -> Self {
-        Self { name, about, peers, rounds: 5, method }
+        Self { name, about, peers, rounds: 5, method, part_of: None }
     }
 
     const fn rounds(self, rounds: usize) -> Self {
         Self { rounds, ..self }
+    }
+
+    const fn part_of(self, scenario: &'static str) -> Self {
+        Self { part_of: Some(scenario), ..self }
+    }
+
+    /// The entries whose rows follow its own.
+    pub(super) fn parts(&self) -> impl Iterator<Item = &Self> {
+        SCENARIOS.iter().filter(move |part| part.part_of == Some(self.name))
+    }
+
+    /// Whether a word of the command line asks for it.
+    pub(super) fn is_named(&self, word: &str) -> bool {
+        match word {
+            "all" => self.part_of.is_none(),
+            "speed" => SPEED.contains(&self.name),
+            name => name == self.name,
+        }
     }
 }
 
@@ -50,13 +70,13 @@ pub(super) const SCENARIOS: &[Scenario] = {
     use Method::{Procedure, Rows};
     &[
         Scenario::new("cliffs", VALKEY, Rows(headline::cliffs),
-            "CPU time of three nodes for the shapes of requests that are hardest for a cluster"),
+            "CPU time of three nodes for the shapes of requests that are hardest for a cluster").part_of("rings"),
         Scenario::new("main-rows", VALKEY, Procedure(headline::main_rows),
             "CPU time, latency and memory for the most common requests, with what is required and what is wanted"),
         Scenario::new("rings", VALKEY, Rows(headline::rings),
-            "CPU time of rings of three and of six nodes for pipelined requests"),
+            "CPU time of rings of three and of six nodes, by request, connections and pipeline"),
         Scenario::new("node", VALKEY, Procedure(super::node::costs),
-            "CPU time of one node for INCR, HSET and a script, and that of two workers beside one"),
+            "CPU time of one node for INCR, HSET, a script and edits, and that of two workers beside one"),
         Scenario::new("mirror", VALKEY, Procedure(super::mirror::costs),
             "CPU time of a mirror of three for the most common requests, and the time of one connection's write"),
         Scenario::new("network", VALKEY, Procedure(super::network::latencies),
@@ -72,9 +92,10 @@ pub(super) const SCENARIOS: &[Scenario] = {
         Scenario::new("tls", BOTH, Procedure(standalone::with_tls),
             "CPU time of one node for nine reads to one write over TLS"),
         Scenario::new("edits", VALKEY, Rows(tables::edits),
-            "CPU time of one node for small edits of long values"),
+            "CPU time of one node for small edits of long values").part_of("node"),
         Scenario::new("cluster", VALKEY, Rows(tables::cluster),
-            "CPU time of three nodes for reads, writes and increments, beside a primary with two replicas"),
+            "CPU time of three nodes for reads, writes and increments, beside a primary with two replicas")
+            .part_of("rings"),
         Scenario::new("programs", VALKEY, Rows(tables::programs),
             "CPU time of transactions and scripts, on one node and on three"),
         Scenario::new("transfers", &[], Procedure(latency::beside_transfers),
@@ -86,7 +107,7 @@ pub(super) const SCENARIOS: &[Scenario] = {
         Scenario::new("collection-memory", VALKEY, Procedure(resident::of_collections),
             "Resident memory of one node for an element of a collection").rounds(1),
         Scenario::new("cluster-writes", REDIS, Rows(tables::cluster_writes),
-            "CPU time of three nodes for a write at quorum, beside asynchronous replicas and WAIT 1"),
+            "CPU time of three nodes for a write at quorum, beside asynchronous replicas and WAIT 1").part_of("rings"),
         Scenario::new("saved-writes", BOTH, Procedure(saving::writes),
             "CPU time for a write that is saved, on one node and on three"),
         Scenario::new("saved-reads", BOTH, Procedure(latency::beside_writers),
@@ -106,9 +127,9 @@ pub(super) const SCENARIOS: &[Scenario] = {
         Scenario::new("latency", REDIS, Procedure(latency::open_loop),
             "Latency and CPU time of one node in an open loop"),
         Scenario::new("instructions", &[], Procedure(callgrind::standalone),
-            "Instructions of one node for a request, counted by callgrind").rounds(1),
+            "Instructions of one node and of three for a request, counted by callgrind").rounds(1),
         Scenario::new("cluster-instructions", &[], Procedure(callgrind::cluster),
-            "Instructions of three nodes for a request, counted by callgrind").rounds(1),
+            "Instructions of three nodes for a request, counted by callgrind").rounds(1).part_of("instructions"),
         Scenario::new("watching", &[], Procedure(standalone::watched),
             "CPU time of an idle node that is asked over HTTP once a second").rounds(1),
         Scenario::new("generator", REDIS, Procedure(generators::own_cost),

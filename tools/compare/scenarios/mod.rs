@@ -102,9 +102,10 @@ fn factor(text: &str) -> Result<f64, &'static str> {
 
 /// Prints the scenarios.
 pub(crate) fn list() -> Fallible<ExitCode> {
-    let mut table = Table::new(["scenario", "peers", "measures"]);
-    for scenario in SCENARIOS {
-        table.row([scenario.name, &scenario.peers.join(", "), scenario.about]);
+    let mut table = Table::new(["scenario", "peers", "measures", "aliases"]);
+    for scenario in SCENARIOS.iter().filter(|scenario| scenario.part_of.is_none()) {
+        let aliases: Vec<&str> = scenario.parts().map(|part| part.name).collect();
+        table.row([scenario.name, &scenario.peers.join(", "), scenario.about, &aliases.join(", ")]);
     }
     io::stdout().write_all(table.markdown().as_bytes())?;
     Ok(ExitCode::SUCCESS)
@@ -118,13 +119,10 @@ pub(crate) fn run(options: &RunOptions) -> Fallible<ExitCode> {
         // A wrong path is noticed before the measurements, and an earlier result is kept until there is a new one.
         File::options().append(true).create(true).open(path).map_err(|error| unwritable(path, error))?;
     }
-    let named = |name: &'_ String| {
-        let name = name.clone();
-        let is_named = move |own| name == own || name == "all" || name == "speed" && SPEED.contains(&own);
-        SCENARIOS.iter().filter(move |scenario| is_named(scenario.name))
-    };
+    let named =
+        options.scenarios.iter().flat_map(|word| SCENARIOS.iter().filter(move |it| it.is_named(word)));
     let mut results = Vec::new();
-    for scenario in options.scenarios.iter().flat_map(named).take_while(|_| interrupt::check().is_ok()) {
+    for scenario in named.take_while(|_| interrupt::check().is_ok()) {
         let findings = Run::measure(scenario, options);
         if path.is_some() || options.json.is_none() {
             io::stdout().write_all(findings.markdown().as_bytes())?;
@@ -172,24 +170,34 @@ impl Started {
 impl<'o> Run<'o> {
     fn measure(scenario: &Scenario, options: &'o RunOptions) -> Findings {
         let findings = Findings { name: scenario.name, about: scenario.about, ..Findings::default() };
-        let rounds = options.rounds.unwrap_or(scenario.rounds);
-        let mut run = Self { options, subjects: Vec::new(), rounds, findings };
-        run.choose_subjects(scenario);
-        let measured = match scenario.method {
-            Method::Rows(table) => rows::measure(&table(&run), &mut run),
-            Method::Procedure(procedure) => procedure(&mut run),
-        };
+        let mut run = Self { options, subjects: Vec::new(), rounds: 0, findings };
+        let mut measured = run.measure_part(scenario);
+        // A part that is asked for by its alias has a table of its own.
+        let parts = scenario.parts().filter(|part| !options.scenarios.iter().any(|word| part.is_named(word)));
+        for part in parts.take_while(|_| interrupt::check().is_ok()) {
+            measured = measured.and(run.measure_part(part));
+        }
         // Whatever fails after a signal fails because of it.
         let cause =
             |error| interrupt::check().map_or_else(|signal| signal.to_string(), |()| format!("{error}"));
         Findings { failure: measured.err().map(cause), ..run.findings }
     }
 
+    /// Adds the rows of one entry of the catalog, with its own peers and rounds.
+    fn measure_part(&mut self, part: &Scenario) -> Fallible<()> {
+        self.rounds = self.options.rounds.unwrap_or(part.rounds);
+        self.choose_subjects(part);
+        match part.method {
+            Method::Rows(table) => rows::measure(&table(self), self),
+            Method::Procedure(procedure) => procedure(self),
+        }
+    }
+
     fn choose_subjects(&mut self, scenario: &Scenario) {
         let RunOptions { binaries, beside, peers, .. } = self.options;
         let ours =
             binaries.as_ref().map_or_else(|| beside_us("annulus"), |directory| directory.join("annulus"));
-        self.subjects.push(Peer::new("Annulus", Software::Annulus, ours));
+        self.subjects = vec![Peer::new("Annulus", Software::Annulus, ours)];
         // Only the main rows have a use for Pogocache, which lacks replicas and most commands. It is no reason to leave
         // out the peer that their goals refer to.
         let is_speed = SPEED.contains(&scenario.name);
