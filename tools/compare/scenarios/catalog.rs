@@ -7,6 +7,7 @@ use super::{
     Run, cache, callgrind, etcd, generators, headline, latency, resident, saving, standalone, sweep, tables,
 };
 use crate::Fallible;
+use crate::server::Kind;
 
 pub(super) struct Scenario {
     pub(super) name: &'static str,
@@ -81,15 +82,15 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "CPU time of a mirror of three for the most common requests, and the time of one connection's write"),
         Scenario::new("network", VALKEY, Procedure(super::network::latencies),
             "Latency of a node, a mirror and a ring with two workers, on loopback and with 1 ms between nodes"),
-        Scenario::new("sweep", VALKEY, Procedure(sweep::on_one_node),
+        Scenario::new("sweep", VALKEY, Procedure(|run| sweep::sweep(run, 1)),
             "CPU time of one node for every command, by connections x pipeline and on one hot key"),
-        Scenario::new("cluster-sweep", VALKEY, Procedure(sweep::on_three_nodes),
+        Scenario::new("cluster-sweep", VALKEY, Procedure(|run| sweep::sweep(run, 3)),
             "CPU time of three nodes for every command, by connections x pipeline and on one hot key"),
-        Scenario::new("standalone", VALKEY, Procedure(standalone::plain),
+        Scenario::new("standalone", VALKEY, Procedure(|run| standalone::cpu(run, &[], 1000, "")),
             "CPU time of one node for nine reads to one write, at three pipelines"),
-        Scenario::new("baseline", REDIS, Procedure(standalone::over_the_baseline),
+        Scenario::new("baseline", REDIS, Procedure(|run| standalone::cpu(run, &[Kind::Echo], 2000, "")),
             "The same beside the echo server, and the excess over it").rounds(7),
-        Scenario::new("tls", BOTH, Procedure(standalone::with_tls),
+        Scenario::new("tls", BOTH, Procedure(|run| standalone::cpu(run, &[], 1000, "--tls")),
             "CPU time of one node for nine reads to one write over TLS"),
         Scenario::new("edits", VALKEY, Rows(tables::edits),
             "CPU time of one node for small edits of long values").part_of("node"),

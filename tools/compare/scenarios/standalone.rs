@@ -34,8 +34,9 @@ fn compare(run: &mut Run<'_>, others: &[Kind], arguments: &str) -> Fallible<Comp
     Ok(comparison)
 }
 
-/// Records the CPU time at each pipeline, and with the echo server among `others` the excess over it.
-fn cpu(run: &mut Run<'_>, others: &[Kind], cell_ms: u64, more: &str) -> Fallible<()> {
+/// Records the CPU time at each pipeline, and with the echo server among `others` the excess over it. `more` has
+/// further arguments of the comparison.
+pub(super) fn cpu(run: &mut Run<'_>, others: &[Kind], cell_ms: u64, more: &str) -> Fallible<()> {
     let (keys, cell_ms, warm_up_ms) = (run.scaled(1_000_000), run.scaled(cell_ms), run.scaled(200));
     let sizes =
         format!("--rounds {} --keys {keys} --cell-ms {cell_ms} --warm-up-ms {warm_up_ms}", run.rounds);
@@ -68,18 +69,6 @@ fn cpu(run: &mut Run<'_>, others: &[Kind], cell_ms: u64, more: &str) -> Fallible
         }
     }
     Ok(())
-}
-
-pub(super) fn plain(run: &mut Run<'_>) -> Fallible<()> {
-    cpu(run, &[], 1000, "")
-}
-
-pub(super) fn over_the_baseline(run: &mut Run<'_>) -> Fallible<()> {
-    cpu(run, &[Kind::Echo], 2000, "")
-}
-
-pub(super) fn with_tls(run: &mut Run<'_>) -> Fallible<()> {
-    cpu(run, &[], 1000, "--tls")
 }
 
 pub(super) fn memory(run: &mut Run<'_>) -> Fallible<()> {

@@ -111,15 +111,7 @@ impl Row {
     }
 }
 
-pub(super) fn on_one_node(run: &mut Run<'_>) -> Fallible<()> {
-    sweep(run, 1)
-}
-
-pub(super) fn on_three_nodes(run: &mut Run<'_>) -> Fallible<()> {
-    sweep(run, 3)
-}
-
-fn sweep(run: &mut Run<'_>, nodes: usize) -> Fallible<()> {
+pub(super) fn sweep(run: &mut Run<'_>, nodes: usize) -> Fallible<()> {
     let started = run.start(nodes, |setup| setup)?;
     note_what_is_left_out(run, &started[0])?;
     let names: Vec<String> = started.iter().map(|subject| subject.peer.name.clone()).collect();
