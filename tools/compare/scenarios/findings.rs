@@ -49,6 +49,11 @@ impl Heading {
     pub(crate) fn new(name: impl Into<String>, unit: &'static str) -> Self {
         Self { name: name.into(), unit, goal: None, wanted: None, is_absolute: false, place: None }
     }
+
+    /// Sets the goal and what is wanted.
+    pub(crate) fn judged(self, [goal, wanted]: [f64; 2]) -> Self {
+        Self { goal: Some(goal), wanted: Some(wanted), ..self }
+    }
 }
 
 /// A row with its figures. The first server is the one that the others are compared with.

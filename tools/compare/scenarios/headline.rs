@@ -11,25 +11,20 @@ use super::findings::Heading;
 use super::load::{Benchmark, Load, generate, preload};
 use super::rows::{self, CPU, Deployment, Row, THREE};
 use super::saving::sync_times;
-use super::tables::{KEYS, timed, transfer, writes};
+use super::tables::{GET, HSET, INCR, KEYS, SET, timed, transfer, writes};
 use super::{Run, standalone};
 use crate::Fallible;
 use crate::cores::{Cores, pinned};
 use crate::memory::Memory;
 use crate::peer::Peer;
 
-const GET: &str = "GET key:__rand_int__";
-const SET: &str = "SET key:__rand_int__ __data__";
-const INCR: &str = "INCR counter:__rand_int__";
-
 /// A row of three nodes, whose keys exist.
 fn row(run: &Run<'_>, name: &str, command: &str, (connections, pipeline): (u32, u32), requests: u64) -> Row {
     let keys = run.scaled(KEYS);
-    let load = |options: &str, command, requests| {
-        Load::Benchmark(Benchmark::new(format!("-r {keys} {options}"), command, requests))
-    };
-    let making = load("--sequential -c 50 -P 16", if command.contains("key:") { SET } else { command }, keys);
-    let load = load(&format!("-c {connections} -P {pipeline}"), command, run.scaled(requests));
+    let write = if command.contains("key:") { SET } else { command };
+    let making = Load::benchmark(&format!("-r {keys} --sequential -c 50 -P 16"), write, keys);
+    let load =
+        Load::benchmark(&format!("-r {keys} -c {connections} -P {pipeline}"), command, run.scaled(requests));
     let name = format!("{name}, connections {connections}, pipeline {pipeline}");
     Row { prepare: vec![making], ..Row::new(name, THREE, load) }
 }
@@ -40,9 +35,8 @@ pub(super) fn cliffs(run: &Run<'_>) -> Vec<Row> {
         goal: Some(goal),
         ..row(run, name, command, shape, requests)
     };
-    let benchmark = |options: &str, command, requests| {
-        Load::Benchmark(Benchmark::new(options.to_owned(), command, run.scaled(requests)))
-    };
+    let benchmark =
+        |options: &str, command, requests| Load::benchmark(options, command, run.scaled(requests));
     // Each request finds its key.
     let in_turn = format!("--sequential -r {}", run.scaled(KEYS));
     let removals = Row {
@@ -69,7 +63,6 @@ pub(super) fn cliffs(run: &Run<'_>) -> Vec<Row> {
 
 /// Pipelined requests through one node of three, and through one of six, which is often no replica.
 pub(super) fn rings(run: &Run<'_>) -> Vec<Row> {
-    const HSET: &str = "HSET hash:__rand_int__ field __data__";
     let requests = [("SET", SET, 0.55), ("GET", GET, 1.3), ("INCR", INCR, 1.6), ("HSET", HSET, 2.5)];
     let of_ring = |nodes| {
         requests.map(|(name, command, goal)| Row {
@@ -88,27 +81,21 @@ fn of_a_cluster(run: &Run<'_>) -> Vec<Row> {
         ("GET at quorum", GET, [[1.15, 0.9], [1.1, 0.6]]),
         ("INCR", INCR, [[1.25, 1.0], [1.2, 0.8]]),
     ];
-    let judged = |row, [goal, wanted]: [f64; 2]| Row { goal: Some(goal), wanted: Some(wanted), ..row };
     let mut rows = Vec::new();
     for (name, command, goals) in REQUESTS {
         for ((pipeline, requests), goals) in [(1, 80_000), (16, 400_000)].into_iter().zip(goals) {
-            rows.push(judged(
-                row(run, &format!("cluster, {name}"), command, (50, pipeline), requests),
-                goals,
-            ));
+            rows.push(row(run, &format!("cluster, {name}"), command, (50, pipeline), requests).judged(goals));
         }
     }
     // A round that is not counted makes the keys.
     let load = Load::Benchmark(transfer(format!("-c 50 -r {}", run.scaled(KEYS)), run.scaled(30_000)));
     let transfers = Row::new("cluster, a transfer between two keys".to_owned(), THREE, load.clone());
-    rows.push(judged(Row { prepare: vec![load], ..transfers }, [3.3, 2.5]));
+    rows.push(Row { prepare: vec![load], ..transfers }.judged([3.3, 2.5]));
     for (pipeline, goals) in [(1, [1.0, 0.8]), (16, [0.55, 0.4])] {
         let name = format!("cluster, SET under always, connections 50, pipeline {pipeline}");
         let servers = Deployment { durability: Some(Durability::Always), ..THREE };
-        rows.push(judged(
-            Row::new(name, servers, Load::generator(&format!("{} -P {pipeline}", writes(run)))),
-            goals,
-        ));
+        let load = Load::generator(&format!("{} -P {pipeline}", writes(run)));
+        rows.push(Row::new(name, servers, load).judged(goals));
     }
     rows
 }
@@ -130,18 +117,11 @@ pub(super) fn main_rows(run: &mut Run<'_>) -> Fallible<()> {
     memory_at_its_worst(run)
 }
 
-fn judged(name: String, unit: &'static str, [goal, wanted]: [f64; 2]) -> Heading {
-    Heading { goal: Some(goal), wanted: Some(wanted), ..Heading::new(name, unit) }
-}
-
 fn reads_beside_pogocache(run: &mut Run<'_>, cores: Cores) -> Fallible<()> {
     let rows = [(1, 150_000, [0.96, 0.9]), (16, 1_600_000, [0.6, 0.5]), (64, 3_200_000, [0.38, 0.3])];
     let rows = rows.map(|(pipeline, requests, goals)| {
-        (
-            judged(format!("one node, GET beside Pogocache, pipeline {pipeline}"), CPU, goals),
-            pipeline,
-            requests,
-        )
+        let name = format!("one node, GET beside Pogocache, pipeline {pipeline}");
+        (Heading::new(name, CPU).judged(goals), pipeline, requests)
     });
     if !rows.iter().any(|(heading, ..)| run.wants(&heading.name)) {
         return Ok(());
@@ -167,11 +147,8 @@ fn reads_beside_pogocache(run: &mut Run<'_>, cores: Cores) -> Fallible<()> {
 /// The best peer of a row is that with the lowest median.
 fn tail_beside_the_best_peer(run: &mut Run<'_>, cores: Cores) -> Fallible<()> {
     let headings = ["p99", "p99.9"].map(|percentile| {
-        judged(
-            format!("one node, {percentile} at 30,000 requests a second, beside the best peer"),
-            "us",
-            [0.85, 0.7],
-        )
+        let name = format!("one node, {percentile} at 30,000 requests a second, beside the best peer");
+        Heading::new(name, "us").judged([0.85, 0.7])
     });
     if !headings.iter().any(|heading| run.wants(&heading.name)) {
         return Ok(());
@@ -195,8 +172,9 @@ fn tail_beside_the_best_peer(run: &mut Run<'_>, cores: Cores) -> Fallible<()> {
 }
 
 fn memory_at_its_worst(run: &mut Run<'_>) -> Fallible<()> {
-    let name = "one node, 16 + 64 bytes at the worst number of keys from 1 to 2 million".to_owned();
-    let heading = Heading { is_absolute: true, ..judged(name, "bytes an entry", [116.0, 108.0]) };
+    let name = "one node, 16 + 64 bytes at the worst number of keys from 1 to 2 million";
+    let heading =
+        Heading { is_absolute: true, ..Heading::new(name, "bytes an entry").judged([116.0, 108.0]) };
     let entries: Vec<u64> = (20..=40).map(|steps| steps * run.scaled(50_000)).collect();
     standalone::memory_row(run, heading, (16, 64), &entries, Memory::bytes_per_entry_max)
 }

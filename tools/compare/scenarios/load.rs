@@ -52,6 +52,10 @@ impl Load {
         Self::Generator(words(arguments))
     }
 
+    pub(super) fn benchmark(options: &str, commands: &str, operations: u64) -> Self {
+        Self::Benchmark(Benchmark::new(options.to_owned(), commands, operations))
+    }
+
     /// Runs it, with further arguments if it is the generator. Returns the servers' CPU time for an operation in
     /// microseconds, if operations were measured.
     pub(super) fn run(&self, servers: &Servers, more: &str) -> Fallible<Option<f64>> {

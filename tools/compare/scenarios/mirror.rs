@@ -9,17 +9,17 @@ use super::Run;
 use super::findings::Heading;
 use super::load::{Benchmark, Load, generate};
 use super::rows::{self, Deployment, Row, THREE};
-use super::tables::{KEYS, transfer};
+use super::tables::{GET, HSET, INCR, KEYS, SET, transfer};
 use crate::Fallible;
 
 const MIRROR: Deployment = Deployment { layout: ClusterLayout::Mirror, ..THREE };
 
 /// The name and the command of each request, with its goal and what is wanted at pipeline 16. `None` is a script.
 const REQUESTS: [(&str, Option<&str>, [f64; 2]); 5] = [
-    ("SET", Some("SET key:__rand_int__ __data__"), [0.6, 0.4]),
-    ("GET", Some("GET key:__rand_int__"), [0.75, 0.6]),
-    ("INCR", Some("INCR counter:__rand_int__"), [0.75, 0.5]),
-    ("HSET in small hashes", Some("HSET hash:__rand_int__ field __data__"), [0.9, 0.6]),
+    ("SET", Some(SET), [0.6, 0.4]),
+    ("GET", Some(GET), [0.75, 0.6]),
+    ("INCR", Some(INCR), [0.75, 0.5]),
+    ("HSET in small hashes", Some(HSET), [0.9, 0.6]),
     ("a script on two keys", None, [0.75, 0.5]),
 ];
 
@@ -39,19 +39,17 @@ pub(super) fn request_row(
             |command| Benchmark::new(options.clone(), command, requests),
         ))
     };
-    let writes =
-        Benchmark::new(format!("-r {keys} --sequential -P 16"), "SET key:__rand_int__ __data__", keys);
-    let prepare = vec![Load::Benchmark(writes), load("--sequential -P 16", keys)];
+    let writes = Load::benchmark(&format!("-r {keys} --sequential -P 16"), SET, keys);
+    let prepare = vec![writes, load("--sequential -P 16", keys)];
     Row { prepare, ..Row::new(name, servers, load(&format!("-P {pipeline}"), run.scaled(requests))) }
 }
 
 pub(super) fn costs(run: &mut Run<'_>) -> Fallible<()> {
     let mut rows = Vec::new();
     for (name, command, pipelined) in REQUESTS {
-        for (pipeline, requests, [goal, wanted]) in [(1, 80_000, [1.0, 0.8]), (16, 400_000, pipelined)] {
+        for (pipeline, requests, goals) in [(1, 80_000, [1.0, 0.8]), (16, 400_000, pipelined)] {
             let name = format!("mirror, {name}, pipeline {pipeline}");
-            let row = request_row(run, MIRROR, name, command, (pipeline, requests));
-            rows.push(Row { goal: Some(goal), wanted: Some(wanted), ..row });
+            rows.push(request_row(run, MIRROR, name, command, (pipeline, requests)).judged(goals));
         }
     }
     rows::measure(&rows, run)?;

@@ -6,22 +6,21 @@ use annulus_tools::servers::Setup;
 
 use super::Run;
 use super::findings::Heading;
-use super::load::{Benchmark, Load};
+use super::load::Load;
 use super::mirror::request_row;
-use super::rows::{self, CPU, ONE, Row};
-use super::tables::KEYS;
+use super::rows::{self, CPU, ONE};
+use super::tables::{HSET, INCR, KEYS};
 use crate::Fallible;
 
 pub(super) fn costs(run: &mut Run<'_>) -> Fallible<()> {
     let requests = [
-        ("INCR", Some("INCR counter:__rand_int__"), 0.7),
-        ("HSET in small hashes", Some("HSET hash:__rand_int__ field __data__"), 0.75),
+        ("INCR", Some(INCR), 0.7),
+        ("HSET in small hashes", Some(HSET), 0.75),
         ("a script on two keys", None, 0.8),
     ];
-    let rows = requests.map(|(name, command, goal)| Row {
-        goal: Some(goal),
-        wanted: Some(0.5),
-        ..request_row(run, ONE, format!("one node, {name}, pipeline 16"), command, (16, 400_000))
+    let rows = requests.map(|(name, command, goal)| {
+        request_row(run, ONE, format!("one node, {name}, pipeline 16"), command, (16, 400_000))
+            .judged([goal, 0.5])
     });
     rows::measure(&rows, run)?;
     two_workers(run)
@@ -36,9 +35,9 @@ fn two_workers(run: &mut Run<'_>) -> Fallible<()> {
         ("one queue", "LPUSH queue __data__ ; RPOP queue", 1.5),
     ] {
         let options = format!("-c 50 -P 16 -r {}", run.scaled(KEYS));
-        let load = Load::Benchmark(Benchmark::new(options, commands, run.scaled(400_000)));
+        let load = Load::benchmark(&options, commands, run.scaled(400_000));
         let heading = Heading::new(format!("two workers beside one, {name}"), CPU);
-        run.by_names([Heading { goal: Some(goal), wanted: Some(1.0), ..heading }], &names, |subject| {
+        run.by_names([heading.judged([goal, 1.0])], &names, |subject| {
             Ok([load.run(&servers[subject], "")?.ok_or("no operation was measured")?])
         })?;
     }

@@ -51,6 +51,11 @@ impl Row {
         Self { name, servers, prepare, each_round, load, ours, theirs, goal: None, wanted: None }
     }
 
+    /// Sets the goal and what is wanted.
+    pub(super) fn judged(self, [goal, wanted]: [f64; 2]) -> Self {
+        Self { goal: Some(goal), wanted: Some(wanted), ..self }
+    }
+
     /// One measurement.
     pub(super) fn cost(&self, subject: &Started) -> Fallible<f64> {
         for load in &self.each_round {

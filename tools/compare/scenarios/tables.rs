@@ -12,6 +12,11 @@ use super::rows::{Deployment, ONE, Row, THREE};
 /// The keys of most rows.
 pub(super) const KEYS: u64 = 100_000;
 
+pub(super) const GET: &str = "GET key:__rand_int__";
+pub(super) const SET: &str = "SET key:__rand_int__ __data__";
+pub(super) const INCR: &str = "INCR counter:__rand_int__";
+pub(super) const HSET: &str = "HSET hash:__rand_int__ field __data__";
+
 pub(super) fn edits(run: &Run<'_>) -> Vec<Row> {
     // The command, the length of the values in KiB, and the number of requests.
     const EDITS: [(&str, u64, u64); 8] = [
@@ -140,16 +145,12 @@ pub(super) fn programs(run: &Run<'_>) -> Vec<Row> {
         row
     };
     let multi = Benchmark { requests_each: 5, ..Benchmark::new(options("-P 5"), MULTI, run.scaled(60_000)) };
+    let transfers = transfer(options(""), run.scaled(30_000));
     vec![
         row("one node, MULTI with SET, INCR and GET", ONE, multi, 1.0),
         release("one node, a script that compares a key and removes it", ONE, 60_000, 1.0),
         release("three nodes, a script that compares a key and removes it", THREE, 30_000, 2.0),
-        row(
-            "three nodes, a transfer between two keys",
-            THREE,
-            transfer(options(""), run.scaled(30_000)),
-            4.0,
-        ),
+        row("three nodes, a transfer between two keys", THREE, transfers, 4.0),
     ]
 }
 
@@ -164,11 +165,7 @@ pub(super) const COLLECTIONS: [(&str, &str); 5] = [
 
 /// Sends a command `count` times, with consecutive numbers.
 pub(super) fn fill(command: &str, count: u64) -> Load {
-    Load::Benchmark(Benchmark::new(
-        format!("--sequential -c 1 -P {} -r {count}", count.min(250)),
-        command,
-        count,
-    ))
+    Load::benchmark(&format!("--sequential -c 1 -P {} -r {count}", count.min(250)), command, count)
 }
 
 pub(super) fn collections_on_one_node(run: &Run<'_>) -> Vec<Row> {
