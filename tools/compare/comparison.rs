@@ -99,20 +99,14 @@ impl Comparison {
         let cores = Cores::choose(settings.server_core, settings.load_core, &mut notes);
         let mut rows = Vec::new();
         for &server in kinds {
-            if find(server.setup().program).is_none() {
-                notes.push(format!("{} is not installed", server.title()));
-                continue;
-            }
-            if settings.tls && !server.speaks_tls() {
-                notes.push(format!("{} does not speak TLS", server.title()));
-                continue;
-            }
-            if settings.unix && !server.has_unix_socket() {
-                notes.push(format!("{} has no {{socket}} in its options", server.title()));
-                continue;
-            }
-            if settings.durability.is_some() && !server.saves() {
-                notes.push(format!("{} does not save what it is sent", server.title()));
+            let obstacles = [
+                (find(server.setup().program).is_none(), "is not installed"),
+                (settings.tls && !server.speaks_tls(), "does not speak TLS"),
+                (settings.unix && !server.has_unix_socket(), "has no {socket} in its options"),
+                (settings.durability.is_some() && !server.saves(), "does not save what it is sent"),
+            ];
+            if let Some((_, obstacle)) = obstacles.into_iter().find(|(applies, _)| *applies) {
+                notes.push(format!("{} {obstacle}", server.title()));
                 continue;
             }
             rows.push(Row { server, protocol: server.protocol().to_owned() });

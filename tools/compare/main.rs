@@ -77,9 +77,9 @@ enum Command {
     Instructions(GuardOptions),
 }
 
-/// What `--json` writes.
+/// What is printed, and the format of `--json`. After a failure it has what was measured until then.
 #[derive(Serialize)]
-struct Output<'a> {
+struct Results<'a> {
     settings: &'a Settings,
     notes: &'a [String],
     rows: &'a [RowSummary],
@@ -114,10 +114,10 @@ fn compare(options: Options) -> ExitCode {
         Some(_) => Vec::new(),
         None => verdicts(&rows, !comparison.settings.skip_memory),
     };
-    let results = Results { comparison: &comparison, rows: &rows, verdicts: &verdicts };
-    if let Err(error) =
-        results.print(options.json.as_deref(), outcome.as_ref().err().map(ToString::to_string))
-    {
+    let Comparison { settings, notes, cells, .. } = &comparison;
+    let failure = outcome.as_ref().err().map(ToString::to_string);
+    let results = Results { settings, notes, rows: &rows, cells, verdicts: &verdicts, failure };
+    if let Err(error) = results.print(options.json.as_deref()) {
         return fail(&format_args!("cannot write the results: {error}"));
     }
     let all_reached = !verdicts.is_empty() && verdicts.iter().all(|verdict| verdict.reached);
@@ -128,39 +128,24 @@ fn compare(options: Options) -> ExitCode {
     }
 }
 
-/// What there is to print, which after a failure is what was measured until then.
-struct Results<'a> {
-    comparison: &'a Comparison,
-    rows: &'a [RowSummary],
-    verdicts: &'a [Verdict],
-}
-
 impl Results<'_> {
-    fn print(&self, json: Option<&str>, failure: Option<String>) -> io::Result<()> {
-        let Self { comparison, rows, verdicts } = *self;
+    fn print(&self, json: Option<&str>) -> io::Result<()> {
+        let Self { settings, notes, rows, cells, verdicts, .. } = *self;
         if let Some(path) = json {
-            let output = Output {
-                settings: &comparison.settings,
-                notes: &comparison.notes,
-                rows,
-                cells: &comparison.cells,
-                verdicts,
-                failure,
-            };
-            let text = serde_json::to_string_pretty(&output)?;
+            let text = serde_json::to_string_pretty(self)?;
             if path == "-" {
                 return writeln!(io::stdout(), "{text}");
             }
             fs::write(path, text + "\n")?;
         }
         let mut output = io::stdout().lock();
-        if !comparison.cells.is_empty() || !comparison.memory.is_empty() {
-            writeln!(output, "{}", markdown(rows, &comparison.settings.pipelines))?;
+        if !cells.is_empty() || rows.iter().any(|row| row.memory.is_some()) {
+            writeln!(output, "{}", markdown(rows, &settings.pipelines))?;
         }
         if let Some(line) = baseline_line(rows) {
             writeln!(output, "{line}")?;
         }
-        for note in &comparison.notes {
+        for note in notes {
             writeln!(output, "Note: {note}.")?;
         }
         for verdict in verdicts {
