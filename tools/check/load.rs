@@ -47,7 +47,7 @@ pub(crate) struct Load {
 }
 
 /// What clients were told.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Told {
     pub(crate) history: History,
     pub(crate) done: u64,
@@ -65,14 +65,27 @@ pub(crate) struct Told {
     pub(crate) outlived: Vec<String>,
 }
 
+impl Told {
+    /// Adds what another client was told.
+    fn absorb(&mut self, other: Self) {
+        self.history.absorb(&other.history);
+        self.done += other.done;
+        self.agreed += other.agreed;
+        self.refused += other.refused;
+        self.unknown += other.unknown;
+        self.failures.extend(other.failures);
+        self.long_read += other.long_read;
+        self.outlived.extend(other.outlived);
+    }
+}
+
 impl Load {
     /// Lets clients work for the time that is set, or until `stop`.
     pub(crate) fn run(&self, stop: &AtomicBool) -> Told {
-        let started = Instant::now();
-        let gap = Gap { started, last_ns: AtomicU64::new(0), longest_ns: AtomicU64::new(0) };
+        let gap = Gap::new();
         let histories: Vec<Worker<'_>> = thread::scope(|scope| {
             let work = |number| {
-                let mut worker = Worker::new(self, number, started, &gap);
+                let mut worker = Worker::new(self, number, &gap);
                 scope.spawn(move || {
                     worker.work(stop);
                     worker
@@ -83,27 +96,11 @@ impl Load {
         });
         // An outage that lasts until the end is a gap too.
         gap.note_done();
-        let mut told = Told {
-            history: History::new(),
-            done: 0,
-            agreed: 0,
-            refused: 0,
-            unknown: 0,
-            failures: Vec::new(),
-            longest_gap: Duration::from_nanos(gap.longest_ns.load(Ordering::Relaxed)),
-            long_read: 0,
-            outlived: Vec::new(),
-        };
+        let longest_gap = Duration::from_nanos(gap.longest_ns.load(Ordering::Relaxed));
+        let mut told = Told { longest_gap, ..Told::default() };
         let mut expiring = Vec::new();
         for worker in histories {
-            told.history.absorb(&worker.history);
-            told.done += worker.done;
-            told.agreed += worker.agreed;
-            told.refused += worker.refused;
-            told.unknown += worker.unknown;
-            told.failures.extend(worker.failures);
-            told.long_read += worker.long_read;
-            told.outlived.extend(worker.outlived);
+            told.absorb(worker.told);
             expiring.extend(worker.expiring);
         }
         add_removals(&mut told.history, &expiring, self.options.clients + 1);
@@ -112,8 +109,8 @@ impl Load {
 
     /// Reads every key once more, when the cluster has been let alone.
     pub(crate) fn read_all(&self, told: &mut Told, started_before: Duration) {
-        let gap = Gap { started: Instant::now(), last_ns: AtomicU64::new(0), longest_ns: AtomicU64::new(0) };
-        let mut worker = Worker::new(self, self.options.clients, gap.started, &gap);
+        let gap = Gap::new();
+        let mut worker = Worker::new(self, self.options.clients, &gap);
         // What is read now begins after everything before has ended.
         worker.ahead_ns = started_before.as_nanos() as u64;
         let keys: Vec<Key> = told.history.keys().map(|key| key.key).collect();
@@ -121,15 +118,15 @@ impl Load {
             let deadline = Instant::now() + PATIENCE;
             while !worker.read(key) && Instant::now() < deadline {}
         }
-        told.history.absorb(&worker.history);
-        told.done += worker.done;
-        told.outlived.extend(worker.outlived);
+        told.history.absorb(&worker.told.history);
+        told.done += worker.told.done;
+        told.outlived.extend(worker.told.outlived);
     }
 
     /// Removes every key; returns how many were not.
     pub(crate) fn clean(&self, history: &History) -> usize {
-        let gap = Gap { started: Instant::now(), last_ns: AtomicU64::new(0), longest_ns: AtomicU64::new(0) };
-        let mut worker = Worker::new(self, self.options.clients, gap.started, &gap);
+        let gap = Gap::new();
+        let mut worker = Worker::new(self, self.options.clients, &gap);
         let left = history.keys().filter(|key| {
             let name = self.name(key.key);
             let removed = worker.connection().map(|client| client.remove(name.as_bytes()));
@@ -155,6 +152,10 @@ struct Gap {
 }
 
 impl Gap {
+    fn new() -> Self {
+        Self { started: Instant::now(), last_ns: AtomicU64::new(0), longest_ns: AtomicU64::new(0) }
+    }
+
     fn note_done(&self) {
         let now_ns = self.started.elapsed().as_nanos() as u64;
         let before_ns = self.last_ns.fetch_max(now_ns, Ordering::Relaxed);
@@ -166,11 +167,10 @@ impl Gap {
 struct Worker<'l> {
     load: &'l Load,
     number: u32,
-    started: Instant,
-    /// How much later than `started` its times count.
+    /// How much later than `gap.started` its times count.
     ahead_ns: u64,
     gap: &'l Gap,
-    history: History,
+    told: Told,
     random: fastrand::Rng,
     connection: Option<Client>,
     /// The next target to connect to: each connection goes to the next node.
@@ -178,54 +178,36 @@ struct Worker<'l> {
     next_value: u64,
     /// The version that this client last saw, by key.
     seen: Option<(Key, Version)>,
-    done: u64,
-    agreed: u64,
-    refused: u64,
-    unknown: u64,
-    failures: Vec<(usize, Level)>,
     expiring: Vec<Expiring>,
-    long_read: u64,
-    outlived: Vec<String>,
 }
 
 impl<'l> Worker<'l> {
-    fn new(load: &'l Load, number: u32, started: Instant, gap: &'l Gap) -> Self {
+    fn new(load: &'l Load, number: u32, gap: &'l Gap) -> Self {
         Self {
             load,
             number,
-            started,
             ahead_ns: 0,
             gap,
-            history: History::new(),
+            told: Told::default(),
             random: fastrand::Rng::with_seed(u64::from(number)),
             connection: None,
             tried: number as usize,
             next_value: u64::from(number) * (STEP << 32),
             seen: None,
-            done: 0,
-            agreed: 0,
-            refused: 0,
-            unknown: 0,
-            failures: Vec::new(),
             expiring: Vec::new(),
-            long_read: 0,
-            outlived: Vec::new(),
         }
     }
 
     fn work(&mut self, stop: &AtomicBool) {
         let LoadOptions { seconds, clients, rate, keys, .. } = self.load.options;
         let period = Duration::from_secs(1) * clients / rate;
-        let mut due = self.started + period * self.number / clients;
+        let mut due = self.gap.started + period * self.number / clients;
         let ends = Duration::from_secs(seconds);
-        while self.started.elapsed() < ends && !stop.load(Ordering::Relaxed) {
-            let now = Instant::now();
-            if now < due {
-                thread::sleep(due - now); // Until its turn.
-            }
+        while self.gap.started.elapsed() < ends && !stop.load(Ordering::Relaxed) {
+            thread::sleep(due.saturating_duration_since(Instant::now())); // Until its turn.
             // Who is late does not catch up: a history of bursts tells no more.
             due = (due + period).max(Instant::now());
-            let generation = self.started.elapsed().as_nanos() / KEYS_LAST.as_nanos();
+            let generation = self.gap.started.elapsed().as_nanos() / KEYS_LAST.as_nanos();
             let kinds = KINDS.len() as u64;
             let key = Key(generation as u64 * keys * kinds + self.random.u64(..keys * kinds));
             self.use_key(key);
@@ -245,7 +227,7 @@ impl<'l> Worker<'l> {
     }
 
     fn now(&self) -> u64 {
-        self.ahead_ns + self.started.elapsed().as_nanos() as u64
+        self.ahead_ns + self.gap.started.elapsed().as_nanos() as u64
     }
 
     /// The connection, made anew to the next node if the last one broke.
@@ -285,33 +267,33 @@ impl<'l> Worker<'l> {
         if self.connection().is_none() {
             return false;
         }
-        let asked = self.history.invoke(ClientId(self.number), key, level, ask, self.now());
+        let asked = self.told.history.invoke(ClientId(self.number), key, level, ask, self.now());
         let Some(client) = &mut self.connection else { return false };
         client.set_level(Some(level));
         let result = call(client, name.as_bytes());
         let now = self.now();
         if result.is_err() {
-            self.failures.push(((self.tried - 1) % self.load.targets.len(), level));
+            self.told.failures.push(((self.tried - 1) % self.load.targets.len(), level));
         }
         match result {
             Ok(reply) => {
-                let (answer, version) = answer(&mut self.history, reply);
-                self.history.done(asked, answer, version, now);
-                self.done += 1;
-                self.agreed += u64::from(level == Level::Linearizable);
+                let (answer, version) = answer(&mut self.told.history, reply);
+                self.told.history.done(asked, answer, version, now);
+                self.told.done += 1;
+                self.told.agreed += u64::from(level == Level::Linearizable);
                 self.gap.note_done();
                 return true;
             }
             Err(error) if !error.may_have_applied() || ask == Invocation::Read => {
-                self.history.refused(asked, now);
-                self.refused += 1;
+                self.told.history.refused(asked, now);
+                self.told.refused += 1;
                 if !matches!(error, Error::Refused { .. } | Error::Unknown { .. }) {
                     self.connection = None;
                 }
             }
             Err(error) => {
-                self.history.unknown(asked, now);
-                self.unknown += 1;
+                self.told.history.unknown(asked, now);
+                self.told.unknown += 1;
                 if !matches!(error, Error::Unknown { .. }) {
                     self.connection = None;
                 }
@@ -341,11 +323,12 @@ impl<'l> Worker<'l> {
         });
         if let Some(at) = outlived {
             let (name, ms) = (self.load.name(key), at.0);
-            self.outlived
+            self.told
+                .outlived
                 .push(format!("{name} was read though it expired at {ms} ms, longer ago than clocks differ"));
         }
         self.seen = seen.or(self.seen);
-        self.long_read += u64::from(long);
+        self.told.long_read += u64::from(long);
         done
     }
 
