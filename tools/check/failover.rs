@@ -14,7 +14,6 @@ use annulus_core::message::description::Cluster;
 use annulus_core::types::Level;
 use annulus_tools::servers::Servers;
 use annulus_tools::statistics::Spread;
-use annulus_tools::targets::Login;
 use rustix::process::Signal;
 use serde::Serialize;
 use serde_json::json;
@@ -126,26 +125,14 @@ fn lose(
     options: &FailoverOptions,
     round: u64,
 ) -> Result<Loss, Box<dyn Error>> {
-    let before =
-        nodes.whole().or_else(|| ask(WHOLE_WITHIN, || nodes.whole())).ok_or("the cluster is not whole")?;
+    let before = ask(WHOLE_WITHIN, || nodes.whole()).ok_or("the cluster is not whole")?;
     let leader = before.leader.clone().ok_or("no leader is known")?;
     let is_leader = |node: &usize| nodes.name(*node) == leader;
     let was_leader = round.is_multiple_of(2);
     let others: Vec<usize> = (0..nodes.count()).filter(|node| is_leader(node) == was_leader).collect();
     let victim = others[round as usize / 2 % others.len()];
-    let load = Load {
-        targets: (0..nodes.count()).map(|node| nodes.address(node).into()).collect(),
-        login: Login::default(),
-        prefix: format!("failover:{round}:"),
-        options: LoadOptions {
-            seconds: 3600,
-            clients: options.clients,
-            rate: options.rate,
-            keys: 8,
-            value_max: 64,
-            durable: false,
-        },
-    };
+    let work = LoadOptions::light(3600, options.clients, options.rate);
+    let load = Load::on(nodes, &format!("failover:{round}:"), work);
     let stop = AtomicBool::new(false);
     let (told, leaderless) = thread::scope(|scope| {
         let told = scope.spawn(|| load.run(&stop));

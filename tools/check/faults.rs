@@ -15,7 +15,6 @@ use annulus_client::local::SmallDisk;
 use annulus_client::local::{ask, free_addresses};
 use annulus_core::types::Durability;
 use annulus_tools::servers::{Servers, Setup, beside_us};
-use annulus_tools::targets::Login;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::fault_injection::{FaultInjection, WHOLE_WITHIN};
@@ -70,13 +69,9 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
     let disks = if durability.is_some() { mount_disks(count, &directory)? } else { Vec::new() };
     let setup = setup(options.program.as_deref(), count, options.workers.into(), &directory);
     let (mut nodes, proxies) = start(Setup { layout: options.layout, durability, ..setup }, &passages)?;
-    let load = Load {
-        targets: (0..nodes.count()).map(|node| nodes.address(node).into()).collect(),
-        login: Login::default(),
-        prefix: "check:".into(),
-        // Its nodes have the default limit.
-        options: LoadOptions { value_max: options.load.value_max.min(16 << 20), ..options.load.clone() },
-    };
+    // Its nodes have the default limit.
+    let value_max = options.load.value_max.min(16 << 20);
+    let load = Load::on(&nodes, "check:", LoadOptions { value_max, ..options.load.clone() });
     let mut faults = FaultInjection::new(&mut nodes, &passages, &disks, seed);
     let mut result = if options.transactions {
         run_transactions(options, seed, &load, &mut faults, stop)?

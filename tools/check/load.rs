@@ -15,6 +15,7 @@ use annulus_core::message::{Condition, ExpiryChange, Reply, Request};
 use annulus_core::types::{Level, Version};
 use annulus_history::{Answer, ClientId, History, Invocation, Key, VersionRank};
 use annulus_tools::frame_limits;
+use annulus_tools::servers::Servers;
 use annulus_tools::targets::Login;
 
 use crate::expiry::{Expiring, STEP, add_removals};
@@ -80,6 +81,12 @@ impl Told {
 }
 
 impl Load {
+    /// A load on all of `nodes`, which need no login.
+    pub(crate) fn on(nodes: &Servers, prefix: &str, options: LoadOptions) -> Self {
+        let targets = (0..nodes.count()).map(|node| nodes.address(node).into()).collect();
+        Self { targets, login: Login::default(), prefix: prefix.to_owned(), options }
+    }
+
     /// Lets clients work for the time that is set, or until `stop`.
     pub(crate) fn run(&self, stop: &AtomicBool) -> Told {
         let gap = Gap::new();

@@ -68,6 +68,13 @@ pub(crate) struct LoadOptions {
     pub(crate) durable: bool,
 }
 
+impl LoadOptions {
+    /// A load with short values only, so that no long one causes a gap.
+    pub(crate) const fn light(seconds: u64, clients: u32, rate: u32) -> Self {
+        Self { seconds, clients, rate, keys: 8, value_max: 64, durable: false }
+    }
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct ClusterOptions {
     /// Client addresses of the nodes, redis:// URLs, or paths of Unix sockets.

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use annulus_client::local::Nodes;
 use annulus_client::{Client, ClientOptions, Operations};
-use annulus_tools::targets::Login;
 
 use crate::faults::{scratch, setup, start};
 use crate::judge::{Judgement, judge};
@@ -35,19 +34,8 @@ pub(crate) fn check(options: &SaturatedOptions) -> Result<Judgement, Box<dyn Err
     let passages = Arc::new(Passages::new(3));
     let setup = setup(options.program.as_deref(), 3, options.workers.into(), &directory);
     let (mut nodes, proxies) = start(setup, &passages)?;
-    let load = Load {
-        targets: (0..nodes.count()).map(|node| nodes.address(node).into()).collect(),
-        login: Login::default(),
-        prefix: "saturated:".into(),
-        options: LoadOptions {
-            seconds: options.seconds,
-            clients: options.clients,
-            rate: options.rate,
-            keys: 8,
-            value_max: 64,
-            durable: false,
-        },
-    };
+    let work = LoadOptions::light(options.seconds, options.clients, options.rate);
+    let load = Load::on(&nodes, "saturated:", work);
     let before = counted(&nodes)?;
     let cores = thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get);
     let spinners = options.spinners.unwrap_or(cores + 1);

@@ -16,7 +16,6 @@ use std::time::Instant;
 use annulus_core::message::topology::ClusterLayout;
 use annulus_core::types::Durability;
 use annulus_tools::servers::{Servers, Setup};
-use annulus_tools::targets::Login;
 use clap::ValueEnum;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -74,12 +73,7 @@ fn one_run(
 ) -> Fallible<(Vec<u64>, u64)> {
     let (seconds, durable) = (cuts * SECONDS_A_CUT, scenario == Cutting::Durable);
     let options = LoadOptions { seconds, clients: 8, rate: 4000, keys: 4, value_max: 20_000, durable };
-    let load = Load {
-        targets: view.addresses.iter().map(|&address| address.into()).collect(),
-        login: Login::default(),
-        prefix: "check:".into(),
-        options,
-    };
+    let load = Load::on(servers, "check:", options);
     let (stop, started, mut lost) = (AtomicBool::new(false), Instant::now(), Vec::new());
     let (outcome, mut told, pushed) = thread::scope(|scope| {
         let clients = scope.spawn(|| load.run(&stop));
