@@ -9,7 +9,7 @@ use annulus_tools::targets::resolve;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::judge::{Judgement, judge};
+use crate::judge::{Judgement, Report};
 use crate::load::Load;
 use crate::options::ClusterOptions;
 use crate::transactions;
@@ -36,18 +36,17 @@ pub(crate) fn check(options: &ClusterOptions) -> Result<Judgement, Box<dyn Error
     }
     load.read_all(&mut told, Duration::from_secs(options.load.seconds + 3600));
     let left = load.clean(&told.history);
-    let judged = judge(&told);
-    let gap_ms = told.longest_gap.as_millis() as u64;
+    let Report { judged, done, refused, unknown, longest_gap_ms: gap_ms } = Report::of(&told);
     if options.json {
         let value = json!({
-            "judged": judged, "done": told.done, "refused": told.refused, "unknown": told.unknown,
+            "judged": judged, "done": done, "refused": refused, "unknown": unknown,
             "longest_gap_ms": gap_ms, "keys_left": left,
         });
         println!("{}", serde_json::to_string_pretty(&value)?);
     } else {
         println!(
-            "{} operations done, {} refused, {} of unknown outcome; longest time without one done: {gap_ms} ms",
-            told.done, told.refused, told.unknown
+            "{done} operations done, {refused} refused, {unknown} of unknown outcome; longest time without one done: \
+             {gap_ms} ms"
         );
         println!(
             "{} keys verified as linearizable, {} by the guarantees of quorums, {} undecided",
@@ -71,27 +70,24 @@ pub(crate) fn check(options: &ClusterOptions) -> Result<Judgement, Box<dyn Error
 fn check_transactions(load: &Load, stop: &AtomicBool, json: bool) -> Result<Judgement, Box<dyn Error>> {
     transactions::try_out(load)?;
     let mut recording = transactions::run(load, stop);
-    let report = recording.judge(&[]);
+    let (Report { judged, done, refused, unknown, longest_gap_ms }, figures) = recording.judge(&[]);
     let left = recording.clean();
     if json {
         let value = json!({
-            "judged": report.judged, "done": report.done, "refused": report.refused, "unknown": report.unknown,
-            "longest_gap_ms": report.longest_gap_ms, "transactions": report.figures, "keys_left": left,
+            "judged": judged, "done": done, "refused": refused, "unknown": unknown,
+            "longest_gap_ms": longest_gap_ms, "transactions": figures, "keys_left": left,
         });
         println!("{}", serde_json::to_string_pretty(&value)?);
     } else {
-        println!(
-            "{} transactions done, {} refused, {} of unknown outcome",
-            report.done, report.refused, report.unknown
-        );
-        println!("{}", report.figures);
-        for finding in report.judged.violations.iter().chain(&report.figures.doubts) {
+        println!("{done} transactions done, {refused} refused, {unknown} of unknown outcome");
+        println!("{figures}");
+        for finding in judged.violations.iter().chain(&figures.doubts) {
             println!("\n{finding}\n");
         }
-        println!("{}", report.judged.judgement);
+        println!("{}", judged.judgement);
         if left > 0 {
             println!("{left} keys below {} could not be removed", load.prefix);
         }
     }
-    Ok(report.judged.judgement)
+    Ok(judged.judgement)
 }

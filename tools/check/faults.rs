@@ -18,7 +18,7 @@ use annulus_tools::servers::{Servers, Setup, beside_us};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::fault_injection::{FaultInjection, WHOLE_WITHIN};
-use crate::judge::{Judgement, judge};
+use crate::judge::{Judgement, Report};
 use crate::load::Load;
 use crate::options::{FaultsOptions, LoadOptions};
 use crate::proxy::{Passages, Proxies};
@@ -73,11 +73,7 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
     let value_max = options.load.value_max.min(16 << 20);
     let load = Load::on(&nodes, "check:", LoadOptions { value_max, ..options.load.clone() });
     let mut faults = FaultInjection::new(&mut nodes, &passages, &disks, seed);
-    let mut result = if options.transactions {
-        run_transactions(options, seed, &load, &mut faults, stop)?
-    } else {
-        run_operations(options, seed, &load, &mut faults, stop)
-    };
+    let mut result = judged_load(options, seed, &load, &mut faults, stop)?;
     result.ended.extend(nodes.stop().into_iter().map(|name| format!("{name} did not stop")));
     drop(proxies);
     if result.judgement() == Judgement::Kept {
@@ -88,44 +84,28 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
     Ok(result)
 }
 
-fn run_operations(
-    options: &FaultsOptions,
-    seed: u64,
-    load: &Load,
-    faults: &mut FaultInjection<'_>,
-    stop: &AtomicBool,
-) -> RunResult {
-    let started = Instant::now();
-    let (mut told, losses, ended) = under_faults(faults, || load.run(stop));
-    load.read_all(&mut told, started.elapsed());
-    RunResult {
-        seed,
-        seconds: options.load.seconds,
-        nodes: options.nodes,
-        judged: judge(&told),
-        done: told.done,
-        refused: told.refused,
-        unknown: told.unknown,
-        long_read: told.long_read,
-        longest_gap_ms: told.longest_gap.as_millis() as u64,
-        troubles: faults.made.clone(),
-        faults: faults.made.clone(),
-        losses,
-        ended,
-        transactions: None,
-    }
-}
-
-fn run_transactions(
+/// Runs operations or transactions under faults, and judges them.
+fn judged_load(
     options: &FaultsOptions,
     seed: u64,
     load: &Load,
     faults: &mut FaultInjection<'_>,
     stop: &AtomicBool,
 ) -> Result<RunResult, Box<dyn Error>> {
-    transactions::try_out(load)?;
-    let (mut recording, losses, ended) = under_faults(faults, || transactions::run(load, stop));
-    let report = recording.judge(&faults.kills);
+    let (mut long_read, mut figures) = (0, None);
+    let (report, losses, ended) = if options.transactions {
+        transactions::try_out(load)?;
+        let (mut recording, losses, ended) = under_faults(faults, || transactions::run(load, stop));
+        let (report, measured) = recording.judge(&faults.kills);
+        figures = Some(measured);
+        (report, losses, ended)
+    } else {
+        let started = Instant::now();
+        let (mut told, losses, ended) = under_faults(faults, || load.run(stop));
+        load.read_all(&mut told, started.elapsed());
+        long_read = told.long_read;
+        (Report::of(&told), losses, ended)
+    };
     Ok(RunResult {
         seed,
         seconds: options.load.seconds,
@@ -134,13 +114,13 @@ fn run_transactions(
         done: report.done,
         refused: report.refused,
         unknown: report.unknown,
-        long_read: 0,
+        long_read,
         longest_gap_ms: report.longest_gap_ms,
         troubles: faults.made.clone(),
         faults: faults.made.clone(),
         losses,
         ended,
-        transactions: Some(report.figures),
+        transactions: figures,
     })
 }
 

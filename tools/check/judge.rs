@@ -44,6 +44,23 @@ pub(crate) struct Judged {
     pub(crate) violations: Vec<String>,
 }
 
+/// The verdict on a load of either kind, and how its requests ended.
+pub(crate) struct Report {
+    pub(crate) judged: Judged,
+    pub(crate) done: u64,
+    pub(crate) refused: u64,
+    pub(crate) unknown: u64,
+    pub(crate) longest_gap_ms: u64,
+}
+
+impl Report {
+    /// Judges operations on single keys.
+    pub(crate) fn of(told: &Told) -> Self {
+        let Told { done, refused, unknown, longest_gap, .. } = *told;
+        Self { judged: judge(told), done, refused, unknown, longest_gap_ms: longest_gap.as_millis() as u64 }
+    }
+}
+
 /// Judges each key by the level of its operations.
 pub(crate) fn judge(told: &Told) -> Judged {
     let mut judged = Judged {

@@ -21,10 +21,9 @@ use annulus_history::serializability::{self, Ending, ObservedTransaction, Serial
 use self::client::{Client, Form};
 use self::lists::Lists;
 pub(crate) use self::report::Figures;
-use self::report::Report;
 use self::service::Attempt;
 use self::transfers::Transfers;
-use crate::judge::{Judged, Judgement};
+use crate::judge::{Judged, Judgement, Report};
 use crate::load::Load;
 use crate::options::LoadOptions;
 use annulus_tools::resp::command;
@@ -121,7 +120,7 @@ fn outcomes(attempts: &[Attempt]) -> [u64; 3] {
 
 impl Recording<'_> {
     /// Reads all keys once more, and judges the run. `kills` are the times at which nodes were killed.
-    pub(crate) fn judge(&mut self, kills: &[Instant]) -> Report {
+    pub(crate) fn judge(&mut self, kills: &[Instant]) -> (Report, Figures) {
         let (violations, doubts) = self.findings();
         let judgement = match (violations.is_empty(), doubts.is_empty()) {
             (false, _) => Judgement::Broken,
@@ -147,7 +146,7 @@ impl Recording<'_> {
         let judged =
             Judged { judgement, linearizable_keys: 0, quorum_keys: 0, undecided_keys: 0, violations };
         let longest_gap_ms = service::longest_gap_ms(&self.attempts, self.ended_us);
-        Report { judged, done, refused, unknown, longest_gap_ms, figures }
+        (Report { judged, done, refused, unknown, longest_gap_ms }, figures)
     }
 
     /// The violations, and what could not be verified.

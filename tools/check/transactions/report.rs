@@ -4,17 +4,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::judge::Judged;
-
-pub(crate) struct Report {
-    pub(crate) judged: Judged,
-    pub(crate) done: u64,
-    pub(crate) refused: u64,
-    pub(crate) unknown: u64,
-    pub(crate) longest_gap_ms: u64,
-    pub(crate) figures: Figures,
-}
-
 /// What only runs of transactions measure.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Figures {
