@@ -8,7 +8,7 @@ use annulus_tools::servers::{Setup, Software};
 use annulus_tools::statistics::median;
 
 use super::findings::Heading;
-use super::load::{Benchmark, Load, generate, preload};
+use super::load::{Benchmark, Load, generate};
 use super::rows::{self, CPU, Deployment, Row, THREE};
 use super::saving::sync_times;
 use super::tables::{GET, HSET, INCR, KEYS, SET, timed, transfer, writes};
@@ -131,9 +131,8 @@ fn reads_beside_pogocache(run: &mut Run<'_>, cores: Cores) -> Fallible<()> {
             .note("the rows of GET beside Pogocache are left out: give --peer PATH/pogocache".to_owned());
         return Ok(());
     }
-    let mut started = run.start(1, |setup| Setup { under: pinned(cores.server), ..setup })?;
     let keys = run.scaled(1_000_000);
-    started.iter().try_for_each(|subject| preload(&subject.servers, keys, 64))?;
+    let mut started = run.start_filled(keys, |setup| Setup { under: pinned(cores.server), ..setup })?;
     for (heading, pipeline, requests) in rows {
         let reads = Benchmark::new(format!("-c 50 -P {pipeline} -r {keys}"), GET, run.scaled(requests));
         let load = Load::Benchmark(Benchmark { core: cores.load, ..reads });
@@ -153,9 +152,8 @@ fn tail_beside_the_best_peer(run: &mut Run<'_>, cores: Cores) -> Fallible<()> {
     if !headings.iter().any(|heading| run.wants(&heading.name)) {
         return Ok(());
     }
-    let started = run.start(1, |setup| Setup { under: pinned(cores.server), ..setup })?;
     let keys = run.scaled(1_000_000);
-    started.iter().try_for_each(|subject| preload(&subject.servers, keys, 64))?;
+    let started = run.start_filled(keys, |setup| Setup { under: pinned(cores.server), ..setup })?;
     let pin = cores.load.map(|core| format!("--pin {core}")).unwrap_or_default();
     let load = format!("--keys {keys} --rate 30000 --arrivals poisson {pin} {}", timed(run, 3000));
     let names: Vec<String> = started.iter().map(|subject| subject.peer.name.clone()).collect();

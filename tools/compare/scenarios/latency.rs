@@ -7,16 +7,15 @@ use annulus_tools::servers::Setup;
 
 use super::Run;
 use super::findings::Heading;
-use super::load::{Program, begin, generate, preload};
+use super::load::{Program, begin, generate};
 use super::rows::CPU;
 use super::saving::sync_times;
 use super::tables::{KEYS, timed, transfer};
 use crate::Fallible;
 
 pub(super) fn open_loop(run: &mut Run<'_>) -> Fallible<()> {
-    let mut started = run.start(1, |setup| setup)?;
     let keys = run.scaled(1_000_000);
-    started.iter().try_for_each(|subject| preload(&subject.servers, keys, 64))?;
+    let mut started = run.start_filled(keys, |setup| setup)?;
     let load = format!("--keys {keys} --rate 40000 --arrivals poisson {}", timed(run, 4000));
     let rows = [("CPU time", CPU), ("p50", "us"), ("p99", "us"), ("p99.9", "us"), ("sent late", "%")];
     let headings = rows.map(|(name, unit)| Heading::new(format!("{name} at 40,000 requests a second"), unit));

@@ -248,6 +248,13 @@ impl<'o> Run<'o> {
         Ok(started)
     }
 
+    /// Starts one process of each subject, and writes so many of the generator's keys with values of 64 bytes.
+    fn start_filled(&mut self, keys: u64, adjust: impl Fn(Setup) -> Setup) -> Fallible<Vec<Started>> {
+        let started = self.start(1, adjust)?;
+        started.iter().try_for_each(|subject| load::preload(&subject.servers, keys, 64))?;
+        Ok(started)
+    }
+
     /// Measures the servers in turns. Each measurement gives a figure for each of the rows.
     fn in_turns<const ROWS: usize>(
         &mut self,

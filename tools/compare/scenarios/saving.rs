@@ -46,8 +46,7 @@ pub(super) fn writes(run: &mut Run<'_>) -> Fallible<()> {
 /// Starts each subject with keys.
 fn filled(run: &mut Run<'_>, durability: Durability) -> Fallible<(Vec<Started>, u64)> {
     let keys = run.options.keys.unwrap_or_else(|| run.scaled(5_000_000));
-    let started = run.start(1, |setup| Setup { durability: Some(durability), ..setup })?;
-    started.iter().try_for_each(|subject| preload(&subject.servers, keys, 64))?;
+    let started = run.start_filled(keys, |setup| Setup { durability: Some(durability), ..setup })?;
     Ok((started, keys))
 }
 
@@ -166,15 +165,10 @@ pub(super) fn bytes_written(run: &mut Run<'_>) -> Fallible<()> {
             let headings = [Heading::new(&name, "bytes for each byte"), Heading::new(name, "snapshots")];
             run.in_turns(headings, &mut started, |Started { servers, .. }| {
                 let counts = || -> Fallible<[f64; 2]> {
-                    let bytes = field(
-                        &fs::read_to_string(format!("/proc/{}/io", servers.pids()[0]))?,
-                        "write_bytes",
-                    )?;
+                    let written = fs::read_to_string(format!("/proc/{}/io", servers.pids()[0]))?;
+                    let info = servers.ask(0, &["INFO", "persistence"])?;
                     // Only Annulus counts its snapshots.
-                    Ok([
-                        bytes,
-                        field(&servers.ask(0, &["INFO", "persistence"])?, "snapshots").unwrap_or(f64::NAN),
-                    ])
+                    Ok([field(&written, "write_bytes")?, field(&info, "snapshots").unwrap_or(f64::NAN)])
                 };
                 // The first load leaves behind what was written before it.
                 generate(servers, &load)?;

@@ -12,7 +12,7 @@ use clap::Parser;
 
 use super::Run;
 use super::findings::Heading;
-use super::load::{preload, words};
+use super::load::words;
 use super::rows::CPU;
 use crate::comparison::Comparison;
 use crate::memory::Memory;
@@ -101,10 +101,9 @@ pub(super) fn memory_row(
 
 pub(super) fn watched(run: &mut Run<'_>) -> Fallible<()> {
     run.subjects.truncate(1);
-    let http = free_addresses(1)?[0];
-    let mut started = run.start(1, |setup| setup.with(&["--http-listen", &http.to_string()]))?;
+    let (http, keys) = (free_addresses(1)?[0], run.scaled(800_000));
+    let mut started = run.start_filled(keys, |setup| setup.with(&["--http-listen", &http.to_string()]))?;
     let servers = &started[0].servers;
-    preload(servers, run.scaled(800_000), 64)?;
     let _idle = (0..run.scaled(1000))
         .map(|_| TcpStream::connect(servers.address(0)))
         .collect::<io::Result<Vec<_>>>()?;
