@@ -37,7 +37,6 @@ const APART: Duration = Duration::from_secs(10);
 /// What the loss of one node came to.
 struct Loss {
     was_leader: bool,
-    gap: Duration,
     /// Until the others agreed on another leader, if it was the leader.
     leaderless: Option<Duration>,
     told: Told,
@@ -80,7 +79,8 @@ pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Erro
         let loss = lose(&mut nodes, &passages, options, round)?;
         let judged = judge(&loss.told);
         judgement = judgement.max(judged.judgement);
-        let (gap_ms, leaderless_ms) = (loss.gap.as_millis(), loss.leaderless.map(|time| time.as_millis()));
+        let (gap_ms, leaderless_ms) =
+            (loss.told.longest_gap.as_millis(), loss.leaderless.map(|time| time.as_millis()));
         println!(
             "{}",
             json!({
@@ -154,7 +154,7 @@ fn lose(
     }
     ask(WHOLE_WITHIN, || nodes.whole()).ok_or("the cluster is not whole again")?;
     let failures = Failures::of(&told, victim);
-    Ok(Loss { was_leader, gap: told.longest_gap, leaderless: leaderless?, told, failures })
+    Ok(Loss { was_leader, leaderless: leaderless?, told, failures })
 }
 
 /// Disconnects two nodes from each other for a while.

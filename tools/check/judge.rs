@@ -10,15 +10,26 @@ use serde::{Deserialize, Serialize};
 use crate::load::Told;
 
 /// What was found, in a word.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Judgement {
     /// Every promise was kept.
+    #[default]
     Kept,
     /// Not all could be judged; of what could be, every promise was kept.
     Undecided,
     /// A promise was broken.
     Broken,
+}
+
+impl Judgement {
+    pub(crate) const fn of(violations: &[String], has_doubts: bool) -> Self {
+        match (violations.is_empty(), has_doubts) {
+            (false, _) => Self::Broken,
+            (true, true) => Self::Undecided,
+            (true, false) => Self::Kept,
+        }
+    }
 }
 
 impl fmt::Display for Judgement {
@@ -32,7 +43,7 @@ impl fmt::Display for Judgement {
 }
 
 /// What was found, key by key.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Judged {
     pub(crate) judgement: Judgement,
     /// Keys whose operations were judged by order.
@@ -63,16 +74,7 @@ impl Report {
 
 /// Judges each key by the level of its operations.
 pub(crate) fn judge(told: &Told) -> Judged {
-    let mut judged = Judged {
-        judgement: Judgement::Kept,
-        linearizable_keys: 0,
-        quorum_keys: 0,
-        undecided_keys: 0,
-        violations: told.outlived.clone(),
-    };
-    if !judged.violations.is_empty() {
-        judged.judgement = Judgement::Broken;
-    }
+    let mut judged = Judged { violations: told.outlived.clone(), ..Judged::default() };
     for key in told.history.keys() {
         let linearizable = key.operations.iter().all(|operation| operation.level == Level::Linearizable);
         let verdict = if linearizable {
@@ -84,15 +86,9 @@ pub(crate) fn judge(told: &Told) -> Judged {
         };
         match verdict {
             Verdict::Holds => {}
-            Verdict::Undecided(_) => {
-                judged.undecided_keys += 1;
-                judged.judgement = judged.judgement.max(Judgement::Undecided);
-            }
-            Verdict::Violation(violation) => {
-                judged.judgement = Judgement::Broken;
-                judged.violations.push(violation.to_string());
-            }
+            Verdict::Undecided(_) => judged.undecided_keys += 1,
+            Verdict::Violation(violation) => judged.violations.push(violation.to_string()),
         }
     }
-    judged
+    Judged { judgement: Judgement::of(&judged.violations, judged.undecided_keys > 0), ..judged }
 }

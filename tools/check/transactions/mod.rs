@@ -122,11 +122,7 @@ impl Recording<'_> {
     /// Reads all keys once more, and judges the run. `kills` are the times at which nodes were killed.
     pub(crate) fn judge(&mut self, kills: &[Instant]) -> (Report, Figures) {
         let (violations, doubts) = self.findings();
-        let judgement = match (violations.is_empty(), doubts.is_empty()) {
-            (false, _) => Judgement::Broken,
-            (true, false) => Judgement::Undecided,
-            (true, true) => Judgement::Kept,
-        };
+        let judgement = Judgement::of(&violations, !doubts.is_empty());
         let keys = [lists::names(self.reader.load), transfers::accounts(self.reader.load)].concat();
         let outages = service::outages(&self.attempts, &keys, self.ended_us);
         let after = |kill: &Instant| {
@@ -143,8 +139,7 @@ impl Recording<'_> {
             doubts,
         };
         let [done, refused, unknown] = outcomes(&self.attempts);
-        let judged =
-            Judged { judgement, linearizable_keys: 0, quorum_keys: 0, undecided_keys: 0, violations };
+        let judged = Judged { judgement, violations, ..Judged::default() };
         let longest_gap_ms = service::longest_gap_ms(&self.attempts, self.ended_us);
         (Report { judged, done, refused, unknown, longest_gap_ms }, figures)
     }
