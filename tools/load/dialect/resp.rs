@@ -122,10 +122,8 @@ impl Dialect for Resp {
             push_bulk(output, value);
         }
         if let Some(replicas) = self.wait.filter(|_| !matches!(request, Request::Get { .. })) {
-            output.extend_from_slice(b"*3\r\n$4\r\nWAIT\r\n");
-            push_bulk(output, itoa::Buffer::new().format(replicas).as_bytes());
-            // Timeout in milliseconds.
-            output.extend_from_slice(b"$4\r\n1000\r\n");
+            // The timeout is in milliseconds.
+            push_command(output, &["WAIT", itoa::Buffer::new().format(replicas), "1000"]);
         }
     }
 
