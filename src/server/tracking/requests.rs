@@ -54,20 +54,21 @@ impl Ran<'_> {
         behind_level(id, &self.arguments(request)).ok().map(|(id, arguments, _)| (id, arguments))
     }
 
-    /// Records the keys of a request that was `admitted`. A client must not learn when a forbidden key changes.
+    /// Records the keys of a request, unless it was refused: a client must not learn when a forbidden key changes.
     #[inline(never)]
     pub(crate) fn end_tracked(
         &self,
         engine: &mut Engine,
         connection: &mut Connection,
         output: &mut Output,
-        admitted: Option<&Request>,
+        (request, is_refused): (&Request, bool),
         (stage, sequence): (Stage, u64),
         result: &Result<Option<Box<Pause>>, Later>,
     ) {
         Store::set_author(None);
         let Ok(query) = result else { return };
-        let command = admitted.and_then(|request| self.command(request));
+        // No CLIENT command uses up a CLIENT CACHING.
+        let command = self.command(request).filter(|(id, _)| !is_refused || *id == CLIENT);
         if connection.session.tracking().is_none() {
             engine.tracker.remove(self.slot);
         } else if stage == Stage::None {

@@ -217,7 +217,7 @@ impl Ran<'_> {
         let result = self.answer(engine, layout, connection, output, request, admission);
         let admitted = Some(request).filter(|_| !is_refused);
         if let Some(before) = tracked {
-            self.end_tracked(engine, connection, output, admitted, before, &result);
+            self.end_tracked(engine, connection, output, (request, is_refused), before, &result);
         }
         if let Some(before) = monitored {
             self.end_monitored(engine, &mut connection.session, admitted, before, result.is_ok());

@@ -84,6 +84,13 @@ fn a_refused_request_is_neither_monitored_nor_tracked() {
     }
     says(&mut admin, "SET x 1;SET a 1", "+OK +OK");
     pipeline(&mut app, "PING", ">2 $10 invalidate *1 $1 a +PONG");
+
+    says(&mut admin, "ACL SETUSER app -client|list", "+OK");
+    pipeline(&mut app, "CLIENT TRACKING OFF;CLIENT TRACKING ON OPTIN;CLIENT CACHING yes", "+OK +OK +OK");
+    assert!(app.call(&["CLIENT", "LIST"]).error().starts_with("NOPERM"));
+    pipeline(&mut app, "GET a", "$1 1");
+    says(&mut admin, "SET a 2", "+OK");
+    pipeline(&mut app, "PING", ">2 $10 invalidate *1 $1 a +PONG");
 }
 
 #[test]
