@@ -92,6 +92,8 @@ pub(crate) struct Session {
     has_own_level: bool,
     /// The selected database.
     database: Space,
+    /// How often the number of its requests in a turn is halved, because some were parsed for the wrong database.
+    pub(crate) parse_backoff: u8,
     pub(crate) details: ClientDetails,
     pub(crate) login: SessionLogin,
     pub(crate) channels: SessionChannels,
@@ -135,6 +137,7 @@ impl Session {
             context: RequestContext::default(),
             has_own_level: false,
             database: Space::DEFAULT,
+            parse_backoff: 0,
             details: ClientDetails { connected_at, descriptor: -1, ..ClientDetails::default() },
             login: SessionLogin::new(trusted),
             channels: SessionChannels::default(),

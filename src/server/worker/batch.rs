@@ -194,7 +194,7 @@ impl Batch {
             Ok(0)
         };
         let (consumed, behind) = match begun {
-            Ok(at) => self.take_in(session.protocol, input, at, bytes_max, seed),
+            Ok(at) => self.take_in(session, input, at, bytes_max, seed),
             Err(behind) => (0, behind),
         };
         let (source, length, end) = (Source::Arena(0), input.len(), self.requests.len());
@@ -206,17 +206,18 @@ impl Batch {
     #[inline]
     fn take_in(
         &mut self,
-        protocol: Protocol,
+        session: &mut Session,
         input: &[u8],
         mut at: usize,
         bytes_max: usize,
         seed: u64,
     ) -> (usize, Behind) {
         let end = input.len().min(turn::READ_BYTES);
-        let requests_max = self.requests.len() + turn::CONNECTION_COMMANDS_MAX;
+        let requests_max = self.requests.len() + (turn::CONNECTION_COMMANDS_MAX >> session.parse_backoff);
+        session.parse_backoff = session.parse_backoff.saturating_sub(1);
         while at < end && self.requests.len() < requests_max {
             let rest = &input[at..];
-            let added = match protocol {
+            let added = match session.protocol {
                 Protocol::Native => self.add_frame(rest, at, bytes_max, seed),
                 _ => self.add_command(rest, at, bytes_max, seed),
             };

@@ -31,6 +31,9 @@ use annulus_core::space::{PREFIX_BYTES, Space};
 use annulus_core::types::{KeyHash, Level};
 use annulus_store::{LiveCell, is_long};
 
+/// With this backoff, which falls in each turn, a pipeline of refused SELECTs is parsed only a few times in all.
+const PARSE_BACKOFF: u8 = 7;
+
 /// Whether the client's reads are answered from the local store at once.
 #[inline]
 pub(super) fn looks_here(engine: &Engine, session: &Session) -> bool {
@@ -150,7 +153,11 @@ impl Ran<'_> {
         let mut indexes = first..self.requests.end;
         while let Some(index) = indexes.next() {
             let request = &requests[index];
-            if !is_runnable(&connection.session, request) || output.waiting_bytes() >= output_bytes_high {
+            if !is_runnable(&connection.session, request) {
+                connection.session.parse_backoff = PARSE_BACKOFF;
+                return (Some(request.start), None);
+            }
+            if output.waiting_bytes() >= output_bytes_high {
                 return (Some(request.start), None);
             }
             if let Some(ahead) = requests.get(index + SLOTS_AHEAD) {
