@@ -9,6 +9,7 @@ use super::held::Holding;
 use super::listing::TargetKeys;
 use super::position::connect_in_order;
 use super::server::{Server, Session};
+use crate::clock;
 use crate::output::CliError;
 use annulus_client::CommandReply;
 use annulus_core::space::DATABASES;
@@ -131,13 +132,18 @@ impl TimeRelease<'_> {
         let (is_early, mut target) = (early.is_some(), connect_in_order(self.target)?);
         let HeldKeys { batches, listing } =
             early.map_or_else(|| HeldKeys::list(self.target, self.holding), Ok)?;
-        let (mut count, mut selected) = (0, 0);
+        let (mut count, mut selected, mut used_at) = (0, 0, clock::now());
         for (database, keys) in batches {
+            // The target may close a connection that is idle for a second.
+            if used_at.elapsed().as_millis() > 500 {
+                (target, selected) = (connect_in_order(self.target)?, 0);
+            }
             if std::mem::replace(&mut selected, database) != database {
                 target.select(database)?;
             }
             count += self.release(&mut target, &keys, KEYS_PER_SCRIPT, &[])?;
             seen(keys.len() as u64);
+            used_at = clock::now();
         }
         match listing.join().expect("it does not panic") {
             Err(_) if is_early => Ok(count + self.pass(None, seen)?),
