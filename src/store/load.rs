@@ -169,23 +169,13 @@ impl<'s> Loader<'s> {
 
     /// Applies the records of a group; `None` if one is malformed.
     pub fn apply(&mut self, group: &[u8]) -> Option<()> {
-        // The last removal of each key, and of all keys of each space.
-        let (mut dropped, mut cleared) = (HashMap::new(), [0; Spaces::PLACES]);
-        // Each change of an own key, with the last removal before it.
-        let (mut removals, mut changes) =
-            (0, Vec::with_capacity((group.len() / RECORD_BYTES_USUAL).min(1 << 12)));
+        let (mut removals, mut drops, mut flushes) = (0, Vec::new(), Vec::new());
+        let mut changes = Vec::with_capacity((group.len() / RECORD_BYTES_USUAL).min(1 << 12));
         self.position = GroupPosition::default();
         for record in Record::all(group) {
             match record? {
-                Record::Dropped { key, until, number } => {
-                    self.remove(key, until);
-                    let last = dropped.entry(key).or_insert(number);
-                    *last = number.max(*last);
-                }
-                Record::Cleared { until, number, spaces } => {
-                    self.clear(until, spaces);
-                    spaces.iter().map(Space::place).for_each(|at| cleared[at] = number.max(cleared[at]));
-                }
+                Record::Dropped { key, until, number } => drops.push((number, key, until)),
+                Record::Cleared { until, number, spaces } => flushes.push((number, until, spaces)),
                 record @ (Record::Stored { key, .. } | Record::Patched { key, .. }) => {
                     let Some(record) = self.selected(key, record) else { continue };
                     let Some(hash) = self.own_hash(key) else { continue };
@@ -197,6 +187,41 @@ impl<'s> Loader<'s> {
                 Record::Removals(number) => removals = number,
                 Record::Position { position, .. } => self.position = position,
             }
+        }
+        // A follower logs what it applies. So that a flush can be undone, exactly the earlier changes precede it there.
+        let keeps_order = !flushes.is_empty() && matches!(self.purpose, Purpose::Following { .. });
+        if keeps_order {
+            flushes.sort_by_key(|flush| flush.0);
+            drops.sort_by_key(|drop| drop.0);
+            changes.sort_by_key(|change| change.2);
+        }
+        let (mut drops, mut changes, mut cleared) = (&drops[..], &changes[..], [0; Spaces::PLACES]);
+        for (number, until, spaces) in flushes {
+            if keeps_order {
+                let earlier_drops = drops.split_off(..drops.partition_point(|drop| drop.0 < number))?;
+                let earlier = changes.split_off(..changes.partition_point(|change| change.2 < number))?;
+                self.apply_to_keys(earlier_drops, earlier, &cleared);
+            }
+            self.clear(until, spaces);
+            spaces.iter().map(Space::place).for_each(|at| cleared[at] = number.max(cleared[at]));
+        }
+        self.apply_to_keys(drops, changes, &cleared);
+        Some(())
+    }
+
+    /// Applies numbered removals, and the changes that outlast them. Each change has the number of the last removal
+    /// before it, and `cleared` that of each space's last flush.
+    fn apply_to_keys(
+        &mut self,
+        drops: &[(u64, &[u8], Stamp)],
+        changes: &[(KeyHash, &[u8], u64, Record<'_>)],
+        cleared: &[u64; Spaces::PLACES],
+    ) {
+        let mut dropped = HashMap::new();
+        for &(number, key, until) in drops {
+            self.remove(key, until);
+            let last = dropped.entry(key).or_insert(number);
+            *last = number.max(*last);
         }
         let mut patches = Vec::new();
         for (index, &(hash, key, removals, ref record)) in changes.iter().enumerate() {
@@ -220,7 +245,6 @@ impl<'s> Loader<'s> {
         };
         patches.sort_by_key(order);
         patches.into_iter().for_each(|(_, hash, patched)| self.patch(hash, patched));
-        Some(())
     }
 
     /// Applies a [patch](Record::Patched), unless the key is already as new. That is so if the snapshot has read the

@@ -77,13 +77,13 @@ fn a_flush_under_load_is_undone_exactly_while_the_node_runs() {
 }
 
 #[test]
-fn the_primary_of_a_mirror_has_the_exact_state_before_a_flush_and_a_follower_a_whole_one() {
+fn the_primary_of_a_mirror_and_a_follower_have_the_exact_state_before_a_flush() {
     let cluster = mirror(3, &["--durability", "interval"]);
     let [primary, follower, _] = roles(&cluster).map(|node| (node, cluster.directory.join(name(node))));
     flush_under_load(cluster.nodes[primary.0].address);
     let before_flush = |directory: &str| dumped(&[directory, "--until", &time_of_flush(directory)]);
     assert_is_just_before_the_flush(&before_flush(primary.1.to_str().unwrap()));
-    assert!(adds_up(&before_flush(follower.1.to_str().unwrap())));
+    assert_is_just_before_the_flush(&before_flush(follower.1.to_str().unwrap()));
 }
 
 #[test]
