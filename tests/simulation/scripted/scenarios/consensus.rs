@@ -108,7 +108,7 @@ fn a_look_behind_a_write_that_one_replica_missed() -> Vec<String> {
     // Where two replicas are a majority, so old a promise is not used.
     let ring = ring(5, 5);
     let all = ring.preference_list(store().hash(KEY).token()).to_vec();
-    let (n0, view) = (all[0], RoutingView::new(Epoch(1), ring, all[0], all.iter().copied()));
+    let view = RoutingView::new(Epoch(1), ring, all[0], all.iter().copied());
     let (mut proposer, mut told) = coordinator(view, 2, 0);
     change(&mut proposer, &mut told, KEY, b"?");
     stage.deliver(&mut proposer, &mut told, &all);
