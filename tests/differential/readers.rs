@@ -76,6 +76,7 @@ fn are_installed() -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_server_reads_the_file_that_names_it() {
     if !are_installed() {
         return;

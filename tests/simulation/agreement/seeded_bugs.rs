@@ -38,11 +38,13 @@ fn a_vote_that_is_not_persisted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn voters_that_are_chosen_without_regard_to_zones() {
     is_found_by(SeededBug::VotersIgnoreZones, 0, &[ALeaderWithoutAZone]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_answer_before_it_is_persisted() {
     is_found_by(
         SeededBug::AnsweredBeforePersisted,

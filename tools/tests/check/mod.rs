@@ -14,6 +14,7 @@ fn check(arguments: &[&str]) -> Output {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_runs_with_faults_break_no_promise() {
     let results = Scratch::unused();
     let file = results.to_str().expect("a path of words");

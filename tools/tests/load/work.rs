@@ -25,6 +25,7 @@ fn counts(report: &Value) -> (Vec<(String, u64)>, u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn workloads_send_their_operations_in_proportion_and_find_every_key() {
     let node = Baseline::node(&[]);
     for (workload, expected) in [

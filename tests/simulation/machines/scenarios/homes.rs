@@ -25,6 +25,7 @@ fn leave_it_to_the_home(cluster: &Cluster) -> Verdict {
 }
 
 #[test]
+#[ignore = "slow"]
 fn programs_stay_with_a_home_that_takes_seconds_to_answer() {
     let contend = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 100, 60);

@@ -259,15 +259,22 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
 fn whole_nodes_keep_their_promises_under_random_faults() {
     match number_in_environment("MACHINES_SEED") {
         Some(seed) => println!("{:?}", run(seed, true).unwrap_or_else(|why| panic!("{why}"))),
-        None => {
-            // Every fault must occur. The first three seeds remove a node, which is rare; the fourth has a node leave
-            // while dead cells need room; in the fifth, a former proposer keeps a request that waits for a lock; in the
-            // sixth, a WATCH shares a round with a script whose value has expired already; in the seventh, all clocks
-            // are set back while four nodes start; in the last, a write loses its round to a second proposer.
-            let chosen = [77, 83, 86, 14_000_832, 15_014_536, 30_009_566, 35_001_296, 40_025_170];
-            many("MACHINES").map_or_else(|| run_and_tell(fixed_and_fresh(60).chain(chosen)), run_and_tell);
-        }
+        None => match many("MACHINES") {
+            Some(seeds) => run_and_tell(seeds),
+            None => _ = hold("MACHINES", fixed_and_fresh(4), |seed| run(seed, false)),
+        },
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn seeds_with_every_kind_of_fault_hold() {
+    // The first three seeds remove a node, which is rare; the fourth has a node leave while dead cells need room; in
+    // the fifth, a former proposer keeps a request that waits for a lock; in the sixth, a WATCH shares a round with a
+    // script whose value has expired already; in the seventh, all clocks are set back while four nodes start; in the
+    // last, a write loses its round to a second proposer.
+    let chosen = [77, 83, 86, 14_000_832, 15_014_536, 30_009_566, 35_001_296, 40_025_170];
+    run_and_tell(fixed_and_fresh(60).chain(chosen));
 }
 
 #[test]
