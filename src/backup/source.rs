@@ -128,7 +128,7 @@ fn history_of(client: &mut ClusterClient) -> Result<Option<(String, u32)>, Backu
 
 /// A source whose changes are read again and again.
 pub enum FollowedKeys<'r> {
-    /// With the [history](history_of) of a mirror.
+    /// With the history of a mirror.
     Captured(Box<CaptureReader>, &'r mut ClusterClient, Option<(String, u32)>),
     /// The copy, and whether all keys were read.
     Ring(Box<RingCopy<'r>>, bool),

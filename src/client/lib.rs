@@ -57,11 +57,9 @@ pub use cluster::ClusterClient;
 pub use commands::{CommandClient, CommandReply};
 pub use error::Error;
 pub use operations::Operations;
-#[cfg(feature = "cli")]
 pub use operations::is_absent;
 pub use pipeline::{Answers, Batch, Pipeline};
 pub use scan::Scan;
-#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use stream::open_socket;
 

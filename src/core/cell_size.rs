@@ -22,7 +22,7 @@ pub const EXPIRY_BYTES: usize = 8;
 pub const SLOT_BYTES: usize = 9;
 
 /// Blocks of up to this many bytes come from slabs. Size classes are 1/64 of the next power of two apart, or
-/// [`FINE_STEP_BYTES`] if that is more.
+/// `FINE_STEP_BYTES` if that is more.
 pub const SLAB_BLOCK_BYTES_MAX: usize = 8 << 10;
 const FINE_BYTES_MAX: usize = 512;
 const FINE_STEP_BYTES: usize = 8;

@@ -12,7 +12,7 @@ use support::scratch::Scratch;
 use crate::cli::{Local, annulus};
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn files_with_keys_are_restored_whole_or_not_at_all() {
     let local = Local::start();
     let directory = Scratch::new();
@@ -77,7 +77,7 @@ fn a_directory_keeps_its_last_backups_and_all_other_files() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn an_incremental_backup_writes_what_has_changed_and_is_complete_by_itself() {
     let local = Local::start();
     let directory = Scratch::new();

@@ -45,13 +45,13 @@ fn names_its_culprits(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn a_ring_names_its_culprits_through_every_node() {
     names_its_culprits(&Cluster::start(4));
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn a_mirror_names_its_culprits_through_every_node() {
     names_its_culprits(&mirror(3, &[]));
 }

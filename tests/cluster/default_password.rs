@@ -8,7 +8,7 @@ use crate::cluster::nodes::Cluster;
 use crate::node::users::assert_default_password_holds;
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn it_holds_on_every_node() {
     let ring = Cluster::start(3);
     assert_default_password_holds(&mut ring.resp(0), || ring.resp(1));

@@ -111,7 +111,7 @@ impl Site {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn every_subcommand_and_procedure_works_with_tls_users_zones_and_durability() {
     let mut site = Site::start();
     let mut app = Client::connect_with(site.clients(1), site.options("app")).unwrap();

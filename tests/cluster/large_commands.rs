@@ -12,7 +12,7 @@ fn through_three_nodes(workers: u64, check: fn(Site<'_>)) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn other_clients_are_answered_during_a_large_command() {
     through_three_nodes(1, assert_others_go_on);
 }

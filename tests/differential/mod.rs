@@ -112,7 +112,6 @@ impl Recent {
 }
 
 #[test]
-#[ignore = "slow"]
 fn every_reply_is_that_of_the_reference() {
     for reference in Reference::installed() {
         compare(reference, &Server::annulus(), COMMANDS, 0, |_| true);
@@ -120,7 +119,7 @@ fn every_reply_is_that_of_the_reference() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn every_reply_through_a_cluster_is_that_of_the_reference() {
     for reference in Reference::installed() {
         compare(reference, &Server::cluster(), COMMANDS_CLUSTERED, 0, exceptions::is_clustered);

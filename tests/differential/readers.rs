@@ -76,7 +76,7 @@ fn are_installed() -> bool {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn each_server_reads_the_file_that_names_it() {
     if !are_installed() {
         return;

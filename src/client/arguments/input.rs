@@ -1,6 +1,6 @@
 //! Reads the small files that people name: configurations, secrets and certificates.
 //!
-//! Invariant: no more than [`FILE_BYTES_MAX`] are read, whatever the file is. What editors add to a text is not part of
+//! Invariant: no more than `FILE_BYTES_MAX` are read, whatever the file is. What editors add to a text is not part of
 //! it. `-` is standard input. A pipe is read once, and keeps that content for the life of the process.
 
 use std::collections::BTreeMap;

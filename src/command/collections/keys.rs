@@ -91,7 +91,7 @@ impl<'a> Keys<'a> {
         self.1
     }
 
-    /// The events of the command, for those that [`edit_as`](Self::edit_as) cannot tell.
+    /// The events of the command, for those that `edit_as` cannot tell.
     pub const fn events(&self) -> &'a Events {
         self.2
     }

@@ -30,7 +30,7 @@ pub type Run = fn(&mut Call<'_>) -> Result<(), CommandError>;
 
 /// One run of a command.
 pub struct Call<'a> {
-    /// Its words, beginning with its name. The keys among them are stored keys: [`name_of`] tells their names.
+    /// Its words, beginning with its name. The keys among them are stored keys: `name_of` tells their names.
     pub arguments: Arguments<'a>,
     pub keys: Keys<'a>,
     pub out: Replies<'a>,

@@ -34,7 +34,7 @@ pub(super) fn put_string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Whether a value is a stream with a [disputed](super::listpack) element.
+/// Whether a value is a stream with a disputed element.
 pub fn is_disputed(value_type: ValueType, value: &[u8]) -> bool {
     let has_one = |stream: Parts<'_>| {
         let mut words =

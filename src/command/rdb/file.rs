@@ -40,7 +40,7 @@ pub struct RdbFile {
     /// The checksum of the bytes that were taken.
     checksum: u64,
     database: Option<Space>,
-    /// Whether it has a [disputed](super::listpack) element, so that it suits only the servers of its format.
+    /// Whether it has a disputed element, so that it suits only the servers of its format.
     pub is_disputed: bool,
 }
 

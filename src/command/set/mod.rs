@@ -4,10 +4,10 @@
 //!
 //! - Sequence 0, in any order, has one entry for each member. Its key is the member, and its value is empty. Any set
 //!   may have this form.
-//! - Sequence 1, ordered by position, has a single entry, whose value is an [array](integers) of the members. A new
+//! - Sequence 1, ordered by position, has a single entry, whose value is an array of the members. A new
 //!   set has this form until it gets a member that is no integer, or more than 512 members.
 //!
-//! The other sequence is empty. Only [`layout`] knows the two forms.
+//! The other sequence is empty. Only `layout` knows the two forms.
 
 mod change;
 mod combine;

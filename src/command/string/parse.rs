@@ -65,7 +65,7 @@ fn expiry_options<'a>(
     time.map_or(Ok(has_flag.then_some(of_flag)), |(unit, amount)| expiry_of(&unit, amount, now).map(Some))
 }
 
-/// SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET]
+/// SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] \[GET\]
 /// [EX seconds | PX ms | EXAT seconds | PXAT ms | KEEPTTL]
 pub fn set<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let (mut condition, mut equal_to, mut reply) = (Condition::Always, None, SetReply::Status);

@@ -1,4 +1,5 @@
-//! The fixed limits of scripts and functions. Those of their time, memory and replies are [settings](super::settings).
+//! The fixed limits of scripts and functions. Those of their time, memory and replies are
+//! [settings](mod@super::settings).
 
 use std::time::Duration;
 

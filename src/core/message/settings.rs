@@ -7,9 +7,9 @@ mod described;
 mod redis_mode;
 pub mod row;
 
-use serde::de::{Error, SeqAccess};
-use serde::ser::SerializeTuple;
 use serde::{Deserialize, Serialize};
+#[cfg(feature = "node")]
+use serde::{de::Error, de::SeqAccess, ser::SerializeTuple};
 
 use crate::message::notification::EventClasses;
 use crate::types::{Durability, Level};
@@ -91,6 +91,7 @@ macro_rules! cluster_settings {
             }
 
             /// Encodes the settings that this version of the protocol adds.
+            #[cfg(feature = "node")]
             pub(super) fn write<S: SerializeTuple>(&self, version: u8, parts: &mut S) -> Result<(), S::Error> {
                 $(if version == $since {
                     parts.serialize_element(&self.$field)?;
@@ -99,6 +100,7 @@ macro_rules! cluster_settings {
             }
 
             /// Decodes the settings that this version of the protocol adds.
+            #[cfg(feature = "node")]
             pub(super) fn read<'de, A: SeqAccess<'de>>(&mut self, version: u8, parts: &mut A) -> Result<(), A::Error> {
                 $(if version == $since {
                     self.$field = parts.next_element()?.ok_or_else(|| Error::missing_field($name))?;

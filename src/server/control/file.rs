@@ -219,7 +219,7 @@ pub(crate) fn is_in_use(directory: &Path) -> bool {
     lock.is_some_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Reads the metadata that [`MetadataFile::open`] would return, but locks and changes nothing.
+/// Reads the metadata that `MetadataFile::open` would return, but locks and changes nothing.
 ///
 /// # Errors
 /// [`MetadataFileError`].

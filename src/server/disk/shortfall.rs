@@ -1,6 +1,6 @@
 //! Finds out whether the log in a directory, or in a copy of it, reaches as far as its node has written it.
 //!
-//! Invariant: a log that ends before its [note](Note) says always has a shortfall. It passes for the copy of a running
+//! Invariant: a log that ends before its note says always has a shortfall. It passes for the copy of a running
 //! node only if it ends between two blocks and is no newer than the note. An interrupted transfer leaves the opposite:
 //! the file that it has cut is the last one that it has written.
 

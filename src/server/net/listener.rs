@@ -47,7 +47,7 @@ pub(crate) fn bind_first(address: SocketAddr) -> io::Result<std::net::TcpListene
 /// an error, not silently share its clients.
 ///
 /// # Errors
-/// As [`bind`].
+/// As `bind`.
 pub fn try_address(address: SocketAddr) -> io::Result<()> {
     listening_socket(address, false).map(drop)
 }

@@ -28,7 +28,7 @@ const COUNTERS: [(&str, &str); 7] = [
 ];
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn descriptions_have_their_former_fields() {
     let mut cluster = Cluster::start_to_fail(4);
     fill(&mut cluster.resp(0), 100, 10);

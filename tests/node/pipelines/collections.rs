@@ -27,7 +27,7 @@ pub(super) fn counts(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn a_pipeline_has_the_replies_and_the_counts_of_single_requests() {
     const KINDS: [&[&str]; 4] = [
         &[

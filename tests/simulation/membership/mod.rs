@@ -54,7 +54,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn seeds_fixed_and_fresh_hold() {
     run_and_tell(fixed_and_fresh(FIXED_SEEDS));
 }

@@ -14,7 +14,7 @@ fn check(arguments: &[&str]) -> Output {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn two_runs_with_faults_break_no_promise() {
     let results = Scratch::unused();
     let file = results.to_str().expect("a path of words");

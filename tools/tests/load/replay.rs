@@ -98,7 +98,7 @@ fn trace(rows: usize) -> (String, Vec<Vec<String>>) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn a_trace_arrives_exactly_at_every_speed() {
     let (trace, expected) = trace(3000);
     let titled = format!("timestamp,key,key size,value size,client id,operation,TTL\n{trace}");

@@ -41,8 +41,10 @@ pub enum Unit {
     EventClasses,
 }
 
+#[cfg(feature = "node")]
 pub(crate) const MICROSECONDS: Unit = Unit::Time(1);
 pub(crate) const MILLISECONDS: Unit = Unit::Time(1_000);
+#[cfg(feature = "node")]
 pub(crate) const SECONDS: Unit = Unit::Time(1_000_000);
 
 impl Unit {

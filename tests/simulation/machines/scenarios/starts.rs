@@ -104,7 +104,7 @@ fn correct_all_clocks(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn saved_keys_can_be_set_after_the_clock_bound_was_lowered() {
     Scenario(durable(3), correct_all_clocks)
         .holds()

@@ -102,7 +102,7 @@ fn commit_for_over_a_minute(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow"] // tests/slow runs it.
 fn no_timeout_closes_a_client_whose_reply_waits_for_its_commit() {
     Scenario(mirror(Durability::None), commit_for_over_a_minute)
         .holds()
