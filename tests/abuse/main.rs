@@ -126,7 +126,7 @@ struct Turn {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn thousands_of_idle_and_dripping_clients_hardly_slow_a_healthy_one() {
     let _alone = ALONE.lock();
     allow_descriptors((IDLE + 3 * DRIPPING + 1000) as u64);
@@ -216,7 +216,7 @@ fn p99_ratio(alone: &[Turn], beside: &[Turn]) -> f64 {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn connecting_and_leaving_by_the_thousand_leaves_nothing_behind() {
     let _alone = ALONE.lock();
     let node = Process::start(&[]);

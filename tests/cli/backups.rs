@@ -12,7 +12,7 @@ use support::scratch::Scratch;
 use crate::cli::{Local, annulus};
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn files_with_keys_are_restored_whole_or_not_at_all() {
     let local = Local::start();
     let directory = Scratch::new();
@@ -77,7 +77,7 @@ fn a_directory_keeps_its_last_backups_and_all_other_files() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_incremental_backup_writes_what_has_changed_and_is_complete_by_itself() {
     let local = Local::start();
     let directory = Scratch::new();

@@ -92,7 +92,7 @@ impl Drop for Local {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_demonstration_passes() {
     let output = annulus(&["demo"]);
     let told = text(&output);
@@ -201,7 +201,7 @@ fn what_is_wrong_with_a_target_is_told_with_its_address() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_cluster_that_is_watched_tells_its_state_first_and_then_what_changes() {
     let local = Local::start();
     let mut watch = spawn_piped(annulus_command("cluster watch --json --target").arg(&local.target));

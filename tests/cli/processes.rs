@@ -93,7 +93,7 @@ fn a_node_that_waits_to_join_ends_with_its_standard_input() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_cluster_of_which_a_node_was_killed_stops_cleanly() {
     let mut local = Local::start();
     let status = local.json(&["cluster", "status"]);

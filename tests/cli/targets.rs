@@ -34,7 +34,7 @@ fn a_program_and_a_flag_of_the_first_release_still_work() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_user_of_the_guide_runs_every_command_for_keys() {
     let (local, node, scratch) = (Local::start(), Process::start(&[]), Scratch::new());
     let password = scratch.file("password", "a long secret\n");

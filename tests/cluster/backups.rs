@@ -51,7 +51,7 @@ fn number_at(client: &mut Client, key: &str) -> usize {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_backup_beside_writers_has_what_was_there_and_is_restored_into_one_node_and_into_five() {
     let cluster = Cluster::start(3);
     let file = Scratch::unused();

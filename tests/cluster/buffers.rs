@@ -53,7 +53,7 @@ fn assert_ends(stream: &mut TcpStream) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn sixty_half_messages_hold_no_more_than_the_limit_and_the_greatest_links_are_closed() {
     let cluster = Cluster::start(3);
     let mut observer = cluster.resp(0);
@@ -126,7 +126,7 @@ fn a_value_that_many_wait_for_is_charged_once_in_a_cluster_too() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_message_that_has_begun_and_does_not_go_on_ends_its_link() {
     let cluster = Cluster::start(3);
     let mut stalled = link(&cluster, 0, 1);
@@ -189,7 +189,7 @@ fn a_peer_that_takes_no_answers_is_served_no_more_until_it_does() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_pipeline_that_is_written_before_its_answers_are_read_is_served_by_a_cluster_too() {
     let cluster = Cluster::start(3);
     let mut client = cluster.resp(0);
@@ -209,7 +209,7 @@ fn a_pipeline_that_is_written_before_its_answers_are_read_is_served_by_a_cluster
 
 /// Clients that ask for many keys at once get them, and leave room for others.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn many_keys_at_once_are_asked_for_in_turns_and_neighbours_find_room() {
     let cluster = Cluster::start(3);
     let names: Vec<String> = (0..20_000).map(|key| format!("key:{key}")).collect();

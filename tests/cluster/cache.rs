@@ -36,7 +36,7 @@ fn existing(client: &mut Client, level: &str, name: &str, keys: std::ops::Range<
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
     let cluster = start(3, "allkeys");
     let mut client = cluster.resp(0);
@@ -63,7 +63,7 @@ fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_full_cluster_takes_large_writes_that_all_its_workers_begin_at_once() {
     let cluster = start(3, "allkeys");
     let mut writers: Vec<Client> = (0..12).map(|writer| cluster.resp(writer % 3)).collect();
@@ -82,7 +82,7 @@ fn a_full_cluster_takes_large_writes_that_all_its_workers_begin_at_once() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn keys_that_are_read_through_one_node_at_any_level_outlast_newer_ones() {
     let cluster = start(3, "allkeys");
     let mut client = cluster.resp(0);
@@ -104,7 +104,7 @@ fn keys_that_are_read_through_one_node_at_any_level_outlast_newer_ones() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_replica_that_missed_evictions_brings_no_key_back() {
     let cluster = start(3, "allkeys");
     let mut client = cluster.resp(0);
@@ -121,7 +121,7 @@ fn a_replica_that_missed_evictions_brings_no_key_back() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn only_keys_that_expire_are_evicted_if_the_policy_says_so() {
     let cluster = start(4, "volatile");
     let mut client = cluster.resp(0);
@@ -134,7 +134,7 @@ fn only_keys_that_expire_are_evicted_if_the_policy_says_so() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_restarts_with_a_lower_limit_has_keys_evicted_until_it_can_recover() {
     let mut cluster = Cluster::start_with_options(3, &["--memory-policy", "allkeys"]);
     assert_eq!(fill(&mut cluster.resp(0), "key", 4_000, 10_000, &[]), []);

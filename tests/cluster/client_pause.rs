@@ -9,7 +9,7 @@ use crate::node::client_pause::{assert_all_wait, assert_writes_wait, await_held_
 use crate::node::messages::says;
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_of_a_ring_pauses_its_own_clients_and_stays_a_replica() {
     let cluster = Cluster::start(3);
     assert_writes_wait(&mut cluster.resp(0), cluster.nodes[0].address);

@@ -143,7 +143,7 @@ fn a_batch_has_an_outcome_for_each_of_its_requests_in_their_order() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn requests_that_are_sent_together_end_with_the_first_that_fails() {
     let cluster = Cluster::start_to_fail(3);
     let options = ClientOptions {

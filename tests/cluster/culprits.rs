@@ -45,13 +45,13 @@ fn names_its_culprits(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_ring_names_its_culprits_through_every_node() {
     names_its_culprits(&Cluster::start(4));
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_mirror_names_its_culprits_through_every_node() {
     names_its_culprits(&mirror(3, &[]));
 }

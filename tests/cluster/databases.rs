@@ -130,7 +130,7 @@ fn a_standalone_node_replays_the_flush_of_one_database() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_directory_of_a_node_that_has_missed_a_flush_gives_only_its_other_databases() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     fill(cluster.nodes[0].address);
@@ -149,7 +149,7 @@ fn the_directory_of_a_node_that_has_missed_a_flush_gives_only_its_other_database
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn backups_have_all_databases_and_a_new_format_only_if_they_need_it() {
     let (cluster, target) = (Cluster::start(3), Process::start(&[]));
     let on =

@@ -8,7 +8,7 @@ use crate::cluster::nodes::Cluster;
 use crate::node::users::assert_default_password_holds;
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn it_holds_on_every_node() {
     let ring = Cluster::start(3);
     assert_default_password_holds(&mut ring.resp(0), || ring.resp(1));

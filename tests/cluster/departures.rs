@@ -37,7 +37,7 @@ fn ask_once_each(cluster: &Cluster, node: usize, stop: &AtomicBool) -> usize {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nodes_leave_are_removed_and_get_other_weights_while_no_request_fails() {
     let mut cluster = Cluster::start(4);
     fill(&mut cluster.resp(0), KEYS, 5);
@@ -103,7 +103,7 @@ fn refuses_to_run(cluster: &Cluster, node: usize) -> String {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_has_left_or_was_removed_ends_when_it_is_started_again_and_says_why() {
     let mut cluster = Cluster::start_with_options(6, &["--virtual-nodes", "16"]);
     let done = |cluster: &Cluster, arguments: &[&str]| {
@@ -132,7 +132,7 @@ fn a_node_that_has_left_or_was_removed_ends_when_it_is_started_again_and_says_wh
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_stays_dead_is_removed_by_the_leader_if_enough_others_are_left() {
     let mut cluster = Cluster::start_with_options(4, &["--remove-dead-after", "2"]);
     fill(&mut cluster.resp(0), KEYS, 5);
@@ -164,7 +164,7 @@ fn nodes_with_most_replicas_of_some_keys_are_removed_by_the_commands_that_the_re
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_leaves_though_the_leader_is_killed_meanwhile_and_stays_if_that_is_cancelled() {
     const MANY: usize = 4000;
     const BYTES: usize = 8 << 10;

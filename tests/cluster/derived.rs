@@ -27,7 +27,7 @@ fn every_replica_of_a_ring_gives_the_memory_of_expired_fields_back() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_replica_counts_its_hashes_with_expiring_fields() {
     let cluster = Cluster::start(3);
     assert_timed_hashes_are_counted(&mut cluster.resp(0));

@@ -70,7 +70,7 @@ fn count_until_killed(cluster: &mut Cluster, before: &BTreeMap<String, i64>) -> 
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_cluster_that_was_killed_has_everything_that_it_acknowledged() {
     let kills = std::env::var("KILLS").map_or(2, |kills| kills.parse().expect("a number"));
     let mut longest = Duration::ZERO;
@@ -108,7 +108,7 @@ fn a_cluster_that_was_killed_has_everything_that_it_acknowledged() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_returns_with_its_data_need_not_recover() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     assert_eq!(cluster.resp(0).call(&["SET", "k", "v"]), Reply::ok());
@@ -124,7 +124,7 @@ fn a_node_that_returns_with_its_data_need_not_recover() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_last_node_makes_a_new_cluster_with_what_it_has_saved() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     fill(&mut cluster.resp(0), 200, 5);
@@ -139,7 +139,7 @@ fn the_last_node_makes_a_new_cluster_with_what_it_has_saved() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_loss_of_power_at_all_nodes_costs_no_more_than_the_last_writes() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "interval"]);
     fill(&mut cluster.resp(0), 300, 5);
@@ -167,7 +167,7 @@ fn a_loss_of_power_at_all_nodes_costs_no_more_than_the_last_writes() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_disk_that_hangs_costs_its_node_and_no_other() {
     let directory = Scratch::unused();
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
@@ -192,7 +192,7 @@ fn a_disk_that_hangs_costs_its_node_and_no_other() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn old_copies_of_a_nodes_files_are_refused_in_words() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     let directory = cluster.directory.join(name(2));
@@ -247,7 +247,7 @@ fn old_copies_of_a_nodes_files_are_refused_in_words() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_missed_a_flush_brings_nothing_back_and_keeps_what_follows() {
     // A removal waits for the disks, which other tests keep busy.
     let options = ["--durability", "interval", "--operation-timeout-ms", "8000"];
@@ -271,7 +271,7 @@ fn a_node_that_missed_a_flush_brings_nothing_back_and_keeps_what_follows() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_others_refuse_no_write_while_a_node_returns_with_its_data() {
     let mut cluster =
         Cluster::start_with_options(3, &["--durability", "interval", "--operation-timeout-ms", "20000"]);
@@ -306,7 +306,7 @@ fn durable_requests_of_both_protocols_need_nodes_that_save() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_clusters_setting_holds_on_every_node_also_after_restarts() {
     let mut cluster = Cluster::start(3);
     let all_have = |cluster: &Cluster, setting: &str| {
@@ -334,7 +334,7 @@ fn the_clusters_setting_holds_on_every_node_also_after_restarts() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_whose_files_were_set_back_in_place_recovers() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     let files =
@@ -368,7 +368,7 @@ fn damage(cluster: &mut Cluster, node: usize) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_with_damaged_files_recovers_from_the_others() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     for key in ["first", "second", "removed"] {
@@ -400,7 +400,7 @@ fn the_only_replica_goes_on_with_damaged_files_if_the_loss_is_accepted() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_whose_sync_has_failed_stops_and_recovers_the_last_writes() {
     let directory = Scratch::unused();
     let mut cluster = Cluster::start_with_options(3, &["--durability", "interval"]);
@@ -430,7 +430,7 @@ fn a_node_whose_sync_has_failed_stops_and_recovers_the_last_writes() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_wait_for_slow_disks_is_shown_as_a_stage_of_its_own() {
     let directory = Scratch::unused();
     let calls = ["--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=50000"];

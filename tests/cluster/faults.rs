@@ -45,7 +45,7 @@ fn a_node_that_is_killed_is_not_missed() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_is_paused_is_done_without_and_comes_back() {
     let cluster = Cluster::start_to_fail(3);
     let pid = cluster.nodes[2].child.id();
@@ -69,7 +69,7 @@ fn a_node_that_is_paused_is_done_without_and_comes_back() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn without_a_majority_nothing_is_acknowledged_and_with_it_everything_is_still_there() {
     let cluster = Cluster::start_to_fail(3);
     let mut client = cluster.resp(0);
@@ -103,7 +103,7 @@ fn without_a_majority_nothing_is_acknowledged_and_with_it_everything_is_still_th
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_lost_its_data_gets_it_back_before_it_counts() {
     const KEYS: usize = 2_000;
     let mut cluster = Cluster::start_to_fail(3);
@@ -134,7 +134,7 @@ fn a_node_that_lost_its_data_gets_it_back_before_it_counts() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_lost_its_data_is_not_counted_while_a_source_is_silent() {
     let mut cluster = Cluster::start_to_fail(3);
     assert_eq!(cluster.resp(0).call(&["SET", "key", "value"]), Reply::ok());
@@ -160,7 +160,7 @@ fn a_node_that_lost_its_data_is_not_counted_while_a_source_is_silent() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_reset_link_is_not_waited_for() {
     // A deadline is a second. A machine that stands still for a moment is no fault of the node's.
     let delays: Vec<Duration> = (0..3).map(|_| delay_of_an_answer_beside_a_reset_link()).collect();

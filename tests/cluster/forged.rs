@@ -181,7 +181,7 @@ pub(crate) fn assert_unharmed(cluster: &mut Cluster) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn votes_of_terms_that_no_election_reaches_end_no_node_now_or_at_the_next_start() {
     let mut cluster = Cluster::start(3);
     // What comes together with the end of its link is not taken in, so the links stay.
@@ -203,7 +203,7 @@ fn votes_of_terms_that_no_election_reaches_end_no_node_now_or_at_the_next_start(
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn forged_snapshots_of_the_topology_end_no_node_now_or_at_the_next_start() {
     type Forgery = fn(&mut Topology);
     let mut cluster = Cluster::start(3);
@@ -300,7 +300,7 @@ fn a_process_without_a_number_says_what_time_it_is_and_that_it_wants_in_and_noth
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_link_without_a_number_ends_however_much_is_said_on_it() {
     let cluster = Cluster::start(1);
     let mut forger = joiner(cluster.peer(0), 5);
@@ -405,7 +405,7 @@ fn an_answer_to_nothing_that_was_asked_ends_no_node_that_starts() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn deaths_that_are_made_up_are_survived() {
     let mut cluster = Cluster::start(3);
     let known = topology(&cluster);

@@ -15,20 +15,20 @@ fn on_three_nodes(more: &[&str], check: fn(Nodes)) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn no_command_passes_the_limit_on_any_path() {
     // The samples leave tombstones with long names.
     on_three_nodes(&["--dead-max", "64MiB"], assert_no_command_passes_the_limit);
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_command_that_drains_goes_on_above_the_limit() {
     on_three_nodes(&[], assert_every_command_that_drains_goes_on);
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_reserve_is_shared_and_bounded() {
     on_three_nodes(&[], assert_the_reserve_is_shared_and_bounded);
 }

@@ -21,7 +21,7 @@ fn assert_all_nodes_agree(cluster: &Cluster) {
 
 /// Of four nodes, one is no replica of each cell of a library.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_node_of_a_ring_calls_the_present_functions_also_when_one_is_dead() {
     let mut cluster = Cluster::start(4);
     assert_all_nodes_agree(&cluster);
@@ -62,7 +62,7 @@ fn calls_that_race_replacements_in_a_ring_never_return_to_an_earlier_library() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_ring_that_saves_its_values_has_its_libraries_after_all_nodes_were_killed() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     load_billing(&mut cluster.resp(0));
@@ -79,7 +79,7 @@ fn a_ring_that_saves_its_values_has_its_libraries_after_all_nodes_were_killed() 
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_next_primary_of_a_mirror_has_the_functions() {
     let mut cluster = mirror(3, &[]);
     assert_all_nodes_agree(&cluster);

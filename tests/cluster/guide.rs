@@ -111,7 +111,7 @@ impl Site {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_subcommand_and_procedure_works_with_tls_users_zones_and_durability() {
     let mut site = Site::start();
     let mut app = Client::connect_with(site.clients(1), site.options("app")).unwrap();

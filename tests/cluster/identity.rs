@@ -163,7 +163,7 @@ fn exchange_identities(cluster: &mut Cluster, write_files: impl Fn(usize)) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn certificates_and_their_authority_are_exchanged_while_clients_write() {
     let files = Scratch::new();
     let [old, new] = [(); 2].map(|()| Authority::generate(valid(-1, 30)));
@@ -187,7 +187,7 @@ fn certificates_and_their_authority_are_exchanged_while_clients_write() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_secret_is_exchanged_while_clients_write() {
     let files = Scratch::new();
     let [old, new] = ["o", "n"].map(|byte| byte.repeat(40));
@@ -206,7 +206,7 @@ fn a_secret_is_exchanged_while_clients_write() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn passwords_and_rights_are_exchanged_while_users_work() {
     let cluster = Cluster::start(3);
     let mut admin = cluster.resp(0);

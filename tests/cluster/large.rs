@@ -64,7 +64,7 @@ fn run_commands(cluster: &Cluster, key: &[u8], bytes: usize) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_command_on_values_up_to_the_limit_is_done_through_any_node() {
     let cluster = Cluster::start(3);
     for bytes in SIZES {
@@ -78,7 +78,7 @@ fn every_command_on_values_up_to_the_limit_is_done_through_any_node() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn native_requests_on_values_up_to_the_limit_are_done_through_any_node() {
     let cluster = Cluster::start(3);
     for (round, level) in [Level::Quorum, Level::All, Level::Linearizable].into_iter().enumerate() {
@@ -94,7 +94,7 @@ fn native_requests_on_values_up_to_the_limit_are_done_through_any_node() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_value_beyond_the_limit_is_refused_in_words_and_its_connection_goes_on() {
     let cluster = Cluster::start(3);
     let mut client = cluster.resp(0);
@@ -113,14 +113,14 @@ fn a_value_beyond_the_limit_is_refused_in_words_and_its_connection_goes_on() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn neighbours_of_long_values_are_served() {
     write_and_change_long_values("all", 2);
 }
 
 // The last copy of a plain write at `quorum` is still under way when its client sends the change.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_change_right_after_a_plain_write_of_a_long_value_is_done() {
     write_and_change_long_values("quorum", 20);
 }
@@ -172,7 +172,7 @@ fn write_and_change_long_values(level: &str, rounds: usize) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn changes_of_long_values_take_a_few_times_their_length_of_memory() {
     const CHANGES: usize = 4;
     let cluster = Cluster::start(3);
@@ -197,7 +197,7 @@ fn changes_of_long_values_take_a_few_times_their_length_of_memory() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_replica_that_lacks_long_values_is_repaired_and_recovers_them() {
     let mut cluster = Cluster::start_to_fail(3);
     let written = value(LIMIT, 3);
@@ -223,7 +223,7 @@ fn a_replica_that_lacks_long_values_is_repaired_and_recovers_them() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_longest_value_is_the_clusters_whatever_a_node_was_started_with() {
     let mut cluster = Cluster::start(3);
     cluster.nodes[2].end(Signal::KILL);
@@ -282,7 +282,7 @@ fn requests_about_long_values_are_spread_over_turns() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn pipelined_reads_of_long_values_are_all_answered_by_a_node_that_lacks_some() {
     let cluster = Cluster::start_with_options(4, &["--operation-timeout-ms", "20000"]);
     let (long, keys) = (value(256 << 10, 1), (0..400).map(|key| key.to_string()).collect::<Vec<_>>());

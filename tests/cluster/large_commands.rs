@@ -12,7 +12,7 @@ fn through_three_nodes(workers: u64, check: fn(Site<'_>)) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn other_clients_are_answered_during_a_large_command() {
     through_three_nodes(1, assert_others_go_on);
 }

@@ -90,7 +90,7 @@ fn assert_writes(cluster: &Cluster, during: Duration) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn clocks_that_are_all_corrected_refuse_no_write_and_the_cluster_steps_forward() {
     let Some(clocks) = MachineClocks::new() else { return };
     let mut cluster = Cluster::start_with_clocks(3, clocks);
@@ -107,7 +107,7 @@ fn clocks_that_are_all_corrected_refuse_no_write_and_the_cluster_steps_forward()
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn one_clock_that_is_wrong_is_shown_and_refuses_no_write() {
     let Some(clocks) = MachineClocks::new() else { return };
     let mut cluster = Cluster::start_with_clocks(3, clocks);
@@ -134,7 +134,7 @@ pub(crate) fn now() -> WallTime {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_refused_frame_leaves_the_clock_bound_where_it_is() {
     let mut cluster = Cluster::start(3);
     let known = topology(&cluster);
@@ -222,7 +222,7 @@ fn a_clock_bound_far_ahead_is_an_error_with_a_way_out() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_waits_for_its_clock_logs_how_long() {
     let mut cluster = Cluster::found();
     stop_and_set_clock_bound(&mut cluster, now().after(Duration::from_secs(10)));
@@ -279,7 +279,7 @@ fn served(cluster: &Cluster, node: usize, command: &[&str]) -> Reply {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn saved_keys_have_their_last_values_and_can_be_changed_after_the_clock_bound_was_lowered() {
     let Some(clocks) = MachineClocks::new() else { return };
     let mut cluster = saving_cluster(clocks, 400 * 24 * HOUR_S);
@@ -312,7 +312,7 @@ fn saved_keys_have_their_last_values_and_can_be_changed_after_the_clock_bound_wa
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn two_nodes_that_restart_use_the_clock_that_is_right() {
     let Some(clocks) = MachineClocks::new() else { return };
     let mut cluster = saving_cluster(clocks, 0);

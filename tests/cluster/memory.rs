@@ -35,7 +35,7 @@ fn values(cluster: &Cluster, node: usize) -> u64 {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn expired_values_make_room_for_new_ones_and_are_listed_nowhere() {
     let mut cluster = Cluster::start_with_options(3, &["--memory-max", "16MiB"]);
     let mut client = cluster.resp(0);
@@ -77,7 +77,7 @@ fn expired_values_make_room_for_new_ones_and_are_listed_nowhere() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn tombstones_of_removed_and_expired_keys_are_dropped() {
     let cluster = Cluster::start_with_options(3, &["--anti-entropy-interval", "1"]);
     let mut client = cluster.resp(0);
@@ -102,7 +102,7 @@ fn tombstones_of_removed_and_expired_keys_are_dropped() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_a_paused_node_missed_is_repaired_without_a_read() {
     let cluster = Cluster::start_with_options(3, &["--anti-entropy-interval", "1"]);
     let mut client = cluster.resp(0);
@@ -141,7 +141,7 @@ fn refusal(client: &mut Client, words: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn changes_that_need_memory_are_refused_at_once_when_there_is_none() {
     let cluster = Cluster::start_with_options(3, &["--memory-max", "16MiB"]);
     let mut client = cluster.resp(0);
@@ -185,7 +185,7 @@ fn changes_that_need_memory_are_refused_at_once_when_there_is_none() {
 
 /// A change that changes nothing leaves its promises to the next one, which may need memory that only some have.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn where_only_some_replicas_have_memory_changes_are_refused_at_once_too() {
     let cluster = Cluster::start_with_options(3, &["--memory-max", "16MiB"]);
     let mut client = cluster.resp(0);
@@ -210,7 +210,7 @@ fn where_only_some_replicas_have_memory_changes_are_refused_at_once_too() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn names_that_never_repeat_are_refused_when_dead_cells_are_at_their_limit_and_removals_go_on() {
     // Dead cells are kept for longer than an operation can take, so none is collected during the test.
     let options = ["--memory-max", "64MiB", "--dead-max", "1MiB", "--operation-timeout-ms", "60000"];
@@ -266,7 +266,7 @@ pub(crate) fn come_and_go(client: &mut Client, round: usize) -> usize {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn dead_cells_stay_bounded_while_a_node_is_away_and_no_removed_key_returns_with_it() {
     let options = ["--memory-max", "64MiB", "--dead-max", "1MiB", "--anti-entropy-interval", "1"];
     let cluster = Cluster::start_with_options(3, &options);

@@ -44,7 +44,7 @@ fn a_burst_reaches_the_subscribers_of_all_nodes_in_its_order() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_hangs_holds_up_publishers_only_until_its_link_is_closed() {
     let cluster = Cluster::start(3);
     let _unreached = subscriber(&cluster, 2);

@@ -78,7 +78,7 @@ fn a_command_that_fails_for_several_keys_fails_once() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_reads_find_different_is_counted() {
     let cluster = Cluster::start_to_fail(3);
     let pid = cluster.nodes[2].child.id();
@@ -104,7 +104,7 @@ fn what_reads_find_different_is_counted() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn elections_deaths_and_recovery_are_told() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader(0).expect("a node leads");
@@ -185,7 +185,7 @@ pub(crate) fn ask(cluster: &Cluster, node: usize, path: &str) -> Value {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_operator_sees_every_copy_of_a_key_and_the_recovery_of_other_nodes() {
     let mut cluster = Cluster::start_with_options(3, &["--http-listen", "127.0.0.1:0"]);
     assert_eq!(cluster.resp(0).call(&["AT", "all", "SET", "k", "value"]), Reply::ok());
@@ -236,7 +236,7 @@ fn an_operator_sees_the_slow_commands_of_all_nodes() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_operator_sees_what_rounds_wait_for_and_what_they_repair() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "interval"]);
     let mut client = cluster.resp(0);

@@ -41,7 +41,7 @@ fn count_until_closed(mut client: Client) -> i64 {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_killed_primary_takes_no_acknowledged_write_with_it() {
     for durability in ["none", "interval", "always"] {
         let mut cluster = mirror(3, &["--durability", durability]);
@@ -97,7 +97,7 @@ fn push_and_pop(address: SocketAddr, ends: &AtomicBool) -> (Vec<String>, Vec<Str
 
 /// `ROLLING_RESTARTS` is how often each node restarts.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn rolling_restarts_lose_no_popped_job() {
     let (mut cluster, ends) = (mirror(3, &[]), AtomicBool::new(false));
     let addresses = [0, 1, 2].map(|node| cluster.nodes[node].address);
@@ -127,7 +127,7 @@ fn rolling_restarts_lose_no_popped_job() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_script_without_end_does_not_keep_a_former_primary_from_following() {
     let cluster = mirror(3, &["--program-time-max", "0"]);
     let [old, follower, _] = roles(&cluster);
@@ -143,7 +143,7 @@ fn a_script_without_end_does_not_keep_a_former_primary_from_following() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_backlog_for_a_stalled_follower_takes_no_room_from_values() {
     let cluster = mirror(3, &["--memory-max", "64MiB"]);
     let [primary, stalled, _] = roles(&cluster);
@@ -181,7 +181,7 @@ fn a_primary_that_was_stalled_undoes_its_own_writes_without_a_copy() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_copy_beside_writes_of_all_kinds_ends_with_the_same_store() {
     let mut cluster = mirror(3, &["--durability", "interval"]);
     let mut writer = cluster.resp(primary(&cluster, 0));
@@ -213,7 +213,7 @@ fn a_copy_beside_writes_of_all_kinds_ends_with_the_same_store() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn all_members_that_die_at_once_come_back_whole_from_their_files() {
     let mut cluster = mirror(3, &["--durability", "always"]);
     let mut client = cluster.resp(0);
@@ -234,7 +234,7 @@ fn all_members_that_die_at_once_come_back_whole_from_their_files() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_level_all_needs_every_member_and_wait_counts_the_followers() {
     let cluster = mirror(3, &[]);
     let [primary, follower, _] = roles(&cluster);

@@ -82,7 +82,7 @@ fn every_node_is_one_server_for_redis_clients_and_refuses_the_commands_of_a_ring
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_status_the_routes_and_the_metrics_name_the_primary_and_what_is_missing() {
     let mut cluster = mirror(3, &["--http-listen", "127.0.0.1:0"]);
     let [first, second, third] = roles(&cluster);
@@ -175,7 +175,7 @@ fn a_replication_factor_may_repeat_the_number_of_members() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_switch_over_is_reported_when_the_next_primary_serves() {
     let mut cluster = mirror(3, &[]);
     let [first, second, third] = roles(&cluster);
@@ -230,7 +230,7 @@ fn members_leave_down_to_one_without_taking_a_needed_vote() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_dead_member_is_replaced_or_removed_and_no_other_leaves_meanwhile() {
     let mut cluster = mirror(3, &[]);
     let [first, second, third] = roles(&cluster);
@@ -254,7 +254,7 @@ fn a_dead_member_is_replaced_or_removed_and_no_other_leaves_meanwhile() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn dead_members_are_removed_by_themselves_down_to_three() {
     let mut cluster = mirror(4, &["--remove-dead-after", "1"]);
     cluster.nodes[3].signal(Signal::KILL);
@@ -266,7 +266,7 @@ fn dead_members_are_removed_by_themselves_down_to_three() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_mirror_that_waits_for_a_dead_member_goes_on_when_its_loss_is_accepted() {
     let mut cluster = mirror(3, &[]);
     let [first, second, third] = roles(&cluster);
@@ -292,7 +292,7 @@ fn a_mirror_that_waits_for_a_dead_member_goes_on_when_its_loss_is_accepted() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_sixth_node_is_a_spare_that_does_not_vote_and_takes_a_seat_that_is_free() {
     let mut cluster = Cluster::start_with_options(5, &["--layout", "mirror"]);
     cluster.add(5, &[]);
@@ -310,7 +310,7 @@ fn a_sixth_node_is_a_spare_that_does_not_vote_and_takes_a_seat_that_is_free() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_directory_of_one_member_is_restored_or_becomes_a_new_mirror() {
     let mut cluster = mirror(3, &["--durability", "interval"]);
     let [first, second, _] = roles(&cluster);
@@ -394,7 +394,7 @@ fn a_backup_through_a_follower_is_restored_through_a_follower() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_demonstration_shows_a_failover() {
     let output = annulus(&["demo", "--layout", "mirror"]);
     let told = String::from_utf8_lossy(&output.stdout);

@@ -244,7 +244,7 @@ fn a_follower_still_passes_clients_on_after_a_command_that_has_changed_no_user()
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn long_pipelines_and_values_pass_in_order_and_a_slow_reader_costs_the_follower_no_memory() {
     let mirror = Mirror::start(&[]);
     let mut client = mirror.passed();
@@ -318,7 +318,7 @@ fn a_failover_closes_passed_connections_and_repeats_no_request() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn without_a_primary_a_pipeline_waits_once_and_is_refused_and_an_operator_is_answered() {
     let mirror = Mirror::start(&[]);
     let signal =
@@ -348,7 +348,7 @@ fn without_a_primary_a_pipeline_waits_once_and_is_refused_and_an_operator_is_ans
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_primary_without_a_majority_answers_an_operator_while_it_removes_expired_keys() {
     let mirror = Mirror::start(&[]);
     let (mut writer, mut operators) = (mirror.direct(), [(); 4].map(|()| mirror.direct()));
@@ -421,7 +421,7 @@ fn a_follower_that_stops_loses_no_popped_element() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_primary_that_stops_loses_no_popped_element() {
     for is_direct in [true, false] {
         let mut mirror = Mirror::start(&[]);

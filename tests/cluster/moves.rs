@@ -55,7 +55,7 @@ fn copies(cluster: &Cluster) -> i64 {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn keys_move_to_a_node_that_comes_late() {
     let mut cluster = Cluster::start_to_fail(3);
     fill(&mut cluster.resp(0), KEYS, 5);
@@ -70,7 +70,7 @@ fn keys_move_to_a_node_that_comes_late() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn replicas_become_more_as_nodes_come_and_fewer_or_more_as_is_said() {
     let mut cluster = Cluster::found();
     fill(&mut cluster.resp(0), KEYS, 5);
@@ -97,7 +97,7 @@ fn replicas_become_more_as_nodes_come_and_fewer_or_more_as_is_said() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_joins_though_it_and_the_leader_are_killed_meanwhile() {
     const MANY: usize = 8000;
     const BYTES: usize = 8 << 10;
@@ -131,7 +131,7 @@ fn a_node_joins_though_it_and_the_leader_are_killed_meanwhile() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_only_a_dead_node_has_is_given_up_when_somebody_says_so() {
     let mut cluster = Cluster::start_to_fail(3);
     fill(&mut cluster.resp(0), KEYS, 5);
@@ -188,7 +188,7 @@ fn a_node_whose_data_was_given_up_gets_it_back_when_it_turns_out_to_be_alive() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_movement_waits_for_a_node_that_comes_back_without_its_data() {
     for factors in [&["1"][..], &["2", "1"]] {
         let mut cluster = Cluster::start_to_fail(3);
@@ -221,7 +221,7 @@ fn a_movement_waits_for_a_node_that_comes_back_without_its_data() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_movement_that_waits_ends_at_the_present_owners_when_the_factor_is_set_back() {
     let mut cluster = Cluster::start_to_fail(3);
     fill(&mut cluster.resp(0), KEYS, 5);
@@ -247,7 +247,7 @@ fn a_movement_that_waits_ends_at_the_present_owners_when_the_factor_is_set_back(
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nodes_bound_what_was_streamed_to_them_when_a_movement_is_called_off() {
     let mut cluster = Cluster::start_to_fail(5);
     fill(&mut cluster.resp(0), KEYS, 5);
@@ -265,7 +265,7 @@ fn nodes_bound_what_was_streamed_to_them_when_a_movement_is_called_off() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_order_that_a_leader_cannot_confirm_is_told_to_be_unknown() {
     let cluster = Cluster::start_to_fail(3);
     let mut tried = 0;
@@ -286,7 +286,7 @@ fn an_order_that_a_leader_cannot_confirm_is_told_to_be_unknown() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn without_a_leader_nothing_is_set_or_given_up_and_nothing_happens_later() {
     let mut cluster = Cluster::start_to_fail(3);
     for node in 0..2 {
@@ -315,7 +315,7 @@ pub(crate) fn force_new_cluster(cluster: &Cluster, node: usize, more: &[&str]) -
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_last_of_three_makes_a_new_cluster_which_others_join_anew_and_old_ones_do_not() {
     let mut cluster = Cluster::start_to_fail(3);
     fill(&mut cluster.resp(0), KEYS, 5);

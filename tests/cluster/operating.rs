@@ -57,7 +57,7 @@ pub(crate) fn get(cluster: &Cluster, node: usize, path: &str) -> String {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_is_stopped_killed_or_empty_is_not_shown_as_active_by_any_node() {
     let mut cluster = Cluster::start(3);
     fill(&mut cluster.resp(0), 500, 10);
@@ -83,7 +83,7 @@ fn a_node_that_is_stopped_killed_or_empty_is_not_shown_as_active_by_any_node() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_status_the_console_and_the_metrics_have_one_verdict() {
     let mut cluster =
         Cluster::start_with_options(3, &["--http-listen", "127.0.0.1:0", "--durability", "interval"]);
@@ -136,7 +136,7 @@ fn the_status_the_console_and_the_metrics_have_one_verdict() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_loss_of_writes_is_part_of_the_verdict() {
     let mut cluster = Cluster::start(3);
     fill(&mut cluster.resp(0), 10, 10);
@@ -147,7 +147,7 @@ fn a_loss_of_writes_is_part_of_the_verdict() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn no_change_of_the_ring_starts_without_room_for_its_keys() {
     let mut cluster =
         Cluster::start_with_options(4, &["--memory-max", "16MiB", "--operation-timeout-ms", "8000"]);
@@ -179,7 +179,7 @@ fn no_change_of_the_ring_starts_without_room_for_its_keys() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_change_that_is_cancelled_or_unfinished_is_no_success() {
     let cluster = Cluster::start(4);
     fill(&mut cluster.resp(0), 500, 10);
@@ -199,7 +199,7 @@ fn a_change_that_is_cancelled_or_unfinished_is_no_success() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn changes_are_audited_with_their_user_client_and_outcome() {
     let mut cluster = Cluster::start(3);
     let mut client = cluster.resp(1);

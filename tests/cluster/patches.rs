@@ -62,7 +62,7 @@ fn a_byte_of_a_large_value_takes_as_little_between_nodes_as_one_of_a_small_value
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_killed_node_catches_up_with_large_values_that_never_rest() {
     const KEYS: [&str; 3] = ["a", "b", "c"];
     let (mut cluster, stops) = (Cluster::start(3), AtomicBool::new(false));

@@ -14,13 +14,13 @@ use crate::cluster::nodes::{Cluster, name};
 const WRITERS: usize = 6;
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_loss_of_power_at_all_nodes_costs_no_write_that_was_acknowledged() {
     lose_power("always");
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nor_does_it_after_the_setting_was_changed_while_the_nodes_ran() {
     lose_power("interval");
 }

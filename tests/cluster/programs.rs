@@ -23,7 +23,7 @@ fn wait_until_nothing_is_left(cluster: &Cluster, nodes: impl Iterator<Item = usi
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_read_of_a_key_that_was_just_written_fails_no_watch() {
     let cluster = Cluster::start_with_options(3, &PATIENT);
     for node in 0..3 {
@@ -48,7 +48,7 @@ fn the_node_of_the_client_judges_and_logs_as_a_standalone_node_does() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_cluster_replies_as_a_standalone_node_does() {
     let cluster = Cluster::start_with_options(5, &PATIENT);
     converse(&mut cluster.resp(0), TRANSACTIONS);
@@ -60,7 +60,7 @@ fn a_cluster_replies_as_a_standalone_node_does() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn pipelined_scripts_that_are_too_slow_together_run_once_each() {
     let cluster = Cluster::start_with_options(3, &PATIENT);
     let mut client = cluster.resp(0);
@@ -76,7 +76,7 @@ fn pipelined_scripts_that_are_too_slow_together_run_once_each() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn transfers_through_all_nodes_add_up() {
     let cluster = Cluster::start_patient(3, 2);
     transfers_add_up(&[0, 1, 2].map(|node| cluster.nodes[node].address), 30);
@@ -118,7 +118,7 @@ fn a_program_sees_the_pipelined_writes_before_it_and_none_after_it() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn scripts_clean_up_behind_a_backlog() {
     let cluster = Cluster::start_with_options(3, &PATIENT);
     a_queue_is_emptied(&mut cluster.resp(0), 10_000);
@@ -137,7 +137,7 @@ fn the_advice_of_the_limit_of_keys_can_be_followed() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn large_transactions_commit() {
     let cluster = Cluster::start_with_options(3, &PATIENT);
     let mut client = cluster.resp(0);
@@ -151,7 +151,7 @@ fn large_transactions_commit() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn scripts_that_are_never_used_again_do_not_fill_a_cluster() {
     let cluster = Cluster::start_with_options(3, &[&PATIENT[..], &["--memory-max", "16MiB"]].concat());
     let (mut client, padding) = (cluster.resp(0), "x".repeat(200_000));
@@ -163,7 +163,7 @@ fn scripts_that_are_never_used_again_do_not_fill_a_cluster() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_full_cluster_can_be_emptied_by_a_transaction() {
     let cluster = Cluster::start_with_options(3, &[&PATIENT[..], &["--memory-max", "16MiB"]].concat());
     a_full_store_can_be_emptied(&mut cluster.resp(0));

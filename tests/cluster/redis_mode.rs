@@ -55,7 +55,7 @@ fn scanned(client: &mut Client) -> Vec<Reply> {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_ring_becomes_one_server_and_stays_so_after_a_restart() {
     let mut cluster = Cluster::start(3);
     assert_eq!(signs(&mut cluster.resp(2)), [true; 8]);
@@ -73,7 +73,7 @@ fn a_ring_becomes_one_server_and_stays_so_after_a_restart() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_tools_work_with_a_ring_that_is_founded_in_another_mode() {
     for mode in ["standalone", "sharded"] {
         let cluster =
@@ -149,7 +149,7 @@ fn a_mirror_is_always_one_server() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_cluster_that_is_one_server_has_the_info_and_the_settings_of_one() {
     let ring = Cluster::start(3);
     assert_eq!(names(&mut ring.resp(1), &["keyspace"]), ["dead_cells", "cells"]);

@@ -14,7 +14,7 @@ fn stop(cluster: &mut Cluster, node: usize) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nothing_is_lost_if_each_node_is_restarted_when_the_last_one_has_said_that_it_is_ready() {
     let (mut cluster, keys) = (Cluster::start(3), number_in("ROLLING_KEYS", 2_000));
     fill(&mut cluster.resp(0), keys, 100);
@@ -37,7 +37,7 @@ fn nothing_is_lost_if_each_node_is_restarted_when_the_last_one_has_said_that_it_
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_is_told_to_stop_first_serves_the_one_that_recovers_from_it() {
     let mut cluster = Cluster::start(3);
     fill(&mut cluster.resp(0), 2_000, 100);

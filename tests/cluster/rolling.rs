@@ -102,7 +102,7 @@ pub(crate) fn restart_each(cluster: &mut Cluster) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_rolling_restart_fails_nobody_who_tries_twice() {
     restart_each(&mut Cluster::start_to_fail(3));
 }
@@ -125,7 +125,7 @@ fn missing_keys(client: &mut RespClient, keys: usize) -> usize {
 /// `ROLLING_RESTARTS` is how often the loop runs over all nodes, and `ROLLING_KEYS` the number of keys. With
 /// `FORMER_RELEASE` the first run is an upgrade from that program.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_loop_of_the_guide_loses_no_key_without_durability() {
     let (restarts, keys) = (number_in("ROLLING_RESTARTS", 2), number_in("ROLLING_KEYS", 20_000));
     let mut cluster = match std::env::var_os("FORMER_RELEASE") {
@@ -162,7 +162,7 @@ impl Cluster {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn two_nodes_that_moved_find_each_other_through_the_third() {
     let mut cluster = Cluster::start(3);
     for (ports_on, stays) in [(100, 0), (200, 1), (300, 2)] {
@@ -174,7 +174,7 @@ fn two_nodes_that_moved_find_each_other_through_the_third() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_whole_cluster_that_moved_finds_itself_through_one_address() {
     let mut cluster = Cluster::start(3);
     let moved = cluster.peers_at(100).to_string();
@@ -275,7 +275,7 @@ fn a_directory_that_takes_no_metadata_is_found_out_before_the_cluster_is_asked()
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_whose_cluster_never_opened_joins_another() {
     let mut cluster = Cluster::start(2);
     // Somebody forgot --join.

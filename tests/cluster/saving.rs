@@ -23,7 +23,7 @@ fn a_node_of_a_ring_saves_and_stops_by_itself_and_swaps_nothing() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn each_member_of_a_mirror_saves_and_a_primary_that_shuts_down_hands_a_swap_over() {
     let mut cluster = mirror(3, &["--durability", "interval"]);
     let [first, second, _] = roles(&cluster);

@@ -328,7 +328,7 @@ fn a_node_that_has_not_joined_answers_and_names_no_master() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_ring_names_a_node_that_serves_until_it_dies() {
     let mut cluster = Cluster::start_with_options(3, &LISTEN);
     assert_eq!(agreed(&cluster, &[0, 1, 2]), 0);
@@ -380,7 +380,7 @@ fn each_node_lists_the_sentinel_ports_of_the_others_also_after_a_restart() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_mirror_names_its_primary_and_announces_the_next_one() {
     let mut cluster = Cluster::start_with_options(3, &[&LISTEN[..], &["--layout", "mirror"]].concat());
     for signal in [Signal::KILL, Signal::TERM] {

@@ -12,7 +12,7 @@ use support::harness::{Client, Reply, kill, request, wait_until};
 use crate::cluster::nodes::Cluster;
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_is_written_through_one_node_is_read_through_any() {
     let cluster = Cluster::start(3);
     let mut clients: Vec<Client> = (0..3).map(|node| cluster.resp(node)).collect();
@@ -57,7 +57,7 @@ fn values_expire_everywhere_and_parts_of_them_are_read_anywhere() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn one_key_given_twice_is_changed_once_by_what_was_given_last() {
     let cluster = Cluster::start_to_fail(3);
     let mut client = cluster.resp(0);
@@ -229,7 +229,7 @@ fn a_key_beyond_the_limit_is_refused_by_every_command_and_ends_no_node() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_command_on_very_many_keys_is_done_in_whole_and_delays_nobody_for_long() {
     let cluster = Cluster::start(3);
     let names: Vec<String> = (0..100_000).map(|number| format!("k{number}")).collect();
@@ -302,7 +302,7 @@ fn writes_changes_removals_and_expiries_of_five_keys_race_and_are_answered() {
 const NOTICED_MAX: Duration = Duration::from_secs(5);
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_stands_still_is_known_before_anything_is_asked_of_it() {
     let cluster = Cluster::start_to_fail(3);
     let pid = cluster.nodes[2].child.id();
@@ -356,7 +356,7 @@ fn a_read_overtakes_a_replica_that_is_slow() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_is_too_much_at_once_waits_for_its_turn_and_is_not_refused() {
     /// More than a worker may have under way, which is 16 Ki.
     const CONNECTIONS: usize = 40;
@@ -391,7 +391,7 @@ fn what_is_too_much_at_once_waits_for_its_turn_and_is_not_refused() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_waited_longer_than_its_operation_is_not_done() {
     const KEYS: usize = 20;
     /// Longer than an operation may take, which is a second, and shorter than it takes for a link to be given up: what

@@ -24,7 +24,7 @@ fn outlast_the_limit(client: &mut Client) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_replica_whose_memory_is_full_is_left_out_until_it_has_room() {
     let cluster = Cluster::start_with_options(3, &OPTIONS);
     assert_eq!(cluster.resp(2).call(&["CONFIG", "SET", "maxmemory", "16777216"]), Reply::ok());
@@ -39,7 +39,7 @@ fn a_replica_whose_memory_is_full_is_left_out_until_it_has_room() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn two_dead_replicas_of_five_are_left_out() {
     let mut cluster = Cluster::start_with_options(5, &OPTIONS);
     assert_eq!(cluster.resp(0).call(&["CONFIG", "SET", "cluster-replication-factor", "5"]), Reply::ok());
@@ -58,7 +58,7 @@ fn two_dead_replicas_of_five_are_left_out() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_recovery_that_advances_and_takes_long_is_put_off() {
     let mut cluster = Cluster::start_with_options(3, &OPTIONS);
     // The recovery cannot end before the node's clock has passed this bound, which is after the test's deadline.
@@ -71,7 +71,7 @@ fn a_recovery_that_advances_and_takes_long_is_put_off() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_rebalance_that_cannot_end_is_cancelled() {
     let mut cluster = Cluster::start_with_options(3, &OPTIONS);
     fill(&mut cluster.resp(0), 4_000, 10_000);

@@ -119,7 +119,7 @@ fn a_stranger_that_speaks_of_the_cluster_is_refused_with_a_line() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn silence_at_the_port_for_nodes_ends_in_time() {
     let cluster = Cluster::start(3);
     assert!(send_message(cluster.peer(1), b"").is_empty());
@@ -202,7 +202,7 @@ fn a_node_that_is_told_a_topology_without_itself_is_not_let_in_and_says_why() {
 const LINKS: usize = 1100;
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn topologies_that_were_not_asked_for_take_no_node_out_of_service() {
     let mut cluster = Cluster::start_to_fail(3);
     let known = topology(&cluster);
@@ -238,7 +238,7 @@ fn no_other_node_is_told_what_keys_are_hashed_with() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_write_proposed_above_every_clock_leaves_the_clocks_where_they_are() {
     let mut cluster = Cluster::start_with_workers(3, 2);
     let known = topology(&cluster);
@@ -276,7 +276,7 @@ fn a_write_proposed_above_every_clock_leaves_the_clocks_where_they_are() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn silent_links_keep_no_new_node_out() {
     let mut cluster = Cluster::start_to_fail(3);
     let leader = cluster.leader(0).expect("a node leads");
@@ -288,7 +288,7 @@ fn silent_links_keep_no_new_node_out() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_whose_place_was_taken_while_it_was_paused_gets_it_back() {
     let cluster = Cluster::start_to_fail(3);
     let leader = cluster.leader(0).expect("a node leads");

@@ -81,7 +81,7 @@ fn a_node_keeps_its_number_and_gets_another_life() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_cluster_whose_nodes_were_all_killed_begins_again_empty_and_says_so() {
     let mut cluster = Cluster::start_to_fail(3);
     assert_eq!(cluster.resp(0).call(&["SET", "key", "value"]), Reply::ok());
@@ -133,7 +133,7 @@ fn a_setting_of_the_cluster_is_set_through_any_node_and_told_by_all() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_name_is_one_nodes_until_that_one_is_dead_and_replaced() {
     let mut cluster = Cluster::start_to_fail(3);
     let seed = cluster.peer(0).to_string();
@@ -199,7 +199,7 @@ fn a_node_that_is_to_join_waits_and_can_be_stopped_meanwhile() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_was_replaced_while_it_was_paused_ends() {
     let mut cluster = Cluster::start_to_fail(3);
     let seed = cluster.peer(0).to_string();
@@ -223,7 +223,7 @@ fn a_node_that_was_replaced_while_it_was_paused_ends() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_survivor_of_two_nodes_is_recovered_with_a_replacement_of_the_other() {
     for (lost, both_died) in [(0, true), (1, true), (0, false)] {
         let mut cluster = Cluster::start_to_fail(2);
@@ -251,7 +251,7 @@ fn the_survivor_of_two_nodes_is_recovered_with_a_replacement_of_the_other() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nodes_that_joined_and_died_keep_no_other_from_coming_back() {
     let mut cluster = Cluster::start_to_fail(3);
     for node in 3..6 {
@@ -285,7 +285,7 @@ fn settings_that_differ_between_nodes_are_told_with_the_status() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_user_made_through_one_node_is_known_to_all_and_outlives_the_leader() {
     let mut cluster = Cluster::start_to_fail(3);
     let mut admin = cluster.resp(0);

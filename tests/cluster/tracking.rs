@@ -18,7 +18,7 @@ fn is_told_nothing(reader: &mut Client, writer: &mut Client, key: &str) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn changes_through_any_node_invalidate_keys_and_late_copies_do_not() {
     let cluster = Cluster::start(3);
     let (reader, writer) = (&mut tracking(cluster.resp(0), ""), &mut cluster.resp(1));

@@ -17,7 +17,7 @@ use crate::cluster::nodes::{Cluster, name};
 use crate::cluster::rolling::restart_each;
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nodes_are_upgraded_one_by_one_and_go_back_until_all_use_a_newer_protocol() {
     if !Need::FormerRelease.is_met() {
         return;

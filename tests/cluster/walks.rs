@@ -43,7 +43,7 @@ fn a_cursor_that_is_none_finds_nothing_and_harms_no_node() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn keys_that_stay_are_all_seen_though_a_node_dies_on_the_way() {
     let mut cluster = Cluster::start(3);
     let names = fill(&mut cluster.resp(0));
@@ -108,7 +108,7 @@ fn what_is_flushed_is_gone_everywhere_and_what_was_removed_is_not_listed() {
 /// What was there when FLUSHALL began is gone when it has ended, though other clients go on writing; what they write
 /// meanwhile may stay or go.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn flushall_beside_writers_removes_what_was_there_before() {
     const ROUNDS: usize = 5;
     const NAMES: usize = 50;
@@ -157,7 +157,7 @@ fn flushall_beside_writers_removes_what_was_there_before() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_walk_is_given_up_when_its_client_leaves() {
     let cluster = Cluster::start_with_workers(3, 1);
     let mut client = cluster.resp(0);
@@ -177,7 +177,7 @@ fn a_walk_is_given_up_when_its_client_leaves() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_command_on_many_keys_is_given_up_when_its_client_leaves() {
     const KEYS: u64 = 900_000;
     let cluster = Cluster::start_with_workers(3, 1);
@@ -214,7 +214,7 @@ fn nothing_behind_a_refused_multi_is_carried_out_in_a_cluster_either() {
 
 /// With one node's worth of operations there is no room for so many keys at once.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_mset_that_is_done_in_part_says_so() {
     const KEYS: usize = 30_000;
     let cluster = Cluster::start_with_workers(3, 1);
@@ -244,7 +244,7 @@ fn an_mset_that_is_done_in_part_says_so() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn without_a_majority_walks_are_refused() {
     let cluster = Cluster::start_to_fail(3);
     for node in [1, 2] {
@@ -262,7 +262,7 @@ fn without_a_majority_walks_are_refused() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_command_with_any_number_of_words_is_answered() {
     let cluster = Cluster::start(3);
     let mut client = cluster.resp(0);
@@ -288,7 +288,7 @@ fn every_command_with_any_number_of_words_is_answered() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn no_page_but_the_last_is_empty_however_many_keys_were_removed() {
     let cluster = Cluster::start(3);
     let mut client = cluster.resp(0);

@@ -164,7 +164,7 @@ fn compare(lines: &str, other: &str, code: i32) -> bool {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_default_user_has_the_password_that_counts_in_valkey() {
     if !Need::Valkey.is_met() {
         return;
@@ -179,7 +179,7 @@ fn the_default_user_has_the_password_that_counts_in_valkey() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_limited_default_user_gets_in_only_when_its_rules_hold() {
     if !Need::Valkey.is_met() {
         return;
@@ -203,7 +203,7 @@ fn users_keep_their_channels_and_their_passwords() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_socket_and_certificates_keep_out_whom_they_did() {
     if !Need::Valkey.is_met() {
         return;

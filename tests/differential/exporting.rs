@@ -66,7 +66,7 @@ fn assert_equal(one: &Server, other: &Server) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_destination_that_may_have_lost_keys_is_no_success() {
     let source = Server::annulus();
     run(&source, &repeated(100, |n| format!("SET k{n} v;")));
@@ -89,7 +89,7 @@ fn a_destination_that_may_have_lost_keys_is_no_success() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_annulus_that_may_have_lost_keys_is_no_success() {
     let (source, ring, cache) = (Server::annulus(), Server::cluster(), Server::annulus());
     run(&source, "SET k v");
@@ -144,7 +144,7 @@ fn what_exceeds_the_limits_of_the_destination_is_not_sent() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn functions_may_change_their_libraries_and_are_not_left_out_in_silence() {
     for destination in valkey(&[]).into_iter().chain([Server::annulus()]) {
         let source = Server::annulus();
@@ -168,7 +168,7 @@ fn functions_may_change_their_libraries_and_are_not_left_out_in_silence() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_source_that_is_written_is_no_success() {
     let (source, destination, is_over) = (Server::annulus(), Server::annulus(), AtomicBool::new(false));
     std::thread::scope(|scope| {
@@ -191,7 +191,7 @@ fn a_source_that_is_written_is_no_success() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn keys_and_fields_may_expire_until_the_end() {
     for start in [Server::annulus, Server::cluster] {
         let (source, Some(destination)) = (start(), valkey(&[])) else { return };

@@ -119,7 +119,7 @@ fn every_reply_is_that_of_the_reference() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_reply_through_a_cluster_is_that_of_the_reference() {
     for reference in Reference::installed() {
         compare(reference, &Server::cluster(), COMMANDS_CLUSTERED, 0, exceptions::is_clustered);

@@ -202,13 +202,13 @@ impl Move {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_guide_moves_a_busy_server_to_a_node_and_back() {
     Reference::installed().into_iter().for_each(|it| Move::new(it, Server::annulus()).go_there_and_back());
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_guide_moves_a_busy_server_to_a_ring_and_back() {
     if Need::Valkey.is_met() {
         Move::new(Reference::Valkey9, Server::cluster()).go_there_and_back();
@@ -216,7 +216,7 @@ fn the_guide_moves_a_busy_server_to_a_ring_and_back() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_guide_moves_a_busy_server_to_a_mirror_and_back() {
     if Need::Valkey.is_met() {
         Move::new(Reference::Valkey9, Server::mirror()).go_there_and_back();
@@ -224,7 +224,7 @@ fn the_guide_moves_a_busy_server_to_a_mirror_and_back() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_guide_keeps_another_server_in_step_with_each_layout() {
     Reference::installed().into_iter().for_each(|it| Move::new(it, Server::annulus()).go_back());
     if Need::Valkey.is_met() {
@@ -235,7 +235,7 @@ fn the_guide_keeps_another_server_in_step_with_each_layout() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_ring_follows_a_node_and_no_node_follows_itself() {
     if Need::Valkey.is_met() {
         let it = Move { source: Server::cluster(), ..Move::new(Reference::Valkey9, Server::annulus()) };
@@ -247,7 +247,7 @@ fn a_ring_follows_a_node_and_no_node_follows_itself() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn valkey_loads_the_file_of_its_own_tool_and_restores_what_dump_returns() {
     if !Need::Valkey.is_met() {
         return;
@@ -312,7 +312,7 @@ fn the_guide_converts_a_configuration_and_its_users() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn each_planted_difference_is_named() {
     if !Need::Valkey.is_met() {
         return;
@@ -330,7 +330,7 @@ fn each_planted_difference_is_named() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_cannot_be_followed_is_said_and_not_passed_over() {
     if !Need::Valkey.is_met() {
         return;

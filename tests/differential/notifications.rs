@@ -123,13 +123,13 @@ fn every_event_is_that_of_valkey() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_event_through_a_mirror_is_that_of_valkey() {
     compare(Server::mirror, false);
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_event_through_a_ring_is_that_of_valkey() {
     compare(Server::cluster, true);
 }

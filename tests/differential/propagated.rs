@@ -68,7 +68,7 @@ fn the_streams_of_valkey_and_redis_7_are_followed() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_last_id_below_a_deleted_one_is_followed() {
     for reference in Reference::installed() {
         let info = Server::reference_with(reference, &[]).client().call(&["INFO", "server"]);
@@ -81,7 +81,7 @@ fn a_last_id_below_a_deleted_one_is_followed() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_stream_of_redis_8_is_followed_in_every_layout() {
     if Need::Redis8.is_met() {
         for start in [Server::annulus, Server::mirror, Server::cluster] {

@@ -76,7 +76,7 @@ fn are_installed() -> bool {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn each_server_reads_the_file_that_names_it() {
     if !are_installed() {
         return;

@@ -117,7 +117,7 @@ fn has_no_certain_keys(connection: &mut Connection, command: &[Vec<u8>]) -> bool
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn users_may_do_what_they_may_on_the_reference() {
     Reference::installed().into_iter().for_each(compare_users);
 }

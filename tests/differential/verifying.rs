@@ -28,7 +28,7 @@ fn valkey_and_annulus() -> Option<[Server; 2]> {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_difference_on_any_page_is_named() {
     let Some([a, b]) = &valkey_and_annulus() else { return };
     let fill = "for n = 1, 600 do
@@ -121,7 +121,7 @@ fn a_time_that_was_left_held_is_a_difference() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_unfinished_import_is_shown_and_passes_only_while_its_importer_runs() {
     let Some([a, b]) = &valkey_and_annulus() else { return };
     let [source, target] = [a, b].map(|server| server.address().to_string());

@@ -330,7 +330,7 @@ fn seeds() -> Range<u64> {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_was_saved_is_there_whatever_ends_the_process() {
     for seed in seeds() {
         live(seed, Flaw::None, Mistake::None).unwrap_or_else(|error| panic!("seed {seed}: {error}"));

@@ -113,7 +113,7 @@ fn spoilt_histories_are_rejected_when_they_must_be() {
 
 /// In a long history, one read of what was overwritten long before: found, and proved by few operations.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn one_stale_read_among_hundreds_is_found_and_proved() {
     for (name, mix) in MIXES {
         for seed in 0..8 {

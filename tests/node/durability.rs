@@ -41,7 +41,7 @@ pub(crate) fn end(mut process: Process, signal: Signal) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_kind_of_change_is_there_after_each_end() {
     for durability in ["interval", "always"] {
         let directory = Directory::new();
@@ -124,7 +124,7 @@ fn count_until_killed(process: Process, before: &BTreeMap<String, i64>) -> BTree
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nothing_that_was_acknowledged_is_lost_when_a_node_is_killed_under_load() {
     for durability in ["interval", "always"] {
         let directory = Directory::new();
@@ -297,7 +297,7 @@ fn a_log_whose_beginning_is_damaged_or_of_another_format_is_refused_and_kept() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn whichever_file_is_damaged_or_missing_the_rest_is_kept_if_the_loss_is_accepted() {
     // Each with the keys that are left.
     let damages = [
@@ -348,7 +348,7 @@ fn whichever_file_is_damaged_or_missing_the_rest_is_kept_if_the_loss_is_accepted
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn files_that_rot_or_vanish_while_the_node_runs_are_replaced() {
     let directory = Directory::new();
     let process = directory.start("always");

@@ -179,7 +179,7 @@ fn debug_names_the_database_of_a_busy_key_and_the_type_of_a_large_one() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_bounded_number_of_consoles_is_updated_and_debug_names_busy_keys() {
     let node = node(|config| {
         config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: None });

@@ -142,7 +142,7 @@ fn on_one_worker(check: fn(Site<'_>)) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn other_clients_are_answered_during_a_large_command() {
     on_one_worker(assert_others_go_on);
 }

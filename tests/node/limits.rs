@@ -272,7 +272,7 @@ fn at_the_memory_limit_writes_are_refused_and_reads_and_removes_go_on() {
 
 /// Values of other lengths than before need other memory of the allocator, so the process could grow.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_cache_takes_every_write_and_its_process_stays_small() {
     const LIMIT_BYTES: u64 = 16 << 20;
     let limit = LIMIT_BYTES.to_string();
@@ -373,7 +373,7 @@ fn what_is_flushed_goes_back_to_the_system() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_expires_goes_back_to_the_system_though_no_key_is_read() {
     let node = Process::start(&["--workers", "2"]);
     let mut client = Client::connect(node.address);
@@ -406,7 +406,7 @@ fn fill_until_refused(client: &mut Client, keys: impl Iterator<Item = usize>, va
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn resident_memory_keeps_to_the_limit_whatever_is_overwritten_or_removed() {
     const LIMIT: u64 = 256 << 20;
     const BYTES: usize = 500;

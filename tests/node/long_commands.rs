@@ -36,7 +36,7 @@ fn begin(process: &Process, command: &[&[u8]]) -> Client {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_slow_pattern_delays_no_neighbour_and_is_given_up_when_its_client_leaves() {
     let process = node_of_long_keys();
     let pattern = slow_pattern();
@@ -92,7 +92,7 @@ fn a_client_that_only_closed_its_sending_end_is_answered() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn commands_on_many_keys_do_the_same_over_several_turns_as_at_once() {
     const KEYS: usize = KEYS_AT_ONCE_MAX + 1;
     let node = node(|_| {});
@@ -133,7 +133,7 @@ fn commands_on_many_keys_do_the_same_over_several_turns_as_at_once() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn long_values_are_combined_over_several_turns_as_at_once() {
     const BYTES: usize = 8 << 20;
     let node = node(|_| {});
@@ -222,7 +222,7 @@ fn an_mset_that_does_not_fit_sets_nothing() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_mset_in_steps_that_runs_out_of_memory_in_the_middle_says_how_much_it_has_set() {
     for keys in [KEYS_AT_ONCE_MAX + 1, 2 * KEYS_AT_ONCE_MAX] {
         let nodes = [(); 2].map(|()| node(|config| config.store.memory_bytes_max = Some(10 << 20)));

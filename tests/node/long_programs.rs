@@ -71,7 +71,7 @@ fn a_script_that_scans_and_removes_ends() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_script_removes_a_large_backlog() {
     let process = Process::start(&["--workers", "2"]);
     a_queue_is_emptied(&mut Client::connect(process.address), 150_000);
@@ -178,7 +178,7 @@ fn a_script_on_a_helper_counts_with_its_whole_time() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_transaction_takes_more_than_a_hundred_thousand_keys() {
     let process = Process::start(&[]);
     let (mut client, lines) =

@@ -13,7 +13,7 @@ use support::scratch::Scratch;
 const WRITERS: usize = 6;
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_loss_of_power_costs_no_write_that_was_acknowledged() {
     lose_power("always", &[]);
 }
@@ -24,7 +24,7 @@ fn nor_does_it_after_the_setting_was_changed_while_the_node_ran() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nor_a_durable_one_under_interval() {
     lose_power("interval", &["AT", "quorum", "DURABLE"]);
 }

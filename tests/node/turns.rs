@@ -242,7 +242,7 @@ fn what_is_written_in_one_turn_is_bounded_over_all_clients() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn questions_that_many_ask_at_once_are_answered_over_several_turns() {
     const CLIENTS: usize = 200;
     let process = Process::start(&["--workers", "1"]);

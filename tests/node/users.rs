@@ -369,7 +369,7 @@ fn no_login_of_a_wave_from_one_address_is_refused() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_user_can_log_in_while_its_rights_change() {
     let node = node(|config| config.workers = WorkerCount::new(1).unwrap());
     let mut admin = Client::connect(node.address());
@@ -434,7 +434,7 @@ fn replies_that_come_later_are_skipped_too() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn guesses_of_clients_that_have_left_are_dropped() {
     let node = node(|_| {});
     let mut admin = Client::connect(node.address());

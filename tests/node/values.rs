@@ -130,7 +130,7 @@ fn at_the_memory_limit_writes_of_every_kind_are_refused_and_change_nothing() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_random_key_is_any_key() {
     let node = node(|_| {});
     let mut client = Client::connect(node.address());
@@ -165,7 +165,7 @@ fn pattern(length: usize) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn resp_values_from_nothing_to_the_limit() {
     let node = node(|_| {});
     let mut client = Client::connect(node.address());
@@ -304,7 +304,7 @@ fn pages_of_long_keys_stay_short() {
 
 /// A batch of scans would answer with the whole keyspace for each of its requests.
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_batch_of_scans_is_bounded_by_its_frame() {
     let node = node(|config| config.store.shards = ShardCount::new(2).unwrap());
     let mut resp = Client::connect(node.address());

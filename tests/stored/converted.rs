@@ -46,7 +46,7 @@ fn it_opens_without_its_founder_once_enough_nodes_are_back() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nodes_that_are_killed_during_the_conversion_continue_it() {
     for name in CONVERTED {
         let sample = Sample::copy(name);

@@ -153,7 +153,7 @@ fn an_incremental_backup_has_the_collections_that_have_changed() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_collection_above_the_limit_of_requests_is_restored_in_parts_that_do_not_stay() {
     let ((source, mut client), scratch) = (filled(&[]), Scratch::new());
     let elements: Vec<String> = (0..40).map(|number| format!("{number:20000}").replace(' ', "0")).collect();

@@ -58,7 +58,7 @@ fn assert_refused(directory: &str, target: &Process) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_log_that_is_cut_off_is_refused_except_for_the_times_before_the_cut() {
     for signal in [Signal::TERM, Signal::KILL] {
         let (scratch, target) = (Scratch::new(), Process::start(&[]));

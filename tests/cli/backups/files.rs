@@ -142,7 +142,7 @@ fn an_interrupted_backup_leaves_no_file() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_backup_with_a_long_value_goes_through_pipes() {
     let [source, target] = [(); 2].map(|()| Process::start(&["--value-max", "128MiB"]));
     assert_eq!(call(&source, "SETRANGE long 68000000 end"), Reply::Integer(68_000_003));

@@ -25,7 +25,7 @@ fn joining(bench: &Bench, name: &str, seed: &Node) -> Node {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_certificate_without_a_purpose_makes_no_new_node_but_a_member_keeps_its_place() {
     let bench = with_authority();
     for name in ["n1", "n2", "app"] {
@@ -79,7 +79,7 @@ fn chains_in_any_order_and_several_common_names_work() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_error_says_why_a_certificate_of_a_node_cannot_be_used() {
     let bench = with_authority();
     bench.issue("n1", "ca", OF_NODE);

@@ -5,7 +5,7 @@ use support::harness::{Reply, wait_until};
 use super::bench::{Bench, OF_NODE, certified, http};
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_password_and_a_token_follow_their_file_unless_it_is_unusable() {
     let bench = Bench::new();
     bench.write("secret", "former");

@@ -149,14 +149,14 @@ fn addresses(cluster: &Cluster) -> Vec<SocketAddr> {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_backup_of_a_node_is_one_moment() {
     let node = Process::start(&[]);
     check_backups(&[node.address], node.address, |_| false);
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_backup_of_a_ring_is_one_moment() {
     let mut cluster = Cluster::start_with_options(4, &["--durability", "interval"]);
     let addresses = addresses(&cluster);
@@ -164,7 +164,7 @@ fn a_backup_of_a_ring_is_one_moment() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_backup_of_a_mirror_is_one_moment() {
     let mut cluster = mirror(3, &[]);
     let (addresses, follower) = (addresses(&cluster), roles(&cluster)[1]);
@@ -172,7 +172,7 @@ fn a_backup_of_a_mirror_is_one_moment() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_follower_gives_a_backup_with_the_last_acknowledged_write() {
     let (cluster, scratch) = (mirror(3, &[]), Scratch::new());
     let [primary, follower, _] = roles(&cluster);
@@ -191,7 +191,7 @@ fn a_follower_gives_a_backup_with_the_last_acknowledged_write() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_ring_that_cannot_be_held_fails_unless_a_torn_backup_is_allowed() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let (is_over, node) = (AtomicBool::new(false), &cluster.nodes[0]);
@@ -241,7 +241,7 @@ fn a_hold_of_writes_ends_by_itself_and_needs_the_right_to_read_all_keys() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn scripts_and_settings_return_from_a_backup() {
     let options = ["--default-level", "linearizable", "--notify-keyspace-events", "Ex"];
     let (source, target, scratch) =

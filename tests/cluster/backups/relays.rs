@@ -31,14 +31,14 @@ fn unused_address() -> String {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_relayed_backup_is_one_moment() {
     let cluster = ring(&[], &["--advertise", &unused_address()]);
     check_backups(&[cluster.nodes[2].address], cluster.nodes[0].address, |_| false);
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_user_of_the_guide_is_relayed_with_a_secret() {
     let scratch = Scratch::new();
     let secret = scratch.file("secret", "a secret of more than thirty-two bytes");
@@ -53,7 +53,7 @@ fn the_user_of_the_guide_is_relayed_with_a_secret() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_certificate_is_relayed_to_nodes_without_a_port_for_tls() {
     let scratch = Scratch::new();
     for words in ["init", "node n1", "node n2", "node n3", "client saver", "client default"] {

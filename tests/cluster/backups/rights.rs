@@ -57,7 +57,7 @@ fn each_subcommand_of_capture_needs_the_rights_to_what_it_gives() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_user_of_the_guide_gets_one_moment_in_every_layout_and_hears_what_it_lacks() {
     let check = |nodes: &[Process]| {
         let scratch = Scratch::new();

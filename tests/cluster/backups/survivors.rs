@@ -65,7 +65,7 @@ fn start_anew(cluster: &mut Cluster) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_guide_rescues_the_newest_keys_of_two_durable_survivors_of_five() {
     let mut cluster = Cluster::start_with_options(5, &DURABLE);
     fill(&cluster);
@@ -121,7 +121,7 @@ fn the_directory_of_a_stopped_node_is_later_than_a_copy_from_just_before_its_sto
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_guide_rescues_what_two_survivors_of_five_have_in_memory() {
     let mut cluster = Cluster::start(5);
     fill(&cluster);
@@ -165,7 +165,7 @@ fn restored_keys(cluster: &Cluster, nodes: &[usize]) -> Reply {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_flush_counts_if_a_survivor_has_missed_it_but_not_if_it_was_never_committed() {
     let mut cluster = Cluster::start_with_options(3, &DURABLE);
     fill(&cluster);

@@ -62,7 +62,7 @@ fn assert_is_just_before_the_flush(keys: &[Value]) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_flush_under_load_is_undone_exactly_while_the_node_runs() {
     let scratch = Scratch::new();
     let (directory, file) = (scratch.path("node"), scratch.path("restored"));
@@ -88,7 +88,7 @@ fn the_primary_of_a_mirror_and_a_follower_have_the_exact_state_before_a_flush() 
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_directories_of_a_ring_give_its_keys_before_a_flush() {
     let (cluster, scratch) = (Cluster::start_with_options(4, &["--durability", "interval"]), Scratch::new());
     let directories: Vec<_> =
@@ -104,7 +104,7 @@ fn the_directories_of_a_ring_give_its_keys_before_a_flush() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_log_is_kept_across_snapshots_and_restarts_as_far_as_the_settings_say() {
     let scratch = Scratch::new();
     let directory = scratch.path("node");

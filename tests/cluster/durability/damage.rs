@@ -53,7 +53,7 @@ fn assert_complete(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn nodes_that_are_all_damaged_wait_and_then_join_what_each_can_read() {
     let mut cluster = filled("all", None);
     (0..3).for_each(|node| stop(&mut cluster, node));
@@ -70,7 +70,7 @@ fn nodes_that_are_all_damaged_wait_and_then_join_what_each_can_read() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_only_two_nodes_that_have_a_write_keep_it_if_they_are_damaged_one_after_another() {
     let mut cluster = filled("quorum", Some(2));
     stop(&mut cluster, 0);
@@ -89,7 +89,7 @@ fn the_only_two_nodes_that_have_a_write_keep_it_if_they_are_damaged_one_after_an
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_is_left_of_damaged_files_is_not_used_beside_enough_intact_replicas() {
     let mut cluster = filled("all", None);
     // Only the first node gets this key. It stands for one whose removal was in the damaged block.

@@ -21,7 +21,7 @@ fn move_to(cluster: &mut Cluster, node: usize, disk: &SmallDisk) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn removals_a_restart_and_a_flush_work_on_full_disks_and_free_them() {
     let Some(disk) = small_disk(400) else { return };
     let mut cluster =
@@ -42,7 +42,7 @@ fn removals_a_restart_and_a_flush_work_on_full_disks_and_free_them() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn consumers_go_on_on_full_disks() {
     let Some(disk) = small_disk(400) else { return };
     let mut cluster =

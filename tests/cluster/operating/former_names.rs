@@ -28,7 +28,7 @@ const COUNTERS: [(&str, &str); 7] = [
 ];
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn descriptions_have_their_former_fields() {
     let mut cluster = Cluster::start_to_fail(4);
     fill(&mut cluster.resp(0), 100, 10);

@@ -126,7 +126,7 @@ fn seeds_that_have_lost_their_directories_form_no_cluster_beside_the_other_membe
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_founder_that_was_wiped_while_the_others_were_down_gives_way_when_they_return() {
     let mut cluster = Cluster::start_to_fail(3);
     (1..3).for_each(|node| cluster.end(Signal::KILL, [node]));

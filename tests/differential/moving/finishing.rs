@@ -81,7 +81,7 @@ fn another_history_is_a_gap_that_no_run_forgets_but_a_mistyped_address_is_none()
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_source_that_is_written_is_not_left_but_one_whose_keys_expire_is() {
     let Some(it) = moving_into(Server::annulus) else { return };
     let (source, mut following) = (&mut it.source.client(), it.follow(&[]));
@@ -119,7 +119,7 @@ fn keys_that_the_target_has_lost_by_itself_are_a_gap() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_position_never_passes_a_command_that_has_failed() {
     for target in [Server::annulus, Server::cluster] {
         let Some(it) = moving_into(target) else { return };
@@ -136,7 +136,7 @@ fn the_position_never_passes_a_command_that_has_failed() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn clients_backups_and_replayed_commands_have_the_true_times() {
     let Some(it) = moving_into(Server::mirror) else { return };
     let (source, target, _following) = (&mut it.source.client(), &mut it.target.client(), it.follow(&[]));
@@ -234,7 +234,7 @@ fn an_import_in_the_first_format_goes_on_and_finishes() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_transaction_that_is_too_large_for_the_target_is_divided() {
     let Some(it) = moving_into(Server::annulus) else { return };
     run(&mut it.target.client(), "CONFIG SET program-memory-max 1048576");
@@ -246,7 +246,7 @@ fn a_transaction_that_is_too_large_for_the_target_is_divided() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_failover_chooses_the_real_replica_and_the_import_follows_it_with_the_users() {
     let Some(it) = moving_into(Server::annulus) else { return };
     let (source, _following) = (&mut it.source.client(), it.follow(&[]));
@@ -354,7 +354,7 @@ fn id_of(node: &Server) -> String {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_failover_and_the_flush_of_a_shard_are_followed() {
     let Some(it) = moving_into(Server::annulus) else { return };
     let [first, source, spare] = two_shards_and_a_spare(&it);
@@ -372,7 +372,7 @@ fn the_failover_and_the_flush_of_a_shard_are_followed() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn slots_that_move_to_a_node_which_nobody_follows_are_a_gap() {
     let Some(it) = moving_into(Server::annulus) else { return };
     let [first, source, spare] = two_shards_and_a_spare(&it);

@@ -15,7 +15,7 @@ fn start(disk: &SmallDisk) -> (Process, Client) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_disk_that_the_node_has_filled_is_freed_by_removing_a_part_of_the_keys() {
     let Some(disk) = small_disk(330) else { return };
     let (process, mut client) = start(&disk);
@@ -35,7 +35,7 @@ fn a_disk_that_the_node_has_filled_is_freed_by_removing_a_part_of_the_keys() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn removals_a_restart_and_a_flush_work_when_another_program_has_taken_the_last_byte() {
     let Some(disk) = small_disk(400) else { return };
     let (mut process, mut client) = start(&disk);

@@ -55,7 +55,7 @@ fn a_slow_sync_is_shown_in_the_latency_the_disk_stage_and_the_slow_log() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_connection_goes_on_while_its_replies_wait_and_each_leaves_with_its_own_sync() {
     let directory = Directory::new();
     let calls = ["--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=1500000"];

@@ -323,7 +323,7 @@ fn on_a_node(options: &[&str], check: impl FnOnce(Nodes)) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn no_command_passes_the_limit_on_any_path() {
     on_a_node(&[], assert_no_command_passes_the_limit);
 }
@@ -373,7 +373,7 @@ fn no_element_is_longer_than_a_value_may_be() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_full_disk_is_drained() {
     let Some(disk) = small_disk(200) else { return };
     let data = disk.path.join("data");

@@ -24,7 +24,7 @@ fn set_many(client: &mut Client, keys: usize, value_bytes: usize) -> Reply {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_long_value_takes_the_place_of_as_many_short_ones_as_it_needs() {
     let (_process, mut client) = cache("16MiB", "allkeys", &["--shards", "64"]);
     fill(&mut client, 0..400_000, 8, &[]);

@@ -27,7 +27,7 @@ pub(super) fn counts(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_pipeline_has_the_replies_and_the_counts_of_single_requests() {
     const KINDS: [&[&str]; 4] = [
         &[

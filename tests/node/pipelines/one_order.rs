@@ -63,7 +63,7 @@ fn four_workers_show_one_order_to_all_clients() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn four_workers_that_save_their_values_show_one_order_to_all_clients() {
     let directory = Directory::new();
     shows_one_order(&["--durability", "interval", "--data-dir", directory.path().to_str().unwrap()]);
@@ -123,7 +123,7 @@ fn judge_messages(change: fn(&mut Vec<Reply>, usize)) -> Result<Tally, Fault> {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_check_lets_the_messages_of_a_script_break_off_but_not_have_a_gap_or_another_order() {
     let is_violation = |change| matches!(judge_messages(change), Err(Fault::Violation(_)));
     judge_messages(|messages, first| messages.truncate(first + 1)).expect("a connection can break anywhere");

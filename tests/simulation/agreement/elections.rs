@@ -78,7 +78,7 @@ fn elected_on_a_busy_machine(seed: u64) -> u64 {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_leader_stays_on_a_busy_machine() {
     let worlds = seeds() / 5;
     let elected = || (0..worlds).map(elected_on_a_busy_machine).sum::<u64>();
@@ -93,7 +93,7 @@ fn with_any_one_of_three_voters_gone_another_leads_within_two_seconds() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn with_any_two_of_five_voters_gone_another_leads_within_two_seconds() {
     let pairs = (0..5).flat_map(|one| (one + 1..5).map(move |other| vec![one, other]));
     longest(5, &pairs.collect::<Vec<_>>());

@@ -209,7 +209,7 @@ fn depose(world: &mut World) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn whatever_votes_are_asked_for_a_leader_stays_and_settings_change() {
     for processes in [3, 5] {
         let mut world = World::peaceful(processes, fastrand::Rng::with_seed(3), false);

@@ -54,7 +54,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn seeds_fixed_and_fresh_hold() {
     run_and_tell(fixed_and_fresh(FIXED_SEEDS));
 }

@@ -38,13 +38,13 @@ fn a_vote_that_is_not_persisted() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn voters_that_are_chosen_without_regard_to_zones() {
     is_found_by(SeededBug::VotersIgnoreZones, 0, &[ALeaderWithoutAZone]);
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_answer_before_it_is_persisted() {
     is_found_by(
         SeededBug::AnsweredBeforePersisted,

@@ -148,7 +148,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_standalone_node_shows_one_order_to_all_its_clients() {
     match number_in_environment("STANDALONE_SEED") {
         Some(seed) => println!("{:?}", run(seed, true).unwrap_or_else(|why| panic!("{why}"))),
@@ -178,7 +178,7 @@ fn histories_find(bug: SeededBug, words: &str) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn histories_show_a_command_that_has_seen_several_moments() {
     histories_find(SeededBug::KeysHandledOneByOne, "a read is torn");
     histories_find(SeededBug::KeysListedShardByShard, "KEYS");
@@ -186,7 +186,7 @@ fn histories_show_a_command_that_has_seen_several_moments() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn histories_show_a_message_that_is_out_of_order() {
     histories_find(SeededBug::MessagesQueuedAfterUnlock, "PUBLISH");
     histories_find(SeededBug::MessageSentBeforeSaved, "PUBLISH");
@@ -363,7 +363,7 @@ fn a_pipeline_takes_nothing_from_a_blocked_client() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_seed_of_a_standalone_node_is_the_same_run_each_time() {
     let runs = || (0..4).map(|seed| run(seed, false)).collect::<Vec<_>>();
     assert_eq!(std::thread::spawn(runs).join().expect("it does not panic"), runs());

@@ -14,7 +14,7 @@ fn check(arguments: &[&str]) -> Output {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn two_runs_with_faults_break_no_promise() {
     let results = Scratch::unused();
     let file = results.to_str().expect("a path of words");

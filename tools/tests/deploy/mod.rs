@@ -27,7 +27,7 @@ fn printed(command: &mut Command) -> String {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn every_runtime_finds_the_name_of_the_image() {
     // Any program with a version does, and this one is far smaller than a node with debug information.
     let program = printed(Command::new("python3").args(["-c", "import sys; print(sys.executable)"]));

@@ -72,7 +72,7 @@ fn both_sides_get_the_same_requests_in_alternating_slices() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_requests_that_are_due_during_a_stall_are_sent() {
     for length in [["--duration", "2s"], ["--requests", "400"]] {
         let stalling =
@@ -124,7 +124,7 @@ fn a_quicker_side_passes_the_limit() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn each_side_has_its_own_protocol_preload_and_processor_time() {
     let (a, b) = (Baseline::start(), Baseline::node(&[]));
     let pids = [&a, &b].map(Baseline::pid);

@@ -105,7 +105,7 @@ fn quick_refusals_do_not_make_a_slow_server_look_fast() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_search_does_not_accept_a_step_whose_last_requests_are_slow() {
     // Of the thousand requests of each step, the last five are slow: too few to miss the rate.
     let ends_slowly = |number| Treat::Answer(if number % 1000 == 995 { 1000 } else { 0 });

@@ -103,7 +103,7 @@ fn the_native_protocol_finds_what_it_stored() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn values_as_long_as_the_server_allows_are_written_and_read() {
     let (node, baseline) = (Baseline::node(&["--value-max", "80MiB"]), Baseline::start());
     let work = ["--keys", "1", "--connections", "1", "--requests", "2", "--read-ratio", "1"];

@@ -98,7 +98,7 @@ fn trace(rows: usize) -> (String, Vec<Vec<String>>) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_trace_arrives_exactly_at_every_speed() {
     let (trace, expected) = trace(3000);
     let titled = format!("timestamp,key,key size,value size,client id,operation,TTL\n{trace}");

@@ -83,7 +83,7 @@ fn connections_are_spread_over_targets_and_threads() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_target_that_is_killed_ends_the_run_with_what_was_measured() {
     for loop_kind in [&[][..], &["--rate", "5000"]] {
         let baselines: Vec<Baseline> = (0..3).map(|_| Baseline::start()).collect();
@@ -102,7 +102,7 @@ fn a_target_that_is_killed_ends_the_run_with_what_was_measured() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_run_that_keeps_going_leaves_the_dead_target_out() {
     for loop_kind in [&[][..], &["--rate", "5000"]] {
         let baselines: Vec<Baseline> = (0..3).map(|_| Baseline::start()).collect();
@@ -127,7 +127,7 @@ fn a_run_that_keeps_going_leaves_the_dead_target_out() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_run_goes_to_the_primary_of_a_mirror_and_to_its_successor() {
     let setup = Setup { layout: ClusterLayout::Mirror, ..Setup::annulus(program("annulus"), 3) };
     let mut nodes = setup.start().unwrap();
@@ -149,7 +149,7 @@ fn a_run_goes_to_the_primary_of_a_mirror_and_to_its_successor() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_run_that_keeps_going_connects_again_to_a_target_that_is_back() {
     let mut baselines: Vec<Baseline> = (0..2).map(|_| Baseline::start()).collect();
     let address = baselines[1].address.clone();
@@ -184,7 +184,7 @@ fn a_target_that_falls_silent_is_noticed_beside_others_that_do_not() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_run_ends_when_its_last_target_has() {
     let baselines = [Baseline::start()];
     let output = harmed(&baselines, &["--duration", "60s", "--keep-going", "--keys", "100"], || {

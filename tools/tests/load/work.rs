@@ -25,7 +25,7 @@ fn counts(report: &Value) -> (Vec<(String, u64)>, u64) {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn workloads_send_their_operations_in_proportion_and_find_every_key() {
     let node = Baseline::node(&[]);
     for (workload, expected) in [

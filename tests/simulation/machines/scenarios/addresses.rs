@@ -40,7 +40,7 @@ fn layouts() -> [Layout; 2] {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn each_node_that_returns_at_a_new_address_waits_for_no_dead_link() {
     for layout in layouts() {
         Scenario(layout, |cluster| (0..3).try_for_each(|node| relocate(cluster, &[node])))

@@ -171,7 +171,7 @@ fn push_for_all(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_waiter_that_is_served_wakes_the_next_without_a_renewal() {
     // Only some of the pushes meet a renewal.
     let push_often = |cluster: &Rc<Cluster>| (0..12).try_for_each(|_| push_for_all(cluster));
@@ -237,7 +237,7 @@ fn run_a_queue_under_faults(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn no_element_is_delivered_twice_or_lost_without_a_pop_of_unknown_outcome() {
     Scenario(Layout { workers: 2, ..saving(Durability::Always) }, run_a_queue_under_faults).holds();
 }

@@ -54,7 +54,7 @@ fn write_more_than_replicas_keep_free(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_replica_evicts_for_a_write_that_it_has_refused() {
     Scenario(caches(5, Eviction::All), write_more_than_replicas_keep_free).holds();
 }

@@ -52,7 +52,7 @@ fn a_node_that_starts_after_all_clocks_were_set_forward_is_refused_nothing() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_starts_while_the_others_go_back_is_refused_nothing() {
     Scenario(saving(Durability::Always), |cluster| set_all_clocks(cluster, -60_000, false, 15)).holds();
     Scenario(saving(Durability::Always), |cluster| set_all_clocks(cluster, -3_600_000, true, 15)).holds();

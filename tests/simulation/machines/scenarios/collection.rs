@@ -54,7 +54,7 @@ fn kill_a_revoked_node(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_revoked_node_that_is_killed_while_it_begins_to_recover_keeps_no_values() {
     let scenario = Scenario(layout(), kill_a_revoked_node);
     scenario.holds();
@@ -74,7 +74,7 @@ fn fill_one_replica(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_replica_that_is_alive_but_full_stops_no_new_keys() {
     Scenario(layout(), fill_one_replica)
         .holds()
@@ -94,7 +94,7 @@ fn leave_while_room_is_needed(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_leave_ends_although_tombstones_need_room() {
     Scenario(Layout { nodes: 4, ..layout() }, leave_while_room_is_needed)
         .holds()

@@ -26,7 +26,7 @@ fn stop_another_node(cluster: &Cluster) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_stop_under_steady_writes_to_a_slow_disk_gives_other_nodes_no_error() {
     let write_steadily = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 30, 30);
@@ -40,7 +40,7 @@ fn a_stop_under_steady_writes_to_a_slow_disk_gives_other_nodes_no_error() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_change_with_a_long_reply_takes_effect_once_although_its_proposer_stops() {
     const AGAIN: &str = "a change has taken effect twice";
     let reply_at_length = |cluster: &Rc<Cluster>| {
@@ -112,7 +112,7 @@ fn stand_still_before_the_goodbye(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_worker_that_stands_still_until_the_others_have_ended_leaves_no_link_without_a_goodbye() {
     let layout = |durability| Layout { nodes: 5, replicas: 5, workers: 3, ..layout(durability) };
     Scenario(layout(Durability::Always), stand_still_before_the_goodbye).holds();

@@ -61,7 +61,7 @@ fn changes_that_need_a_round_each_do_not_starve_a_plain_write() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn requests_that_have_waited_long_outlast_the_change_of_their_proposer() {
     let queue_beside_join = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 64, 0);
@@ -202,7 +202,7 @@ fn restart_the_others(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_clean_restart_gives_the_clients_of_other_nodes_no_error() {
     Scenario(Layout { workers: 2, ..saving(Durability::Interval) }, restart_the_others)
         .holds()
@@ -211,7 +211,7 @@ fn a_clean_restart_gives_the_clients_of_other_nodes_no_error() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_proposer_that_returns_does_not_compete_with_its_deputy() {
     let lock = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 30, 0);
@@ -229,7 +229,7 @@ fn a_proposer_that_returns_does_not_compete_with_its_deputy() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_home_that_leaves_finishes_its_programs() {
     const GOES_ON: &str = "the former home begins further attempts";
     let contend = |cluster: &Rc<Cluster>| {
@@ -269,7 +269,7 @@ fn a_leader_with_a_slow_disk_outlasts_the_reports_of_a_rebalance() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_home_that_stops_runs_no_program_twice() {
     let restart = |cluster: &Rc<Cluster>| {
         slow_down(cluster, fastrand::u64(1..=10), 0);

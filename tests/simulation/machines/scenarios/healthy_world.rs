@@ -156,7 +156,7 @@ fn judge(cluster: &Cluster, exchanges: &[Exchange]) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn programs_have_more_time_where_replicas_answer_slowly() {
     let contend = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 80, 60);
@@ -170,7 +170,7 @@ fn programs_have_more_time_where_replicas_answer_slowly() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_home_that_stops_on_a_slow_network_finishes_its_programs() {
     let stop_slowly = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 60, 40);
@@ -237,7 +237,7 @@ const CHANGE_BESIDE_GOODBYE: u64 = 32_005_110;
 const CHANGE_BESIDE_JOIN: u64 = 34_002_405;
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn hot_keys_of_a_healthy_ring_give_no_error() {
     let known =
         [SERIES_OF_LOCKS, WRITE_BESIDE_LEAVE, WRITE_BESIDE_JOIN, CHANGE_BESIDE_GOODBYE, CHANGE_BESIDE_JOIN];
@@ -245,7 +245,7 @@ fn hot_keys_of_a_healthy_ring_give_no_error() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn changes_of_a_healthy_ring_under_steady_load_give_no_error() {
     run_and_tell("STEADY", keep_a_steady_load, fixed_and_fresh(4));
 }

@@ -25,7 +25,7 @@ fn leave_it_to_the_home(cluster: &Cluster) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn programs_stay_with_a_home_that_takes_seconds_to_answer() {
     let contend = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 100, 60);

@@ -78,7 +78,7 @@ fn join(cluster: &Rc<Cluster>) -> Verdict<f64> {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_joins_gets_a_busy_list_once() {
     Scenario(Layout::default(), |cluster| at_most(1.0, join(cluster)?))
         .holds()
@@ -88,7 +88,7 @@ fn a_node_that_joins_gets_a_busy_list_once() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_busy_list_whose_page_waits_for_the_disk_is_sent_once() {
     let join_on_slow_disks = |cluster: &Rc<Cluster>| {
         (0..3).for_each(|node| cluster.machine(node, |it| it.disk.sync_time = Duration::from_millis(30)));
@@ -135,7 +135,7 @@ fn join_and_leave(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_busy_list_is_sent_at_most_twice_to_a_new_replica_and_stays_available() {
     Scenario(Layout::default(), join_and_leave).holds().finds(SeededBug::PatchesEndWithTheEpoch, UNAVAILABLE);
 }
@@ -175,7 +175,7 @@ fn a_new_replica_gets_a_long_value_that_has_only_just_come_to_rest() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_late_replica_does_not_make_the_proposer_send_a_list_that_is_on_its_way() {
     let stall_another = |cluster: &Rc<Cluster>| {
         let key = key_at(cluster, 1)?;

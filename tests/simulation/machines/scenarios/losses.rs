@@ -126,7 +126,7 @@ fn last_written(log: &[u8]) -> usize {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_killed_node_whose_last_block_is_damaged_counts_for_no_read() {
     let rot = |cluster: &Rc<Cluster>| {
         kill_and_change_the_log(cluster, |log| {

@@ -39,7 +39,7 @@ fn keep_writes_on_one_disk(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_only_one_recovering_replica_has_saved_reaches_the_others() {
     let layout = Layout { has_anti_entropy: false, ..saving(Durability::Interval) };
     Scenario(layout, keep_writes_on_one_disk).holds().finds(SeededBug::SavedElsewhereIgnored, LOST);

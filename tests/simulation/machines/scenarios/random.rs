@@ -267,7 +267,7 @@ fn whole_nodes_keep_their_promises_under_random_faults() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn seeds_with_every_kind_of_fault_hold() {
     // The first three seeds remove a node, which is rare; the fourth has a node leave while dead cells need room; in
     // the fifth, a former proposer keeps a request that waits for a lock; in the sixth, a WATCH shares a round with a

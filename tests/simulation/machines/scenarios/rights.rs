@@ -71,7 +71,7 @@ fn restart_after_a_change(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_starts_with_the_users_that_it_had() {
     Scenario(Layout { is_mirror: true, ..Layout::default() }, restart_after_a_change).holds();
     Scenario(Layout::default(), restart_after_a_change)
@@ -103,7 +103,7 @@ fn change_while_a_node_is_down(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_node_that_has_missed_a_change_of_users_decides_nothing_for_good() {
     Scenario(Layout { is_mirror: true, ..Layout::default() }, change_while_a_node_is_down).holds();
     Scenario(Layout::default(), change_while_a_node_is_down)
@@ -156,7 +156,7 @@ macro_rules! missed_password {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_login_that_needed_no_password_ends_when_the_node_learns_of_one() {
     missed_password!(false, "AUTH default any").holds().finds(SeededBug::OpenDefaultLosesNoLogin, OPEN);
     missed_password!(true, "HELLO 3 AUTH default any")
@@ -166,7 +166,7 @@ fn a_login_that_needed_no_password_ends_when_the_node_learns_of_one() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn what_a_client_began_without_a_login_ends_when_the_node_learns_of_a_password() {
     missed_password!(true, "GET key").holds().finds(SeededBug::BegunWithoutLoginGoesOn, OPEN);
     missed_password!(false, "PSUBSCRIBE *").holds().finds(SeededBug::BegunWithoutLoginGoesOn, OPEN);
@@ -217,7 +217,7 @@ fn is_loading(reply: &Reply) -> bool {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_starting_node_changes_the_cluster_only_if_its_users_were_right() {
     let with_old_users = |cluster: &Rc<Cluster>| {
         let replies = ask_for_changes(cluster, "ACL SETUSER admin resetpass >new")?;

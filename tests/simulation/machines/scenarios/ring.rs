@@ -42,7 +42,7 @@ fn interrupt(cluster: &Rc<Cluster>, change: Fault) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_change_of_the_ring_ends_though_a_node_dies_meanwhile() {
     let layout = || Layout { nodes: 4, ..saving(Durability::Always) };
     Scenario(layout(), |cluster| interrupt(cluster, Fault::Leave)).holds();
@@ -152,7 +152,7 @@ fn ask_while_a_node_leaves(cluster: &Rc<Cluster>, command: fn(&str) -> Vec<&str>
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn no_change_and_no_write_at_all_fails_because_a_node_leaves() {
     let layout = || Layout { nodes: 4, ..Layout::default() };
     let changes = Scenario(layout(), |cluster| ask_while_a_node_leaves(cluster, |key| vec!["INCR", key]));

@@ -93,7 +93,7 @@ fn pipeline(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_round_trips_of_a_pipeline_do_not_grow_with_its_commands() {
     Scenario(nodes(3, 1), pipeline).finds(SeededBug::PlainCommandsStayApart, SLOW).holds_with(0);
     Scenario(nodes(6, 1), pipeline).holds_with(0);
@@ -109,7 +109,7 @@ fn rate(cluster: &Rc<Cluster>, request: fn() -> String, [of_three, of_more]: [f6
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn contended_transactions_share_their_round_trips_at_a_home() {
     let contend =
         |cluster: &Rc<Cluster>| rate(cluster, || transfer(10), [6.0, 4.0]).and(are_balanced(cluster, 10));
@@ -139,7 +139,7 @@ fn run_scripts(cluster: &Rc<Cluster>, [clients, scripts, micros]: [usize; 3], mo
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn scripts_that_take_time_share_their_round_trips() {
     Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [1, 64, 150], 15.0))
         .holds()
@@ -153,7 +153,7 @@ fn scripts_that_take_time_share_their_round_trips() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn scripts_that_are_too_slow_together_run_in_smaller_groups() {
     Scenario(nodes(3, 1), |cluster| run_scripts(cluster, [1, 64, 600], 40.0))
         .holds()

@@ -104,7 +104,7 @@ fn correct_all_clocks(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn saved_keys_can_be_set_after_the_clock_bound_was_lowered() {
     Scenario(durable(3), correct_all_clocks)
         .holds()

@@ -140,7 +140,7 @@ fn a_slow_sync_is_blamed_on_the_disk() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_long_script_of_another_client_is_blamed_on_execution() {
     let phase = long_script(GATE);
     let (request, events) = victim(&phase, "execution", Duration::from_millis(20));
@@ -153,7 +153,7 @@ fn kinds(phase: &Phase) -> Vec<&str> {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn an_election_and_a_recovery_are_events() {
     let mut nodes = Setup::annulus(program("annulus"), 3).start().unwrap();
     let leader = nodes.describe(0).unwrap().leader;

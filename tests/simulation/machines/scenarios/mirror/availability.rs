@@ -102,7 +102,7 @@ fn commit_for_over_a_minute(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn no_timeout_closes_a_client_whose_reply_waits_for_its_commit() {
     Scenario(mirror(Durability::None), commit_for_over_a_minute)
         .holds()

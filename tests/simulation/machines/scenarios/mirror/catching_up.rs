@@ -137,7 +137,7 @@ fn lead_after_a_rewind(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn no_follower_gets_the_groups_before_a_rewind_from_the_log() {
     Scenario(small(), lead_after_a_rewind).holds().finds(SeededBug::BrokenRunUsed, DIFFER);
 }

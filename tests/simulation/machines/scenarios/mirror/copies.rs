@@ -233,7 +233,7 @@ fn a_witness_that_restarts_before_its_copy_is_saved_has_its_files() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_follower_counts_for_the_level_all_once_the_primary_lists_it_as_whole() {
     let return_often = |cluster: &Rc<Cluster>| {
         let [primary, follower, _] = roles(cluster)?;

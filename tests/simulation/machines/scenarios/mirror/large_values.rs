@@ -74,7 +74,7 @@ fn one_group_may_exceed_the_bound_of_the_backlog() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_connected_follower_that_falls_out_of_the_backlog_goes_on_from_the_log() {
     Scenario(bounded(Durability::Interval), |it| fall_behind(it, 20)).holds();
 }

@@ -85,7 +85,7 @@ fn resolve_without_room_for_tombstones(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn locks_are_resolved_although_tombstones_are_at_their_limit() {
     Scenario(Layout { dead_bytes_max: Some(64 << 10), ..small() }, resolve_without_room_for_tombstones)
         .holds()

@@ -52,7 +52,7 @@ fn a_script_locks_no_key_whose_name_it_has_made_from_a_wrong_guess() {
 }
 
 #[test]
-#[ignore = "slow"] // tests/slow runs it.
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_transaction_that_reads_many_keys_succeeds_beside_their_writers() {
     let read = |cluster: &Rc<Cluster>| {
         slow_down(cluster, 20, 0);
