@@ -6,7 +6,7 @@
 
 use std::io;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -356,6 +356,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             ..*stage
         };
         let probe_rate = settings.load.probes_per_second.filter(|_| stage_plan.plan != Plan::Preload);
+        let running = &AtomicUsize::new(self.workers.len());
         thread::scope(|scope| {
             let (tell, heard) = mpsc::channel();
             for (number, worker) in self.workers.iter_mut().enumerate() {
@@ -369,6 +370,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                 scope.spawn(move || {
                     pin(core);
                     worker.run(stage, schedule, &tell);
+                    // The probe must not measure the idle server while the last counters are summed.
+                    stage.enough.fetch_or(running.fetch_sub(1, Ordering::Relaxed) == 1, Ordering::Relaxed);
                 });
             }
             let (tell_probe, heard_probe) = mpsc::channel();
