@@ -410,6 +410,18 @@ pub mod store {
     /// Number of threads that can read leased shards without sharing a cache line.
     pub const LEASE_READERS: usize = 64;
 
+    /// An event loop tries the lock of a shard so often, with so many pauses of the processor in between: for about 20
+    /// microseconds, which is longer than most commands hold it.
+    pub const LOCK_TRIES: u32 = 64;
+    /// See [`LOCK_TRIES`].
+    pub const PAUSES_PER_LOCK_TRY: u32 = 8;
+
+    /// How often DBSIZE tries to count the keys without a lock.
+    pub const COUNT_TRIES: u32 = 16;
+
+    /// To evict more bytes than this can take longer than a millisecond.
+    pub const EVICTED_ON_WORKER_BYTES_MAX: usize = 256 << 10;
+
     /// Number of empty slabs that are kept for reuse: 4 MiB.
     pub const IDLE_SLABS_MAX: usize = 64;
 

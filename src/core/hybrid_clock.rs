@@ -27,6 +27,19 @@ impl HybridClock {
         self.writer = writer;
     }
 
+    /// A clock for a thread that works for this writer. Until it is [joined](Self::join), both may issue the same
+    /// version, so they must issue those of a key under its lock, and above its last one.
+    #[must_use]
+    pub const fn fork(&self) -> Self {
+        Self { ..*self }
+    }
+
+    /// Advances beyond all that a [fork](Self::fork) has issued.
+    pub fn join(&mut self, fork: &Self) {
+        self.witness(fork.last);
+        self.catch_up(fork.wall);
+    }
+
     /// The later of the wall time and the latest stamp.
     #[inline]
     #[must_use]

@@ -434,6 +434,12 @@ pub enum SeededBug {
     MessageSentBeforeSaved,
     /// A read judges an expiry time by the time at which its worker's turn began.
     ExpiryByTimeOfTurn,
+    /// A program goes on with a further key that another worker may have used at a later time.
+    FurtherKeyOfLaterTime,
+    /// A program goes on without a further key whose shard is taken, and its result is stored.
+    TakenShardIgnored,
+    /// The reply to a request that a helper has run does not wait for the group of its changes.
+    HelperForgetsGroup,
     /// The result of a large program is stored although a key that it has read has changed.
     ClaimedChangeIgnored,
     /// A large program takes effect before an EXEC that has found its watched key unchanged.

@@ -3,7 +3,7 @@
 //! Invariant: an expired cell is announced by whoever removes it, which is the sweep or the next write of its key.
 
 use crate::announcements::Announcements;
-use crate::table::Locked;
+use crate::table::{Access, Locked, Patience, ShardTaken};
 use crate::{LiveCell, LockedShards, OutOfMemory, Store, Updated, is_live};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::message::notification::KeyEvent;
@@ -17,22 +17,24 @@ impl Store {
         &self.table.announcements
     }
 
-    /// Does what [`update`](Self::update) does. If it `ANNOUNCES`, it then adds the `events` that `decide` has found.
+    /// Does what [`try_update`](Self::try_update) does. If it `ANNOUNCES`, it then adds the `events` that `decide` has found.
     #[inline(always)]
     pub fn update_with_events<'v, const ANNOUNCES: bool, R, const N: usize>(
         &self,
         (hash, key): (KeyHash, &[u8]),
-        clock: &mut HybridClock,
+        (clock, patience): (&mut HybridClock, Patience),
         events: &std::cell::Cell<[Option<KeyEvent>; N]>,
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
-    ) -> Result<Updated<R>, OutOfMemory> {
+    ) -> Result<Result<Updated<R>, OutOfMemory>, ShardTaken> {
         if !ANNOUNCES {
-            return self.update(hash, key, clock, decide);
+            return self.try_update((hash, key), clock, patience, decide);
         }
-        let mut locked = self.table.lock_all(std::iter::once(hash));
+        let mut locked = self.table.lock_all(std::iter::once(hash), Access::Exclusive, patience)?;
         self.remove_expired(&mut locked, hash, key, clock.catch_up(self.time()));
-        let updated = self.update_entry(locked.entry(hash, key), key, clock, decide)?;
-        events.get().into_iter().flatten().for_each(|event| self.announcements().add(key, event));
+        let updated = self.update_entry(locked.entry(hash, key), key, clock, decide);
+        if updated.is_ok() {
+            events.get().into_iter().flatten().for_each(|event| self.announcements().add(key, event));
+        }
         Ok(updated)
     }
 

@@ -10,7 +10,7 @@ use crate::capture::{Capture, CaptureKind, Names, Overrun, Owed, ShardState, loc
 use crate::cell::Cell;
 use crate::claims::{read, write};
 use crate::observers::Observers;
-use crate::table::{Shard, Table, cells_of};
+use crate::table::{Patience, Shard, Table, cells_of};
 use crate::{Records, Store};
 use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST, HELD_SHARE, NAME_BYTES};
 use annulus_core::protocol::record::Record;
@@ -130,7 +130,7 @@ impl Store {
     ///
     /// A pass that is not the first begins with a record for the databases that were flushed, if there are any.
     pub fn begin_pass<R>(&self, capture: &Capture, is_first: bool, at_moment: impl FnOnce() -> R) -> R {
-        let _locked = self.table.read_all(self.table.every_shard());
+        let _locked = self.read_all_shards(Patience::Sleeps);
         let spaces = Spaces::from_bits(capture.flushed.swap(0, Ordering::SeqCst));
         if !is_first && !spaces.is_empty() {
             let mut saved = lock(&capture.saved);

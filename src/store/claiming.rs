@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::claims::{Claim, ClaimId, read, write};
 use crate::observers::Observers;
-use crate::table::Table;
+use crate::table::{Patience, ShardTaken, Table, slept};
 use crate::{LiveCell, Store, live};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
@@ -160,6 +160,20 @@ impl Store {
         now: WallTime,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> R {
-        self.table.read(hash, key, |cell| read(live(cell, now)))
+        slept(self.try_peek((hash, key), now, Patience::Sleeps, read))
+    }
+
+    /// Does what [`peek`](Self::peek) does, with any patience.
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    pub fn try_peek<R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        now: WallTime,
+        patience: Patience,
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> Result<R, ShardTaken> {
+        self.table.try_read(key, patience, |cell| read(live(cell, now)))
     }
 }

@@ -42,8 +42,12 @@ thread_local! {
     /// The latest unsaved group that the operations of this thread depend on, or 0.
     static AWAITED: ThreadCell<u64> = const { ThreadCell::new(0) };
     /// The changes of an operation on several keys, with the hashes of these keys, until it has made all of them.
-    static TOGETHER: RefCell<Option<(Records, Vec<KeyHash>)>> = const { RefCell::new(None) };
+    static TOGETHER: RefCell<(Records, Vec<KeyHash>)> = RefCell::default();
+    static IS_TOGETHER: ThreadCell<bool> = const { ThreadCell::new(false) };
 }
+
+/// The number of such hashes for which a thread keeps memory.
+const KEPT_HASHES_MAX: usize = 1024;
 
 /// Encoded records.
 #[derive(Default, Debug)]
@@ -368,13 +372,12 @@ impl Journal {
 
     #[inline(never)]
     fn record(&self, hash: KeyHash, removals: u64, record: &Record<'_>, shareable: Shareable<'_>) {
-        let alone = TOGETHER.with_borrow_mut(|together| {
-            let Some((records, hashes)) = together else { return true };
-            records.push_after(removals, record, shareable);
-            hashes.push(hash);
-            false
-        });
-        if alone {
+        if IS_TOGETHER.get() {
+            TOGETHER.with_borrow_mut(|(records, hashes)| {
+                records.push_after(removals, record, shareable);
+                hashes.push(hash);
+            });
+        } else {
             let mut domain = lock(&self.domains[own_domain()]);
             self.note_length(&domain);
             domain.records.push_after(removals, record, shareable);
@@ -557,23 +560,33 @@ impl Journal {
     }
 
     /// Begins an operation on several keys, whose shards are locked: its changes will be in the same group.
+    #[inline]
     pub(crate) fn begin_together(&self) {
         if self.is_on() {
-            TOGETHER.set(Some((Records::default(), Vec::new())));
+            IS_TOGETHER.set(true);
         }
     }
 
     /// Ends it, before the shards are unlocked.
+    #[inline]
     pub(crate) fn end_together(&self) {
-        let Some((records, hashes)) = TOGETHER.take().filter(|(_, hashes)| !hashes.is_empty()) else {
+        if IS_TOGETHER.replace(false) {
+            TOGETHER.with_borrow_mut(|(records, hashes)| self.record_together(records, hashes));
+        }
+    }
+
+    fn record_together(&self, records: &mut Records, hashes: &mut Vec<KeyHash>) {
+        if hashes.is_empty() {
             return;
-        };
+        }
         let mut domain = lock(&self.domains[own_domain()]);
         self.note_length(&domain);
-        domain.records.append(&records);
+        domain.records.append(records);
         let group = domain.group;
         drop(domain);
-        hashes.into_iter().for_each(|hash| self.note_group(hash, group));
+        records.clear();
+        hashes.drain(..).for_each(|hash| self.note_group(hash, group));
+        hashes.shrink_to(KEPT_HASHES_MAX);
     }
 }
 

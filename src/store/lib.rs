@@ -86,7 +86,7 @@ pub use scan::{Around, ScannedPage, Scanner};
 pub use sharing::{Shareable, is_long};
 pub use space_counts::CellCounts;
 pub use sweep::{Garbage, Sweeper};
-pub use table::RecentShards;
+pub use table::{Access, Patience, RecentShards, ShardTaken};
 
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
@@ -104,7 +104,7 @@ use floors::Floors;
 use memory::{Exchange, Memory};
 use observers::Observers;
 use promises::Promises;
-use table::{Shard, Table};
+use table::{Shard, Table, slept};
 use unresolved::Unresolved;
 
 /// A store of cells, shared by all workers.
@@ -313,9 +313,24 @@ impl Store {
         now: WallTime,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> R {
+        slept(self.try_get((hash, key), now, Patience::Sleeps, read))
+    }
+
+    /// Does what [`get_prefetched`](Self::get_prefetched) does, with any patience.
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    #[inline(always)]
+    pub fn try_get<R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        now: WallTime,
+        patience: Patience,
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> Result<R, ShardTaken> {
         self.table.read_counted(
-            hash,
             key,
+            patience,
             #[inline(always)]
             |cell| {
                 read(match cell {
@@ -346,9 +361,24 @@ impl Store {
         clock: &mut HybridClock,
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
     ) -> Result<Updated<R>, OutOfMemory> {
-        let entry = self.table.entry(hash, key);
+        slept(self.try_update((hash, key), clock, Patience::Sleeps, decide))
+    }
+
+    /// Does what [`update`](Self::update) does, with any patience.
+    ///
+    /// # Errors
+    /// The outer error is [`ShardTaken`].
+    #[inline]
+    pub fn try_update<'v, R>(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        clock: &mut HybridClock,
+        patience: Patience,
+        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+    ) -> Result<Result<Updated<R>, OutOfMemory>, ShardTaken> {
+        let entry = self.table.try_entry((hash, key), patience)?;
         clock.catch_up(self.time());
-        self.update_entry(entry, key, clock, decide)
+        Ok(self.update_entry(entry, key, clock, decide))
     }
 
     #[inline]

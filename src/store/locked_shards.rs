@@ -1,12 +1,13 @@
 //! Operations that are atomic across several keys: their shards are locked together.
 //!
 //! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them waits for
-//! no other lock of the store.
+//! no other lock of the store, but may try further shards.
 
 use crate::cell::Cell;
 use crate::memory::Exchange;
 use crate::observers::Observers;
-use crate::table::Locked;
+use crate::space_counts::Commit;
+use crate::table::{Access, Locked, Patience, ShardTaken, slept};
 use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::patch::{Difference, View};
@@ -17,6 +18,8 @@ use annulus_value::mutation::{Edited, Mutation};
 /// The locked shards of several keys.
 pub struct LockedShards<'s> {
     pub(crate) store: &'s Store,
+    /// `None` under shared locks. It ends before the shards are unlocked.
+    commit: Option<Commit<'s>>,
     pub(crate) locked: Locked<'s>,
 }
 
@@ -31,14 +34,40 @@ pub struct Entitlement {
 }
 
 impl Store {
-    /// Locks the shards of these hashes. A cache counts that as a use of their keys.
+    /// Locks the shards of these hashes exclusively, however long that takes.
     pub fn lock_shards(&self, hashes: impl Iterator<Item = KeyHash> + Clone) -> LockedShards<'_> {
-        let mut locked = self.table.lock_all(hashes.clone());
-        if self.table.has(Observers::USES) {
+        slept(self.try_lock_shards(hashes, Access::Exclusive, Patience::Sleeps))
+    }
+
+    /// Locks the shards of these hashes. A cache counts that as a use of their keys.
+    ///
+    /// # Errors
+    /// [`ShardTaken`], here and below. No shard is locked then.
+    #[inline]
+    pub fn try_lock_shards(
+        &self,
+        hashes: impl Iterator<Item = KeyHash> + Clone,
+        access: Access,
+        patience: Patience,
+    ) -> Result<LockedShards<'_>, ShardTaken> {
+        let counts_uses = self.table.has(Observers::USES);
+        if counts_uses && access == Access::Shared {
+            hashes.clone().for_each(|hash| self.table.count_use(hash));
+        }
+        let mut locked = self.table.lock_all(hashes.clone(), access, patience)?;
+        if counts_uses && access == Access::Exclusive {
             hashes.for_each(|hash| locked.count_use(hash));
         }
-        self.table.journal.begin_together();
-        LockedShards { store: self, locked }
+        Ok(self.holding(locked))
+    }
+
+    #[inline]
+    fn holding<'s>(&'s self, locked: Locked<'s>) -> LockedShards<'s> {
+        let commit = (locked.access == Access::Exclusive).then(|| {
+            self.table.journal.begin_together();
+            self.table.notes.spaces.begin_commit()
+        });
+        LockedShards { store: self, commit, locked }
     }
 
     /// Number of shards, a power of two.
@@ -48,15 +77,25 @@ impl Store {
     }
 
     /// Locks all shards.
-    pub fn lock_all_shards(&self) -> LockedShards<'_> {
-        self.lock_shards(self.table.every_shard())
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    pub fn lock_all_shards(
+        &self,
+        access: Access,
+        patience: Patience,
+    ) -> Result<LockedShards<'_>, ShardTaken> {
+        Ok(self.holding(self.table.lock_all(self.table.every_shard(), access, patience)?))
     }
 }
 
 impl Drop for LockedShards<'_> {
+    #[inline]
     fn drop(&mut self) {
         // The shards are unlocked after this.
-        self.store.table.journal.end_together();
+        if self.commit.is_some() {
+            self.store.table.journal.end_together();
+        }
     }
 }
 
@@ -68,10 +107,26 @@ impl LockedShards<'_> {
         self.locked.covers(hash)
     }
 
+    /// Locks the shard of a further key, which is not locked yet.
+    ///
+    /// # Errors
+    /// [`ShardTaken`]. The other shards stay locked.
+    pub fn add(&mut self, hash: KeyHash) -> Result<(), ShardTaken> {
+        let (counts_uses, access) = (self.store.table.has(Observers::USES), self.locked.access);
+        if counts_uses && access == Access::Shared {
+            self.store.table.count_use(hash);
+        }
+        self.locked.add(hash)?;
+        if counts_uses && access == Access::Exclusive {
+            self.locked.count_use(hash);
+        }
+        Ok(())
+    }
+
     /// A scanner of these shards, if they are all.
     #[must_use]
     pub fn scanner(&self) -> Option<Scanner<'_>> {
-        self.locked.covers_all().then_some(Scanner { store: self.store, held: Some(&self.locked) })
+        self.locked.covers_all().then_some(Scanner::holding(self.store, &self.locked))
     }
 
     /// The key's live cell.
@@ -99,7 +154,7 @@ impl LockedShards<'_> {
         if writes.clone().any(|(_, _, new)| new.is_some()) {
             self.charge(prepaid, entitlement).map_err(|full| (full, prepaid as usize))?;
         }
-        let Self { store, locked } = self;
+        let Self { store, locked, .. } = self;
         for (hash, key, new) in writes {
             let mut entry = locked.entry(hash, key);
             let version = clock.issue_above(entry.last_stamp());
@@ -194,6 +249,10 @@ impl LockedShards<'_> {
         if entitlement.has_made_room && error == OutOfMemory::Values {
             memory.charge_anyway(bytes);
             return Ok(());
+        }
+        // The caller unlocks its shards before it has many keys evicted.
+        if error == OutOfMemory::Values && self.store.evicts_much_for(bytes as usize) {
+            return Err(error);
         }
         // The shard of an evicted key is unlocked at once, so its record must not wait for those of the writes.
         table.journal.end_together();

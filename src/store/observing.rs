@@ -95,6 +95,12 @@ impl Store {
         AUTHOR.set(author);
     }
 
+    /// The client to which this thread attributes its changes.
+    #[must_use]
+    pub fn author() -> Option<u64> {
+        AUTHOR.get()
+    }
+
     /// A number that differs from the one before a call of [`take_changes`](Self::take_changes) if any change was added
     /// that this call has missed.
     #[must_use]

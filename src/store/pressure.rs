@@ -17,6 +17,7 @@ use annulus_core::config::cache::{
     PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX, SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, SHOWN_USES,
     WAITS_BELOW_PERCENT,
 };
+use annulus_core::config::store::EVICTED_ON_WORKER_BYTES_MAX;
 use annulus_core::types::KeyHash;
 
 impl Store {
@@ -119,6 +120,15 @@ impl Store {
         }
         self.journal().check_space()?;
         self.evictor.free_for(&self.table, &self.memory, bytes).map(drop)
+    }
+
+    /// Whether a write of so many bytes would have more keys evicted than an event loop should.
+    #[inline]
+    #[must_use]
+    pub fn evicts_much_for(&self, bytes: usize) -> bool {
+        bytes > EVICTED_ON_WORKER_BYTES_MAX
+            && self.evicted_bytes_max().is_some_and(|bytes_max| bytes <= bytes_max)
+            && (bytes - EVICTED_ON_WORKER_BYTES_MAX) as i64 > self.memory.free_bytes()
     }
 
     /// In cache mode, removes a key if more memory is in use than the limit allows; returns whether it has. Only a

@@ -4,7 +4,7 @@
 
 use crate::cell::Cell;
 use crate::memory::Exchange;
-use crate::{Entitlement, OutOfMemory, Shareable, Store, is_long};
+use crate::{Access, Entitlement, OutOfMemory, Patience, ShardTaken, Shareable, Store, is_long};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{KeyHash, ValueType};
@@ -14,16 +14,18 @@ impl Store {
     /// Stores these keys and values without an expiry time. The last value of a key that is listed twice wins.
     ///
     /// # Errors
-    /// Together they need more memory than is free, or the disk is full.
+    /// Together they need more memory than is free, or the disk is full. The outer error is [`ShardTaken`].
     pub fn put_all<'p>(
         &self,
         pairs: impl Iterator<Item = (KeyHash, &'p [u8], &'p [u8])> + Clone,
         shareable: Shareable<'_>,
         clock: &mut HybridClock,
-    ) -> Result<(), OutOfMemory> {
+        patience: Patience,
+    ) -> Result<Result<(), OutOfMemory>, ShardTaken> {
         let mut entitlement = Entitlement { share: Portion::Nothing, has_made_room: false };
         let (mut shards, mut prepaid) = loop {
-            let shards = self.lock_shards(pairs.clone().map(|(hash, ..)| hash));
+            let shards =
+                self.try_lock_shards(pairs.clone().map(|(hash, ..)| hash), Access::Exclusive, patience)?;
             // What a key gives up does not count, because it may be listed several times.
             let growth = |(hash, key, value): (KeyHash, &[u8], &[u8])| {
                 let before = shards.locked.cell(hash, key).map_or(0, Cell::charged_bytes);
@@ -33,9 +35,11 @@ impl Store {
             match shards.charge(bytes as i64, entitlement) {
                 Ok(()) => break (shards, bytes as i64),
                 Err(OutOfMemory::Values) if self.evictor.evicts() => drop(shards),
-                Err(full) => return Err(full),
+                Err(full) => return Ok(Err(full)),
             }
-            self.make_room(bytes)?;
+            if let Err(full) = self.make_room(bytes) {
+                return Ok(Err(full));
+            }
             entitlement.has_made_room = true;
         };
         for (hash, key, value) in pairs {
@@ -59,6 +63,6 @@ impl Store {
         }
         // Tables may have grown, and values may have shrunk.
         self.memory.charge_anyway(-prepaid);
-        Ok(())
+        Ok(Ok(()))
     }
 }

@@ -4,38 +4,63 @@
 //! no other lock of the store.
 
 use crate::observers::Observers;
-use crate::table::LockedForReading;
+use crate::table::{Access, Locked, Patience, ShardTaken};
 use crate::{CellCounts, LiveCell, Scanner, Store, live};
-use annulus_core::space::Spaces;
+use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, WallTime};
 
 /// The shards of several keys, locked for reading.
 pub struct ReadShards<'s> {
     store: &'s Store,
-    locked: LockedForReading<'s>,
+    locked: Locked<'s>,
     now: WallTime,
 }
 
 impl Store {
     /// Locks the shards of these hashes for reading, at the store's [time](Self::time).
-    pub fn read_shards(&self, hashes: impl Iterator<Item = KeyHash>) -> ReadShards<'_> {
-        let locked = self.table.read_all(hashes);
-        ReadShards { store: self, locked, now: self.time() }
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    pub fn read_shards(
+        &self,
+        hashes: impl Iterator<Item = KeyHash>,
+        patience: Patience,
+    ) -> Result<ReadShards<'_>, ShardTaken> {
+        let locked = self.table.lock_all(hashes, Access::Shared, patience)?;
+        Ok(ReadShards { store: self, locked, now: self.time() })
     }
 
-    /// The same for all shards.
-    pub fn read_all_shards(&self) -> ReadShards<'_> {
-        self.read_shards(self.table.every_shard())
+    /// Locks all shards for reading.
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    pub fn read_all_shards(&self, patience: Patience) -> Result<ReadShards<'_>, ShardTaken> {
+        self.read_shards(self.table.every_shard(), patience)
     }
 
     /// Prefetches the cell of a key that is about to be read among others. A cache counts that as a use.
     #[inline]
-    pub fn prepare_read(&self, hash: KeyHash, key: &[u8]) {
+    pub fn prepare_read(&self, hash: KeyHash) {
         if self.table.has(Observers::USES) {
-            self.table.read_counted(hash, key, |_| ());
+            self.table.count_use(hash);
         } else {
             self.prefetch_cell(hash);
         }
+    }
+
+    /// The number of keys that a space of a node with all keys has at one moment, for a client. It locks the shards only
+    /// if other threads change that number all the time, or are in the middle of a commit.
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    pub fn count_at_once(&self, space: Space, patience: Patience) -> Result<usize, ShardTaken> {
+        // Without a lock, a large program could otherwise commit before it has learnt of this read.
+        self.note_scan(None);
+        let Some(count) = self.table.notes.spaces.steady_values(space) else {
+            return self.read_all_shards(patience).map(|_locked| self.counts_told(space).cells);
+        };
+        self.journal().note_all_seen();
+        Ok(count)
     }
 
     /// The numbers of cells for a client, whose reply then waits until every change that they include is saved.
@@ -68,6 +93,6 @@ impl ReadShards<'_> {
     /// A scanner of these shards, which must be all.
     #[must_use]
     pub fn scanner(&self) -> Scanner<'_> {
-        Scanner { store: self.store, held: Some(&self.locked) }
+        Scanner::holding(self.store, &self.locked)
     }
 }

@@ -15,6 +15,7 @@ use crate::peer_cell::{describe, rank};
 use crate::promises::Bounds;
 use crate::sharing::{Shareable, is_long};
 use crate::table::Shard;
+use crate::table::{Patience, slept};
 use crate::unresolved::{is_locked, is_unresolved};
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cell_size::cell_bytes;
@@ -303,7 +304,7 @@ impl Store {
         key: &[u8],
         read: impl FnOnce(Option<PeerCell<'_>>) -> R,
     ) -> R {
-        self.table.read_counted(hash, key, |cell| read(cell.map(describe)))
+        slept(self.table.read_counted((hash, key), Patience::Sleeps, |cell| read(cell.map(describe))))
     }
 
     /// Returns the summary of the key's cell, and appends its string to `value`. A cache counts this as a use. `None`
@@ -311,7 +312,7 @@ impl Store {
     #[inline]
     pub fn read_short(&self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
         self.journal().take_awaited();
-        let found = self.table.read_counted(hash, key, |cell| {
+        let found = slept(self.table.read_counted((hash, key), Patience::Sleeps, |cell| {
             let Some(cell) = cell.map(describe) else { return Some(None) };
             let summary = cell.summary();
             let string = if summary.kind.is_collection() { &[] } else { cell.value() };
@@ -319,7 +320,7 @@ impl Store {
                 value.extend_from_slice(string);
                 Some(summary)
             })
-        });
+        }));
         found.filter(|_| self.journal().take_awaited().is_none())
     }
 

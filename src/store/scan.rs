@@ -6,7 +6,7 @@
 
 use crate::cell::Cell;
 use crate::peer_cell::describe;
-use crate::table::HeldShards;
+use crate::table::{Access, HeldShards, Patience};
 use crate::{LiveCell, Store, is_live};
 use annulus_core::config::store::SHARDS_PER_PAGE;
 use annulus_core::config::work::PASSED_OVER_MAX;
@@ -27,6 +27,8 @@ pub struct ScannedPage {
     pub visited: usize,
     /// Number of cells and shards that were skipped.
     pub passed_over: usize,
+    /// Whether it has ended before a shard that is taken. Then `next` is 0 only if that is the first shard.
+    pub is_hindered: bool,
 }
 
 /// A scan once around the ring, from any position.
@@ -57,15 +59,16 @@ impl Around {
 /// A way to scan a store: shard by shard, or under the locks of all shards.
 #[derive(Clone, Copy)]
 pub struct Scanner<'s> {
-    pub(crate) store: &'s Store,
-    pub(crate) held: Option<&'s dyn HeldShards>,
+    store: &'s Store,
+    held: Option<&'s dyn HeldShards>,
+    patience: Patience,
 }
 
 impl Store {
     /// A scanner that locks one shard after another.
     #[must_use]
     pub fn scanner(&self) -> Scanner<'_> {
-        Scanner { store: self, held: None }
+        Scanner { store: self, held: None, patience: Patience::Sleeps }
     }
 
     /// Scans all databases; see [`scan_in`](Self::scan_in).
@@ -97,22 +100,6 @@ impl Store {
         self.peek(self.hash(IMPORT_KEY), IMPORT_KEY, WallTime(0), |cell| cell.is_some_and(is_lasting))
     }
 
-    /// Scans only the cells that may have a held time, for the key or for a field.
-    pub fn scan_held(
-        &self,
-        spaces: Spaces,
-        cursor: u64,
-        count: usize,
-        now: WallTime,
-        mut visit: impl FnMut(LiveCell<'_>) -> bool,
-    ) -> ScannedPage {
-        let wants = |_, cell: &Cell| {
-            let is_held = || cell.expires_at().is_some_and(|at| at.unheld() != at);
-            is_live(cell, now) && (is_held() || times::are_in(cell.value_type(), cell.value()))
-        };
-        self.scanner().walk(spaces, cursor, count, wants, |cell| visit(LiveCell(cell)))
-    }
-
     /// Visits about `count` cells of these spaces from `cursor` on whose tokens are wanted, including dead ones.
     pub fn list(
         &self,
@@ -127,7 +114,34 @@ impl Store {
     }
 }
 
-impl Scanner<'_> {
+impl<'s> Scanner<'s> {
+    /// A scanner for a thread that has locked all shards.
+    pub(crate) fn holding(store: &'s Store, held: &'s dyn HeldShards) -> Self {
+        Self { store, held: Some(held), patience: Patience::Sleeps }
+    }
+
+    /// The same scanner with this patience. A page ends before a shard that it does not get, and may then be empty.
+    #[must_use]
+    pub const fn with_patience(self, patience: Patience) -> Self {
+        Self { patience, ..self }
+    }
+
+    /// Scans only the cells that may have a held time, for the key or for a field.
+    pub fn scan_held(
+        &self,
+        spaces: Spaces,
+        cursor: u64,
+        count: usize,
+        now: WallTime,
+        mut visit: impl FnMut(LiveCell<'_>) -> bool,
+    ) -> ScannedPage {
+        let wants = |_, cell: &Cell| {
+            let is_held = || cell.expires_at().is_some_and(|at| at.unheld() != at);
+            is_live(cell, now) && (is_held() || times::are_in(cell.value_type(), cell.value()))
+        };
+        self.walk(spaces, cursor, count, wants, |cell| visit(LiveCell(cell)))
+    }
+
     /// Visits about `count` live cells of these spaces from `cursor` on; 0 begins. `visit` returns whether to continue.
     /// Shards without such cells are skipped, however many others they have.
     pub fn scan_in(
@@ -150,7 +164,8 @@ impl Scanner<'_> {
         wants: impl Fn(Token, &Cell) -> bool,
         mut visit: impl FnMut(&Cell) -> bool,
     ) -> ScannedPage {
-        let mut page = ScannedPage { next: cursor.min(CURSOR_END), visited: 0, passed_over: 0 };
+        let mut page =
+            ScannedPage { next: cursor.min(CURSOR_END), visited: 0, passed_over: 0, is_hindered: false };
         let mut enough = false;
         let mut visit = |cell: &Cell| {
             enough |= !visit(cell);
@@ -164,11 +179,12 @@ impl Scanner<'_> {
             }
             let wanted = count.max(1) - page.visited;
             let (in_shard, more) = self.walk_shard(spaces, page.next, wanted, &wants, &mut visit);
-            let ScannedPage { next, visited, passed_over } = in_shard;
+            let ScannedPage { next, visited, passed_over, is_hindered } = in_shard;
             page = ScannedPage {
                 next,
                 visited: page.visited + visited,
                 passed_over: page.passed_over + passed_over,
+                is_hindered,
             };
             if !more {
                 break;
@@ -180,7 +196,7 @@ impl Scanner<'_> {
     }
 
     /// Visits about `wanted` of the next cells of a scan around the ring. In the returned page, `next` is 0 when each
-    /// cell was visited once.
+    /// cell was visited once, unless the page is hindered.
     pub fn scan_around(
         &self,
         around: &mut Around,
@@ -195,7 +211,7 @@ impl Scanner<'_> {
             }
             true
         });
-        around.cursor = if page.next == 0 { CURSOR_END } else { page.next };
+        around.cursor = if page.next == 0 && !page.is_hindered { CURSOR_END } else { page.next };
         if around.cursor >= end && !around.turned {
             (around.turned, around.cursor) = (true, 0);
             return ScannedPage { next: around.start, ..page };
@@ -237,7 +253,14 @@ impl Scanner<'_> {
         let shard = self.shard_at(cursor);
         let (mut visited, mut more) = (0, true);
         let mut next = self.shard_end(shard);
-        let cells_seen = self.store.table.for_each_in(shard, self.held, spaces, |cells| {
+        let (table, own) = (&self.store.table, [Token(cursor << CURSOR_SHIFT).hash()].into_iter());
+        let Ok(own) =
+            self.held.is_none().then(|| table.lock_all(own, Access::Shared, self.patience)).transpose()
+        else {
+            return (ScannedPage { next: cursor, visited: 0, passed_over: 0, is_hindered: true }, false);
+        };
+        let held = own.as_ref().map(|own| own as &dyn HeldShards).or(self.held);
+        let cells_seen = table.for_each_in(shard, held, spaces, |cells| {
             let mut places: Vec<_> = cells
                 .filter(|&(token, cell)| token.0 >> CURSOR_SHIFT >= cursor && wants(token, cell))
                 .map(|(token, cell)| (token.0 >> CURSOR_SHIFT, cell))
@@ -261,6 +284,6 @@ impl Scanner<'_> {
                 }
             }
         });
-        (ScannedPage { next, visited, passed_over: 1 + cells_seen - visited }, more)
+        (ScannedPage { next, visited, passed_over: 1 + cells_seen - visited, is_hindered: false }, more)
     }
 }

@@ -2,16 +2,19 @@
 //!
 //! Invariant: counts are changed under the lock of their shard. A key is always counted in the same stripe of the
 //! totals, so a sum never has its removal without its creation. A space that never had a cell has no counts of shards.
+//! Each change raises the word of its total, and is either in the journal already or a part of a [`Commit`]. So a reader
+//! that finds the same words twice, and no commit, has the counts of one moment without a lock.
 
 use std::iter::Sum;
 use std::ops::Sub;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
 
 use crate::cell::Cell;
-use annulus_core::config::store::COUNTED_STRIPES;
+use crate::memory::own_domain;
+use annulus_core::config::store::{COUNT_TRIES, COUNTED_STRIPES, DOMAINS};
 use annulus_core::space::{Space, Spaces};
 
 /// Numbers of cells.
@@ -55,7 +58,20 @@ impl Sub for CellCounts {
 type Counters = [AtomicU32; 3];
 
 /// The numbers of values, of those that expire, and of dead cells. An overwrite of a value changes none of them.
-type Totals = [AtomicU32; 3];
+type Totals = [AtomicU64; 3];
+
+/// The low half of a total is the number, and each change adds this.
+const CHANGE: u64 = 1 << 32;
+
+/// Changes of several keys that are under way, or changes that the journal has yet to get.
+pub(crate) struct Commit<'c>(&'c AtomicU64);
+
+impl Drop for Commit<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.fetch_add(CHANGE - 1, Ordering::SeqCst);
+    }
+}
 
 /// The counts of a store.
 pub(crate) struct SpaceCounts {
@@ -64,6 +80,8 @@ pub(crate) struct SpaceCounts {
     used: AtomicU32,
     counters: [OnceLock<Box<[Counters]>>; Spaces::PLACES],
     totals: Box<[CachePadded<[Totals; Spaces::PLACES]>; COUNTED_STRIPES]>,
+    /// The number of commits that the threads of each domain are making, in the form of a total.
+    commits: Box<[CachePadded<AtomicU64>; DOMAINS]>,
 }
 
 impl SpaceCounts {
@@ -74,7 +92,30 @@ impl SpaceCounts {
             used: AtomicU32::new(0),
             counters: [const { OnceLock::new() }; Spaces::PLACES],
             totals,
+            commits: Box::default(),
         }
+    }
+
+    #[inline]
+    pub(crate) fn begin_commit(&self) -> Commit<'_> {
+        let own = &self.commits[own_domain()];
+        own.fetch_add(CHANGE + 1, Ordering::SeqCst);
+        Commit(own)
+    }
+
+    /// The number of values that a space has had at one moment; `None` if writers leave no such moment.
+    pub(crate) fn steady_values(&self, space: Space) -> Option<usize> {
+        let read = || {
+            let sum = |sum: u64, word: &AtomicU64| sum.wrapping_add(word.load(Ordering::SeqCst));
+            let commits = self.commits.iter().map(|word| &**word).fold(0, sum);
+            (commits, self.totals.iter().map(|stripe| &stripe[space.place()][0]).fold(0, sum))
+        };
+        let mut before = read();
+        (0..COUNT_TRIES).find_map(|_| {
+            let now @ (commits, values) = read();
+            let is_steady = std::mem::replace(&mut before, now) == now && commits % CHANGE == 0;
+            is_steady.then_some((values % CHANGE) as usize)
+        })
     }
 
     /// The spaces other than database 0 that have ever had a cell.
@@ -109,14 +150,16 @@ impl SpaceCounts {
     fn change_totals(&self, shard: usize, space: Space, before: [u32; 3], after: [u32; 3]) {
         let totals = &self.totals[shard % COUNTED_STRIPES][space.place()];
         for place in (0..3).filter(|place| before[*place] != after[*place]) {
-            totals[place].fetch_add(after[place].wrapping_sub(before[place]), Ordering::Relaxed);
+            totals[place]
+                .fetch_add(CHANGE + u64::from(after[place]) - u64::from(before[place]), Ordering::SeqCst);
         }
     }
 
     /// The cells of these spaces in all shards.
     pub(crate) fn total(&self, spaces: Spaces) -> CellCounts {
         let read = |totals: &Totals| {
-            let [values, expiring, dead] = totals.each_ref().map(|it| it.load(Ordering::Relaxed) as usize);
+            let [values, expiring, dead] =
+                totals.each_ref().map(|it| (it.load(Ordering::Relaxed) % CHANGE) as usize);
             CellCounts { cells: values + dead, expiring, dead }
         };
         let of = |space: Space| self.totals.iter().map(|stripe| read(&stripe[space.place()])).sum();

@@ -12,6 +12,7 @@ use crate::Store;
 use crate::cell::{Cell, DeadCellKind};
 use crate::memory::Memory;
 use crate::table::spaces::Taken;
+use crate::table::{Patience, ShardTaken, slept};
 use annulus_core::config::store::FREED_AT_ONCE_MAX;
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::patch::PATCHED_BYTES_ABOVE;
@@ -195,14 +196,21 @@ impl Store {
     /// [`update`](Self::update). A shard with cells of other spaces too is walked; any other one takes constant time.
     /// Dropping the result takes long: do it on a thread that serves no clients.
     pub fn flush(&self, spaces: Spaces) -> Garbage {
-        let taken = self.table.take(spaces);
-        Garbage { taken, memory: Arc::clone(&self.memory), reserves: self.memory.reserved_bytes() > 0 }
+        slept(self.try_flush(spaces, Patience::Sleeps))
+    }
+
+    fn try_flush(&self, spaces: Spaces, patience: Patience) -> Result<Garbage, ShardTaken> {
+        let taken = self.table.take(spaces, patience)?;
+        Ok(Garbage { taken, memory: Arc::clone(&self.memory), reserves: self.memory.reserved_bytes() > 0 })
     }
 
     /// The same for a client. The commit log tells the time of the flush by its stamp.
-    pub fn flush_at(&self, spaces: Spaces, now: WallTime) -> Garbage {
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    pub fn flush_at(&self, spaces: Spaces, now: WallTime, patience: Patience) -> Result<Garbage, ShardTaken> {
         self.table.note_issued(Stamp::last_of(WallTime(now.0.saturating_sub(1))));
-        self.flush(spaces)
+        self.try_flush(spaces, patience)
     }
 
     /// The same for a replica, which has no version beyond `latest`. It refuses all versions up to then, so that

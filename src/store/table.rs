@@ -8,19 +8,21 @@
 mod fields;
 mod locks;
 mod sampling;
+mod several;
 pub(crate) mod spaces;
 
 use std::hash::{BuildHasherDefault, Hasher};
-use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
-use dashmap::{DashMap, RwLock, RwLockReadGuard, RwLockWriteGuard, SharedValue};
+use dashmap::{DashMap, RwLock, SharedValue};
 use hashbrown::raw::RawTable;
 
-pub use self::locks::RecentShards;
+pub(crate) use self::locks::slept;
+pub use self::locks::{Access, Patience, RecentShards, ShardTaken};
 pub(crate) use self::sampling::Evictable;
+pub(crate) use self::several::{HeldShards, Locked};
 use crate::absences::Absences;
 use crate::announcements::Announcements;
 use crate::arcs::Arcs;
@@ -158,7 +160,7 @@ impl Table {
         prefetch(control.wrapping_sub((bucket + 8) * size_of::<Element>()));
     }
 
-    /// The second step, when the slots are in the cache: prefetches the cell.
+    /// The second step, when the slots are in the cache: prefetches the cell, unless its shard is taken.
     #[inline(always)]
     pub(crate) fn prefetch_cell(&self, hash: KeyHash) {
         let index = self.shard_of(hash.token());
@@ -166,7 +168,7 @@ impl Table {
         if self.leases.has(index) {
             return;
         }
-        let shard = self.lock(index).read();
+        let Some(shard) = self.lock(index).try_read() else { return };
         if let Some((cell, _)) = shard.get(hash.0, |_| true) {
             let address = cell.address();
             drop(shard);
@@ -178,30 +180,41 @@ impl Table {
     /// Passes the key's cell to `read` under the shard's shared lock.
     #[inline]
     pub(crate) fn read<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<&Cell>) -> R) -> R {
-        self.let_others_run();
-        let shard = self.lock(self.shard_of(hash.token())).read();
+        slept(self.try_read((hash, key), Patience::Sleeps, read))
+    }
+
+    /// Does what [`read`](Self::read) does, with any patience.
+    #[inline]
+    pub(crate) fn try_read<R>(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        patience: Patience,
+        read: impl FnOnce(Option<&Cell>) -> R,
+    ) -> Result<R, ShardTaken> {
+        self.before_lock(patience)?;
+        let shard = self.shared(self.shard_of(hash.token()), patience)?;
         self.journal.note_seen(hash);
         seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
-        read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell))
+        Ok(read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell)))
     }
 
     /// Reads a cell for a client, which a cache counts as a use. `read` must not lock a shard.
     #[inline(always)]
     pub(crate) fn read_counted<R>(
         &self,
-        hash: KeyHash,
-        key: &[u8],
+        (hash, key): (KeyHash, &[u8]),
+        patience: Patience,
         read: impl FnOnce(Option<&Cell>) -> R,
-    ) -> R {
-        let mut shard = self.reading(self.shard_of(hash.token()));
+    ) -> Result<R, ShardTaken> {
+        let mut shard = self.reading(self.shard_of(hash.token()), patience)?;
         if self.has(Observers::OF_LOOKUPS) {
             if self.has(Observers::USES) {
-                shard = self.count_read(shard, hash, key);
+                shard = self.count_read(shard, hash, key, patience)?;
             }
             self.tell_of_read(hash, key);
         }
         seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
-        read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell))
+        Ok(read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell)))
     }
 
     /// Tells the journal and the claims that a command looks at a key, under the lock of its shard.
@@ -225,47 +238,24 @@ impl Table {
     /// The slot of the key. The shard is locked exclusively until the entry is dropped.
     #[inline]
     pub(crate) fn entry(&self, hash: KeyHash, key: &[u8]) -> Entry<'_> {
+        slept(self.try_entry((hash, key), Patience::Sleeps))
+    }
+
+    /// Does what [`entry`](Self::entry) does, with any patience.
+    #[inline]
+    pub(crate) fn try_entry(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        patience: Patience,
+    ) -> Result<Entry<'_>, ShardTaken> {
         self.prefetch_slot(hash);
         let index = self.shard_of(hash.token());
-        Entry::find(self, self.write(index), index, hash, key)
-    }
-
-    /// Locks the shards of `hashes` exclusively.
-    pub(crate) fn lock_all(&self, hashes: impl Iterator<Item = KeyHash>) -> Locked<'_> {
-        self.lock_each(hashes, |index| self.write(index))
-    }
-
-    /// Locks the shards of `hashes` for reading.
-    pub(crate) fn read_all(&self, hashes: impl Iterator<Item = KeyHash>) -> LockedForReading<'_> {
-        self.let_others_run();
-        self.lock_each(hashes, |index| self.lock(index).read())
+        Ok(Entry::find(self, self.writing(index, patience)?, index, hash, key))
     }
 
     /// A hash of each shard.
     pub(crate) fn every_shard(&self) -> impl Iterator<Item = KeyHash> + Clone {
         (0..self.shards()).map(|shard| self.first_token(shard).hash())
-    }
-
-    /// Locks shards in ascending order, to avoid deadlocks. This is the only way to hold more than one.
-    fn lock_each<G>(
-        &self,
-        hashes: impl Iterator<Item = KeyHash>,
-        lock: impl Fn(usize) -> G,
-    ) -> Locked<'_, G> {
-        let mut indexes = hashes.map(|hash| self.shard_of(hash.token()));
-        let lock = |index: usize| (index, lock(index));
-        // Most programs have one key, and allocate nothing here.
-        let Some(first) = indexes.next() else {
-            return Locked { table: self, only: None, several: Vec::new() };
-        };
-        let mut others: Vec<usize> = indexes.filter(|index| *index != first).collect();
-        if others.is_empty() {
-            return Locked { table: self, only: Some(lock(first)), several: Vec::new() };
-        }
-        others.push(first);
-        others.sort_unstable();
-        others.dedup();
-        Locked { table: self, only: None, several: others.into_iter().map(lock).collect() }
     }
 
     /// Passes each cell of a shard, with its token, to `visit` under the shared lock.
@@ -356,12 +346,12 @@ impl Table {
     }
 
     /// Removes the cells of a shard that have expired `by` this time, and shows each to `gone`. Returns the number of
-    /// visited slots, the removed cells and the change in bytes.
+    /// visited slots, the removed cells and the change in bytes. A shard that is taken is left for the next round.
     pub(crate) fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell)) -> Swept {
-        if !self.notes.may_have_expired(index, by) {
+        let is_due = self.notes.may_have_expired(index, by);
+        let Some(Ok(mut shard)) = is_due.then(|| self.writing(index, Patience::Spins)) else {
             return Swept { slots: 0, cells: 0, bytes: 0 };
-        }
-        let mut shard = self.write(index);
+        };
         let mut swept = Swept { slots: shard.buckets(), cells: 0, bytes: 0 };
         let mut soonest = WallTime(u64::MAX);
         // SAFETY: the exclusive lock is held; erasing the bucket just yielded is allowed while iterating, and an
@@ -435,9 +425,9 @@ impl Table {
         self.notes.hints.iter().map(|hint| bytes_of_buckets(hint.guess().1 + 1)).sum()
     }
 
-    /// The shard with the most cells, and their number.
+    /// The shard with the most cells, and their number. Shards that are being written are left out.
     pub(crate) fn greatest(&self) -> (usize, usize) {
-        let lengths = self.map.shards().iter().map(|shard| shard.read().len());
+        let lengths = self.map.shards().iter().map(|shard| shard.try_read().map_or(0, |shard| shard.len()));
         lengths.enumerate().max_by_key(|(_, length)| *length).unwrap_or((0, 0))
     }
 
@@ -534,89 +524,6 @@ pub(crate) struct Replaced {
     pub(crate) cells: u32,
     pub(crate) bytes_before: i64,
     pub(crate) bytes_after: i64,
-}
-
-/// Several locked shards.
-pub(crate) struct Locked<'t, G = RwLockWriteGuard<'t, Shard>> {
-    table: &'t Table,
-    /// The shard and its index, if there is exactly one. Otherwise they are in `several`, by ascending indexes.
-    only: Option<(usize, G)>,
-    several: Vec<(usize, G)>,
-}
-
-pub(crate) type LockedForReading<'t> = Locked<'t, RwLockReadGuard<'t, Shard>>;
-
-/// The shards that a thread has locked.
-pub(crate) trait HeldShards {
-    /// The shard with this index, which must be locked.
-    fn shard(&self, index: usize) -> &Shard;
-}
-
-impl<G: Deref<Target = Shard>> HeldShards for Locked<'_, G> {
-    #[inline(always)]
-    fn shard(&self, index: usize) -> &Shard {
-        &self.shards()[self.place_of(index).expect("locked by the caller")].1
-    }
-}
-
-impl<G: Deref<Target = Shard>> Locked<'_, G> {
-    #[inline]
-    fn shards(&self) -> &[(usize, G)] {
-        self.only.as_ref().map_or(&self.several, std::slice::from_ref)
-    }
-
-    #[inline(always)]
-    fn place_of(&self, index: usize) -> Option<usize> {
-        match self.only {
-            Some((only, _)) => (only == index).then_some(0),
-            None if self.covers_all() => Some(index),
-            None => self.several.binary_search_by_key(&index, |(index, _)| *index).ok(),
-        }
-    }
-
-    #[inline]
-    fn place(&self, hash: KeyHash) -> Option<usize> {
-        self.place_of(self.table.shard_of(hash.token()))
-    }
-
-    /// Whether the shard of this hash is locked.
-    #[inline]
-    pub(crate) fn covers(&self, hash: KeyHash) -> bool {
-        self.place(hash).is_some()
-    }
-
-    /// Whether every shard is locked.
-    #[inline]
-    pub(crate) fn covers_all(&self) -> bool {
-        self.several.len() == self.table.shards()
-    }
-
-    /// The cell of the key, whose shard must be locked.
-    pub(crate) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<&Cell> {
-        self.table.journal.note_seen(hash);
-        let shard = self.shard(self.table.shard_of(hash.token()));
-        shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell)
-    }
-}
-
-impl Locked<'_> {
-    /// Counts a use of the key with this hash, whose shard must be locked.
-    pub(crate) fn count_use(&mut self, hash: KeyHash) {
-        let (table, place) = (self.table, self.place(hash).expect("locked by the caller"));
-        let (_, shard) = self.only.as_mut().unwrap_or_else(|| &mut self.several[place]);
-        if let Some((cell, _)) =
-            shard.get_mut(hash.0, |(cell, _)| KeyHash::of(cell.key(), table.seed) == hash)
-        {
-            table.uses.count(hash, cell);
-        }
-    }
-
-    /// The slot of the key, whose shard must be locked.
-    pub(crate) fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, &mut Shard> {
-        let place = self.place(hash).expect("locked by the caller");
-        let (index, shard) = self.only.as_mut().unwrap_or_else(|| &mut self.several[place]);
-        Entry::find(self.table, &mut **shard, *index, hash, key)
-    }
 }
 
 /// Bytes of a shard's slots and control bytes.

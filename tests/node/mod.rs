@@ -40,6 +40,7 @@ mod serving;
 mod slow;
 mod stop;
 pub(crate) mod strings;
+mod taken_shards;
 pub(crate) mod tls;
 pub(crate) mod tracking;
 mod turns;

@@ -155,25 +155,6 @@ fn long_arguments_are_kept_and_answered_whole() {
 }
 
 #[test]
-fn many_keys_are_looked_up_over_several_turns() {
-    const KEYS: usize = 200_000;
-    let process = Process::start(&["--workers", "1"]);
-    let mut client = Client::connect(process.address);
-    assert_eq!(client.call(&["SET", "a", "1"]), Reply::ok());
-    let mut turns = |name: &str| {
-        let before = client.info("event_loop_turns");
-        let reply = client.call(&[&[name][..], &vec!["a"; KEYS]].concat());
-        (client.info("event_loop_turns") - before, reply)
-    };
-    // To take in as many words takes turns as well.
-    let (refused, reply) = turns("ECHO");
-    assert!(reply.error().starts_with("ERR wrong number"));
-    let (done, reply) = turns("EXISTS");
-    assert_eq!(reply, Reply::Integer(KEYS as i64));
-    assert!(done >= refused + 10, "{done} turns, and {refused} to refuse as much");
-}
-
-#[test]
 fn long_values_are_combined_by_a_helper() {
     const SOURCES: usize = 8;
     let (process, mut client) = node_of_long_values(SOURCES);

@@ -29,6 +29,9 @@ pub const SPARE_HELPERS: usize = 4;
 /// A program that names more keys than this is large, and only so many of its keys have a place in the queues of holds.
 pub const HELD_KEYS_MAX: usize = 8 << 10;
 
+/// In so many turns a request tries a shard that is taken. Then a helper waits for the shard, and runs the request.
+pub const TRIES_ON_WORKER_MAX: u32 = 32;
+
 /// How often a program lets others pass before it goes ahead of them.
 pub const SETBACKS_MAX: u32 = 2;
 
@@ -51,7 +54,7 @@ pub const CLAIMED_PATTERN_STEPS_MAX: u64 = 10_000;
 pub const PAGE_GROWTH: usize = 4;
 
 /// How often a standalone node evaluates a large program on a helper. If other commands have replaced its keys each
-/// time, the worker evaluates it under the locks of their shards, so that it ends.
+/// time, it is evaluated under the locks of their shards, so that it ends.
 pub const EVALUATIONS_ASIDE_MAX: u32 = 3;
 
 /// If a large program has edited so many bytes of a value, and at least this share of it, the helper of a standalone

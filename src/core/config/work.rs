@@ -25,6 +25,9 @@ pub const BYTES_PER_STEP: usize = 8;
 /// Cost of a key lookup, in steps.
 pub const STEPS_PER_KEY: usize = 100;
 
+/// Cost of trying the lock of a shard in vain, in steps.
+pub const STEPS_PER_TAKEN_SHARD: usize = 20_000;
+
 /// Cost of sending a reply to a connection that has waited, in steps.
 pub const STEPS_PER_REPLY: usize = 10_000;
 
@@ -47,12 +50,18 @@ pub const STEPS_PER_COMPILED_BYTE: usize = 30;
 /// may only have finished sending, as `nc -N` does.
 pub const AFTER_CLOSE: Duration = Duration::from_secs(1);
 
-/// On a standalone node, MSET, MGET, DEL, EXISTS and KEYS are atomic up to this number of keys, which other clients
-/// wait for some tens of milliseconds. A command with more takes several turns …
+/// On a standalone node, MSET, MGET, DEL, EXISTS and KEYS are atomic up to this number of keys, whose shards are then
+/// locked for some tens of milliseconds. A command with more works …
 pub const KEYS_AT_ONCE_MAX: usize = 128 << 10;
 
 /// … in steps of this many keys.
 pub const KEYS_PER_STEP: usize = 1024;
+
+/// A helper runs these commands if they concern more keys than this, and so it does a flush of a larger store.
+pub const KEYS_ON_WORKER_MAX: usize = 4 << 10;
+
+/// A helper also runs an MSET of more bytes than this.
+pub const STORED_ON_WORKER_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum size of the keys that KEYS copies at one moment.
 pub const LISTED_AT_ONCE_BYTES_MAX: usize = 16 << 20;

@@ -23,7 +23,7 @@ use annulus_core::types::{KeyHash, Timestamp, ValueType, Version, WallTime};
 use annulus_program::Program;
 use annulus_program::overlay::Writes;
 use annulus_program::waiter::Waiter;
-use annulus_store::{LiveCell, Store};
+use annulus_store::{LiveCell, Patience, Store};
 use notices::Notices;
 use queue::{Queue, Waking};
 use reservations::{Reservation, Reservations};
@@ -233,11 +233,14 @@ impl Waiters {
         if renewed.is_empty() && self.bucket(key.0).len.load(Ordering::Relaxed) == 0 {
             return;
         }
-        let (stored, is_locked) = store.peek(key.0, key.1, wall, |cell| {
+        // The next renewal makes up for this one if the shard is taken.
+        let patience = if renewed.is_empty() { Patience::Sleeps } else { Patience::Spins };
+        let peeked = store.try_peek(key, wall, patience, |cell| {
             let current = cell.map(LiveCell::current);
             let is_locked = current.is_some_and(|it| it.expires_at.is_some_and(WallTime::marks_lock));
             (current.map(|it| (it.value_type, it.version)), is_locked)
         });
+        let (stored, is_locked) = peeked.unwrap_or((None, true));
         self.with(key, !renewed.is_empty(), &mut |queue| {
             renewed.iter().for_each(|(waiter, seen)| _ = queue.keep(*waiter, *seen, now));
             // The end of a lock is a change.

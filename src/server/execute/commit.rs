@@ -1,8 +1,9 @@
 //! Carries out a program on a node with all keys: evaluates it, stores its writes, and queues its messages.
 //!
 //! Invariant: all that happens while the shards of its keys are locked, and its time is read under these locks. If it
-//! uses a key in another shard, or scans the keys, its result is dropped, and it runs again with more locks. One that
-//! is large or [hindered](super::hindrance) is left undone.
+//! uses a key in another shard, it locks that too. If that shard is taken, if the time has advanced meanwhile, or if it
+//! scans the keys, its result is dropped, and it runs again with more locks. One that is large or
+//! [hindered](super::hindrance) is left undone.
 
 use std::sync::MutexGuard;
 
@@ -17,10 +18,13 @@ use crate::session::transaction::{Watched, Watches};
 use crate::shared::Shared;
 use crate::shared::time::Moment;
 use annulus_command::CommandError;
+use annulus_command::spec::{Flags, Spec, entry, find};
 use annulus_core::config::program::{
     HELD_KEYS_MAX, KEPT_BYTES_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX,
 };
 use annulus_core::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, ValueType, WallTime};
@@ -28,7 +32,9 @@ use annulus_program::evaluate::{Environment, Unfinished};
 use annulus_program::overlay::{Writes, Written};
 use annulus_program::source::{Found, Keyspace, Source, Visited};
 use annulus_program::{Outcome, Program};
-use annulus_store::{Claim, Entitlement, LiveCell, LockedShards, OutOfMemory, Store};
+use annulus_store::{
+    Access, Claim, Entitlement, LiveCell, LockedShards, OutOfMemory, Patience, ShardTaken, Store,
+};
 
 /// How a program gets its result.
 #[derive(Clone, Copy)]
@@ -69,6 +75,8 @@ impl<'e> Manner<'e> {
 enum Again {
     MoreShards,
     AllShards,
+    /// It writes, although it was taken for a program that only reads.
+    Exclusively,
     /// It publishes, and a message of a later moment was queued meanwhile.
     InOrder,
     /// Keys must be evicted for so many bytes, and the shards that are not locked have too few.
@@ -77,9 +85,9 @@ enum Again {
 }
 
 /// The cells of the locked shards.
-struct Locked<'a> {
+struct Locked<'a, 's> {
     shared: &'a Shared,
-    shards: &'a LockedShards<'a>,
+    shards: &'a mut LockedShards<'s>,
     now: WallTime,
     /// The manner of the program, if anything may hinder it.
     heeds: Option<Manner<'a>>,
@@ -93,10 +101,10 @@ struct Locked<'a> {
     hindered: Option<(Hindrance, Option<KeyHash>)>,
 }
 
-impl Source for Locked<'_> {
+impl Source for Locked<'_, '_> {
     fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         self.looks += 1;
-        if self.shards.covers(hash) {
+        if self.shards.covers(hash) || self.lock_further(hash) {
             if let (Some(manner), None) = (self.heeds, self.hindered) {
                 self.hindered = manner.hindrance(self.shared, (hash, key), false).map(|it| (it, Some(hash)));
             }
@@ -105,10 +113,6 @@ impl Source for Locked<'_> {
             }
             return self.shards.cell(hash, key, self.now).map(|cell| cell.current().into());
         }
-        if self.hashes.last() != Some(&hash) && self.hashes.len() < 2 * HELD_KEYS_MAX {
-            self.hashes.push(hash);
-        }
-        self.lacks = true;
         None
     }
 
@@ -146,7 +150,7 @@ impl Source for Locked<'_> {
     }
 }
 
-impl Keyspace for Locked<'_> {
+impl Keyspace for Locked<'_, '_> {
     fn count(&mut self, space: Space) -> usize {
         self.shared.store.counts_told(space).cells
     }
@@ -173,6 +177,7 @@ struct Pass<'a> {
     program: &'a mut Program,
     watches: Option<&'a Watches>,
     manner: Manner<'a>,
+    access: Access,
     locks_all: bool,
     has_made_room: bool,
     /// Whether it keeps others from publishing before it reads the time.
@@ -207,8 +212,17 @@ pub(crate) fn carry_out(
         return Ok(Some(Hindrance::Large));
     }
     prefetch(store, hashes);
-    let pass = Pass { program, watches, manner, locks_all, has_made_room: false, is_in_order: false };
+    let access_to = |words: Arguments<'_>| words.get(0).and_then(find).map(entry).map(access_of);
+    let only_reads = program.commands.iter().all(|words| access_to(words) == Some(Access::Shared));
+    let access = if only_reads { Access::Shared } else { Access::Exclusive };
+    let pass = Pass { program, watches, manner, access, locks_all, has_made_room: false, is_in_order: false };
     run_passes(engine, pass, outcome)
+}
+
+/// The locks that a command needs.
+#[inline]
+pub(crate) const fn access_of(spec: &Spec) -> Access {
+    if spec.flags.has(Flags::READONLY) { Access::Shared } else { Access::Exclusive }
 }
 
 /// Leaves out hashes that repeat the one before. If there are several, has their cells fetched together.
@@ -227,13 +241,15 @@ pub(super) fn carry_out_at(
     engine: &mut Engine,
     program: &mut Program,
     hashes: impl IntoIterator<Item = KeyHash>,
+    access: Access,
     outcome: &mut Outcome,
 ) -> Result<Option<Hindrance>, CommandError> {
     engine.workbench.hashes.clear();
     engine.workbench.hashes.extend(hashes);
     prefetch(&engine.shared.store, &mut engine.workbench.hashes);
     let (watches, manner) = (None, Manner::First);
-    let pass = Pass { program, watches, manner, locks_all: false, has_made_room: false, is_in_order: false };
+    let pass =
+        Pass { program, watches, manner, access, locks_all: false, has_made_room: false, is_in_order: false };
     run_passes(engine, pass, outcome)
 }
 
@@ -255,7 +271,11 @@ fn run_passes(
                 pass.locks_all = misses >= PASSES_BEFORE_ALL_SHARDS;
             }
             Some(Again::AllShards) => pass.locks_all = true,
+            Some(Again::Exclusively) => pass.access = Access::Exclusive,
             Some(Again::InOrder) => pass.is_in_order = true,
+            Some(Again::Room(bytes)) if !engine.is_helper && engine.shared.store.evicts_much_for(bytes) => {
+                return Ok(Some(Hindrance::Large));
+            }
             Some(Again::Room(bytes)) => {
                 pass.has_made_room = true;
                 engine.shared.store.make_room(bytes)?;
@@ -271,11 +291,11 @@ fn run_passes(
 impl Pass<'_> {
     /// Evaluates the program once, under the locks of the shards that it is known to need.
     fn run(&mut self, engine: &mut Engine, outcome: &mut Outcome) -> Result<Option<Again>, CommandError> {
-        let turn_at = engine.now;
         let Engine { shared, clock, time, budget, ends_turn, workbench, notices, publishing, .. } = engine;
         let (Workbench { evaluator, hashes, key: buffer, .. }, store) = (&mut **workbench, &shared.store);
-        let mut shards =
-            if self.locks_all { store.lock_all_shards() } else { store.lock_shards(hashes.iter().copied()) };
+        let Ok(mut shards) = self.lock(store, hashes, engine.patience) else {
+            return Ok(Some(Again::Hindered(Hindrance::Taken)));
+        };
         let mut order = self.is_in_order.then(|| shared.channels.in_order());
         let now = clock.catch_up(store.time());
         self.program.setting.now = now;
@@ -298,7 +318,7 @@ impl Pass<'_> {
         } else {
             let mut node = Node::with_all_keys(shared, *time);
             node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
-            let mut source = Locked::new(shared, &shards, now, heeds, hashes);
+            let mut source = Locked::new(shared, &mut shards, now, heeds, hashes);
             let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
             let bytes = outcome.reply.len() + evaluator.writes.bytes();
             budget.charge(source.looks * STEPS_PER_KEY + bytes / BYTES_PER_STEP);
@@ -312,28 +332,23 @@ impl Pass<'_> {
             }
             (&evaluator.writes, moment)
         };
-        if let Some((hindrance, hash)) = heeds.and_then(|manner| hindrance_of_writes(shared, manner, writes))
-        {
-            hashes.push(hash);
-            return Ok(Some(Again::Hindered(hindrance)));
+        if let Some(again) = self.again_for(shared, heeds, writes, hashes) {
+            return Ok(Some(again));
         }
         if outcome.publishes() && !take_place_in_order(shared, &mut order, moment) {
             return Ok(Some(Again::InOrder));
         }
         self.note_watches(store);
-        if store.announcements().are_on() {
-            shards.remove_expired(absent_keys(writes), now);
-            publishing.set_due(true);
+        if self.access == Access::Exclusive {
+            if store.announcements().are_on() {
+                shards.remove_expired(absent_keys(writes), now);
+                publishing.set_due(true);
+            }
+            if let Err(lack) = self.store(&mut shards, writes, clock, buffer) {
+                return again_with_room(store, lack);
+            }
         }
-        let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
-        let entitlement = Entitlement { share: writes.share(), has_made_room: self.has_made_room };
-        let written = shards.write_all(new, entitlement, clock, buffer);
-        buffer.clear();
-        buffer.shrink_to(4 * KEPT_BYTES_MAX);
-        if let Err(lack) = written {
-            return again_with_room(store, lack);
-        }
-        shared.waiters.note_program(program, outcome.blocked.is_some(), writes, store, turn_at, notices);
+        shared.waiters.note_program(program, outcome.blocked.is_some(), writes, store, engine.now, notices);
         publishing.set_due(publishing.is_due() || !notices.is_empty());
         if !outcome.effects.is_empty() {
             post_and_unlock(shared, shards, order, program, || {
@@ -342,6 +357,52 @@ impl Pass<'_> {
             publishing.take_calls(shared, *time, &mut outcome.effects);
         }
         Ok(None)
+    }
+
+    #[inline]
+    fn lock<'s>(
+        &self,
+        store: &'s Store,
+        hashes: &[KeyHash],
+        patience: Patience,
+    ) -> Result<LockedShards<'s>, ShardTaken> {
+        match self.locks_all {
+            true => store.lock_all_shards(self.access, patience),
+            false => store.try_lock_shards(hashes.iter().copied(), self.access, patience),
+        }
+    }
+
+    /// Why these writes cannot be stored now, if they cannot. The key that hinders them is added to the `hashes`.
+    #[inline]
+    fn again_for(
+        &self,
+        shared: &Shared,
+        heeds: Option<Manner<'_>>,
+        writes: &Writes,
+        hashes: &mut Vec<KeyHash>,
+    ) -> Option<Again> {
+        if self.access == Access::Shared && !writes.as_slice().is_empty() {
+            return Some(Again::Exclusively);
+        }
+        let (hindrance, hash) = hindrance_of_writes(shared, heeds?, writes)?;
+        hashes.push(hash);
+        Some(Again::Hindered(hindrance))
+    }
+
+    #[inline]
+    fn store(
+        &self,
+        shards: &mut LockedShards<'_>,
+        writes: &Writes,
+        clock: &mut HybridClock,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), (OutOfMemory, usize)> {
+        let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
+        let entitlement = Entitlement { share: writes.share(), has_made_room: self.has_made_room };
+        let written = shards.write_all(new, entitlement, clock, buffer);
+        buffer.clear();
+        buffer.shrink_to(4 * KEPT_BYTES_MAX);
+        written
     }
 
     /// Tells the claims of other programs that the watched keys were read. A pass that is hindered must not do that,
@@ -398,23 +459,39 @@ fn post_and_unlock(
     }
     seeded_bug!(MessagesQueuedAfterUnlock => {
         drop((shards, order));
-        drop(shared.store.read_all_shards());
+        drop(shared.store.read_all_shards(Patience::Sleeps));
         return post();
     });
     post();
     drop(order);
 }
 
-impl<'a> Locked<'a> {
+impl<'a, 's> Locked<'a, 's> {
     #[inline]
     fn new(
         shared: &'a Shared,
-        shards: &'a LockedShards<'a>,
+        shards: &'a mut LockedShards<'s>,
         now: WallTime,
         heeds: Option<Manner<'a>>,
         hashes: &'a mut Vec<KeyHash>,
     ) -> Self {
         Self { shared, shards, now, heeds, hashes, looks: 0, lacks: false, told: None, hindered: None }
+    }
+
+    /// Tries to lock the shard of a further key, and returns whether it has. The next pass locks it in any case.
+    #[inline(never)]
+    fn lock_further(&mut self, hash: KeyHash) -> bool {
+        if self.hashes.last() != Some(&hash) && self.hashes.len() < 2 * HELD_KEYS_MAX {
+            self.hashes.push(hash);
+        }
+        // A key that was taken for absent must stay so.
+        let is_locked = !self.lacks && self.shards.add(hash).is_ok();
+        seeded_bug!(TakenShardIgnored => if !is_locked { return false });
+        // Another thread may have used the key at that later time.
+        let is_late = self.shared.store.time() > self.now;
+        seeded_bug!(FurtherKeyOfLaterTime => let is_late = false);
+        self.lacks |= !is_locked || is_late;
+        is_locked
     }
 
     /// Why an evaluation with this result cannot be stored, if it cannot.

@@ -1,14 +1,18 @@
 //! The state that commands use while they run.
 
+use crate::execute::deferred::{Deferred, DeferredRequest};
 use crate::execute::engine::Engine;
+use crate::execute::hindrance::Hindrance;
 use crate::execute::long_running::{LongCommand, Unfinished};
 use crate::execute::pause::Pause;
 use crate::net::output::Output;
 use crate::session::Session;
+use crate::shared::slow_log::excerpt;
 use annulus_command::counted::operation_name;
 use annulus_command::spec::CommandId;
 use annulus_command::{CommandError, Dialect, Reply, refuse, write_resp};
 use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::KeyHash;
 use annulus_value::budget::Progress;
 
@@ -38,6 +42,23 @@ impl Context<'_> {
         self.pause = Some(Box::new(pause.into()));
     }
 
+    /// Defers a command about keys if its `error` stands for a hindrance. `run` tries it again, and holds so many bytes.
+    ///
+    /// # Errors
+    /// Any other error.
+    #[cold]
+    pub(crate) fn defer(
+        &mut self,
+        arguments: &Arguments<'_>,
+        error: CommandError,
+        held_bytes: usize,
+        run: impl FnMut(&mut LocalContext<'_>) -> Result<(), CommandError> + Send + 'static,
+    ) -> Result<(), CommandError> {
+        let hindrance = Hindrance::of(&error).ok_or(error)?;
+        self.local().defer(hindrance, excerpt(arguments), held_bytes, Box::new(run));
+        Ok(())
+    }
+
     /// Writes the reply.
     pub(crate) fn reply(&mut self, reply: &Reply<'_>) {
         write_resp(reply, self.session.resp, self.out.bytes());
@@ -63,7 +84,33 @@ pub(crate) struct LocalContext<'w> {
     pub(crate) pause: &'w mut Option<Box<Pause>>,
 }
 
+/// Tries a command about keys, with the context that it has then.
+type Retry = Box<dyn FnMut(&mut LocalContext<'_>) -> Result<(), CommandError> + Send>;
+
 impl LocalContext<'_> {
+    /// Has the connection wait for a command that was hindered, and has written nothing.
+    #[cold]
+    pub(crate) fn defer(
+        &mut self,
+        hindrance: Hindrance,
+        excerpt: Vec<Vec<u8>>,
+        held_bytes: usize,
+        mut run: Retry,
+    ) {
+        let (dialect, operation, hash) = (self.dialect, self.operation, self.hash);
+        let long_input = self.engine.long_input.clone();
+        let task = move |engine: &mut Engine, out: &mut Output| {
+            engine.long_input.clone_from(&long_input);
+            // The only pause of such a command would wait for subscribers, after its reply.
+            let result = run(&mut LocalContext { engine, out, dialect, operation, hash, pause: &mut None });
+            engine.long_input = None;
+            result
+        };
+        let deferred = Deferred::of_task(self.engine, Box::new(task), held_bytes, hindrance);
+        *self.pause =
+            Some(Box::new(Pause::Deferred(DeferredRequest { deferred, dialect, operation, excerpt })));
+    }
+
     /// Runs `work` within the turn's budget. Replies if it is finished; otherwise the rest runs in later turns.
     pub(crate) fn run_long(&mut self, mut work: impl LongCommand + 'static) -> Result<(), CommandError> {
         let progress = work.resume(self.engine);

@@ -24,6 +24,7 @@ use annulus_command::CommandError;
 use annulus_command::counted::OPERATIONS;
 use annulus_command::owned::OwnedCommand;
 use annulus_command::parse::Bounds;
+use annulus_command::program_error::ProgramError;
 use annulus_command::spec::Spec;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::turn::TIMES_ALL_BELOW_US;
@@ -34,7 +35,7 @@ use annulus_core::metrics::Recorder;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, Timestamp, WallTime};
-use annulus_store::Shareable;
+use annulus_store::{Patience, Shareable};
 use annulus_value::budget::Budget;
 
 /// The state of one worker.
@@ -72,6 +73,10 @@ pub(crate) struct Engine {
     pub(crate) tracker: Box<Tracker>,
     /// Whether the store has all keys, as on a standalone node and in a mirror.
     pub(crate) has_all_keys: bool,
+    /// What it does about a shard that is taken. Only a worker that may change all keys defers its request.
+    pub(crate) patience: Patience,
+    /// Whether it belongs to a helper, which does any amount of work at once.
+    pub(crate) is_helper: bool,
     /// In a mirror, the strictest level that the running requests of a connection have named.
     pub(crate) named_level: Option<Level>,
 }
@@ -81,6 +86,8 @@ impl Engine {
         Self {
             limits: shared.limits.clone(),
             has_all_keys: shared.has_all_keys(),
+            patience: if shared.cluster.is_some() { Patience::Sleeps } else { Patience::Spins },
+            is_helper: false,
             named_level: None,
             tracker: Box::new(Tracker::new(shared.mailboxes.len())),
             shared,
@@ -154,6 +161,19 @@ impl Engine {
         if bytes > INLINE_VALUE_BYTES_MAX {
             // Memory that was not in use costs as much again.
             self.charge_bytes(2 * bytes);
+        }
+    }
+
+    /// Leaves a command that `is_large` to a helper.
+    ///
+    /// # Errors
+    /// It is large, and this is a worker. The caller [defers](crate::execute::deferred) the command.
+    #[inline]
+    pub(crate) const fn leave_if(&self, is_large: bool) -> Result<(), CommandError> {
+        if is_large && !self.is_helper {
+            Err(CommandError::Program(ProgramError::MeterSpent))
+        } else {
+            Ok(())
         }
     }
 

@@ -1,19 +1,21 @@
-//! What keeps a command of a node with all keys from running now: a large program, or a blocked client that was woken.
+//! What keeps a command of a node with all keys from running now: a thread that holds its shard, a large program, or a
+//! blocked client that was woken.
 //!
-//! Invariant: a command that is hindered runs as a [deferred](super::deferred) program. One that passes a hold or a
+//! Invariant: a command that is hindered has changed nothing, and is [deferred](super::deferred). One that passes a hold or a
 //! claim unnoticed is still correct, and only makes the large program begin again.
 
 use crate::shared::Shared;
+use annulus_command::program_error::ProgramError;
 use annulus_command::spec::Spec;
-use annulus_command::{Command, Scan};
+use annulus_command::{Command, CommandError, Scan};
 use annulus_core::config::work::KEYS_AT_ONCE_MAX;
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
-use annulus_store::ClaimId;
+use annulus_store::{ClaimId, ShardTaken};
 
-/// Why a program was left undone.
+/// Why a request was left undone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hindrance {
     /// It writes a key that a large program holds.
@@ -24,6 +26,26 @@ pub(crate) enum Hindrance {
     Reserved,
     /// It is large, and has no valid result yet.
     Large,
+    /// Another thread holds one of its shards.
+    Taken,
+}
+
+impl Hindrance {
+    /// The hindrance for which an error stands, if any.
+    #[inline]
+    pub(crate) const fn of(error: &CommandError) -> Option<Self> {
+        match error {
+            CommandError::Program(ProgramError::ShardTaken) => Some(Self::Taken),
+            CommandError::Program(ProgramError::MeterSpent) => Some(Self::Large),
+            _ => None,
+        }
+    }
+}
+
+/// The error that stands for [`Hindrance::Taken`].
+#[inline]
+pub(crate) const fn taken(_: ShardTaken) -> CommandError {
+    CommandError::Program(ProgramError::ShardTaken)
 }
 
 impl Shared {

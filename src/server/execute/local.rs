@@ -1,18 +1,19 @@
 //! Runs a parsed command on the store of a node with all keys.
 
 use crate::execute::context::LocalContext;
+use crate::execute::hindrance::taken;
 use crate::execute::{memory_tasks, per_key, reads, updates, walk};
 use annulus_command::{Command, CommandError};
 use annulus_core::protocol::resp::reply;
 
 impl LocalContext<'_> {
     /// Runs a command whose sizes were checked, or starts it. After an error nothing was changed, unless it says so.
+    /// An error may [stand for](super::hindrance::Hindrance::of) a hindrance.
     #[inline(always)]
     pub(crate) fn run(&mut self, command: Command<'_>) -> Result<(), CommandError> {
         match command {
             Command::Read { key, read } => {
-                reads::read_one(self.engine, self.hash, key, read, self.dialect, self.out);
-                Ok(())
+                reads::read_one(self.engine, self.hash, key, read, self.dialect, self.out).map_err(taken)
             }
             Command::Update { key, update } => updates::run(self, key, &update, None).map(drop),
             Command::PerKey { each, keys, arguments } => per_key::run(self, each, keys, &arguments),

@@ -14,6 +14,11 @@ pub(crate) trait LongCommand: Send {
     /// Continues until it is finished or the engine's budget is spent.
     fn resume(&mut self, engine: &mut Engine) -> Result<Progress, CommandError>;
 
+    /// Whether it cannot continue before a helper has ended, which then wakes the worker.
+    fn awaits_helper(&self) -> bool {
+        false
+    }
+
     /// Writes the reply when it is finished.
     fn answer(&mut self, out: &mut Output);
 

@@ -1,18 +1,17 @@
 //! Commands that do the same with each of several keys, on a node with all keys.
 //!
 //! Invariant: such a command is one step, under the locks of all its shards, and its changes are in one group of the
-//! commit log. Only one with more than [`work::KEYS_AT_ONCE_MAX`] keys takes many steps, over several turns. If that
-//! fails half way, the error says how many keys were done.
+//! commit log. Only one with more than [`work::KEYS_AT_ONCE_MAX`] keys takes many steps. If that fails half way, the
+//! error says how many keys were done. A helper runs a command with many keys or bytes.
 
 use std::mem;
 use std::ops::Range;
 
 use crate::execute::context::LocalContext;
 use crate::execute::engine::Engine;
-use crate::execute::long_running::LongCommand;
+use crate::execute::hindrance::taken;
 use crate::execute::reads;
 use crate::net::output::Output;
-use annulus_command::owned::OwnedCommand;
 use annulus_command::{CommandError, Dialect, PerKey, Read};
 use annulus_core::config::turn::KEYS_AHEAD;
 use annulus_core::config::work;
@@ -20,8 +19,7 @@ use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
-use annulus_store::{LiveCell, Shareable};
-use annulus_value::budget::Progress;
+use annulus_store::{Access, LiveCell, Shareable};
 use annulus_value::mutation::Mutation;
 
 /// The operation and its progress.
@@ -50,11 +48,10 @@ impl Act {
             bytes += key.len();
             hashes.push(store.hash(key));
         }
-        let mut ahead = keys();
         for group in hashes.chunks(KEYS_AHEAD) {
             group.iter().for_each(|hash| store.prefetch_slot(*hash));
-            for (hash, key) in group.iter().zip(&mut ahead) {
-                if each.changes() { store.prefetch_cell(*hash) } else { store.prepare_read(*hash, key) }
+            for hash in group {
+                if each.changes() { store.prefetch_cell(*hash) } else { store.prepare_read(*hash) }
             }
         }
         let (keys, before) = (hashes.iter().copied().zip(keys()), out.waiting_bytes());
@@ -66,7 +63,8 @@ impl Act {
                 bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
                 let (pairs, shareable) = (keys.zip(values), Shareable(engine.long_input.as_ref()));
                 let pairs = pairs.map(|((hash, key), value)| (hash, key, value));
-                store.put_all(pairs, shareable, &mut engine.clock).map_err(CommandError::from)
+                let stored = store.put_all(pairs, shareable, &mut engine.clock, engine.patience);
+                stored.map_err(taken).and_then(|stored| Ok(stored?))
             }
         };
         bytes += out.waiting_bytes() - before;
@@ -84,7 +82,11 @@ impl Act {
         out: &mut Output,
     ) -> Result<(), CommandError> {
         let bytes_max = engine.shared.settings.output_bytes_max();
-        let shards = engine.shared.store.read_shards(keys.clone().map(|(hash, _)| hash));
+        let shards = engine
+            .shared
+            .store
+            .read_shards(keys.clone().map(|(hash, _)| hash), engine.patience)
+            .map_err(taken)?;
         for (hash, key) in keys {
             let cell = shards.cell(hash, key);
             engine.recorder.found(cell.is_some());
@@ -102,10 +104,11 @@ impl Act {
 
     fn remove<'k>(
         &mut self,
-        Engine { shared, clock, .. }: &mut Engine,
+        Engine { shared, clock, patience, .. }: &mut Engine,
         keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
     ) -> Result<(), CommandError> {
-        let mut shards = shared.store.lock_shards(keys.clone().map(|(hash, _)| hash));
+        let hashes = keys.clone().map(|(hash, _)| hash);
+        let mut shards = shared.store.try_lock_shards(hashes, Access::Exclusive, *patience).map_err(taken)?;
         clock.catch_up(shared.store.time());
         for (hash, key) in keys {
             let updated = shards.update(hash, key, clock, |cell| match cell {
@@ -126,43 +129,6 @@ impl Act {
     }
 }
 
-/// A command with so many keys that it takes several turns.
-struct Many {
-    act: Act,
-    words: OwnedCommand,
-    /// The numbers of the keys that are left.
-    left: Range<usize>,
-    out: Output,
-}
-
-impl LongCommand for Many {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, CommandError> {
-        let Self { act, words, left, out } = self;
-        while left.start < left.end {
-            if engine.budget.is_spent() {
-                return Ok(Progress::Unfinished);
-            }
-            let (done, all) = (left.start, left.end);
-            left.start = all.min(done + work::KEYS_PER_STEP);
-            act.step(engine, &words.arguments(), done..left.start, out).map_err(|error| match done {
-                1.. if act.each.changes() => CommandError::DoneInPart { done, all, reason: Box::new(error) },
-                _ => error,
-            })?;
-            out.set_aside();
-        }
-        Ok(Progress::Done)
-    }
-
-    fn answer(&mut self, out: &mut Output) {
-        out.append(mem::take(&mut self.out));
-        self.act.answer(out);
-    }
-
-    fn held_bytes(&self) -> usize {
-        self.words.held_bytes() + self.out.held_bytes()
-    }
-}
-
 /// Runs a command that does the same with each of its `keys` keys.
 pub(super) fn run(
     local: &mut LocalContext<'_>,
@@ -170,26 +136,28 @@ pub(super) fn run(
     keys: usize,
     arguments: &Arguments<'_>,
 ) -> Result<(), CommandError> {
-    let mut act = Act { each, dialect: local.dialect, count: 0 };
-    let begin = |out: &mut Output| {
-        if each == PerKey::Get {
-            reply::array_head(out.bytes(), keys);
-        }
-    };
-    if keys > work::KEYS_AT_ONCE_MAX {
-        let mut many =
-            Many { act, words: local.engine.own(arguments), left: 0..keys, out: Output::default() };
-        begin(&mut many.out);
-        return local.run_long(many);
+    let LocalContext { engine, out, dialect, .. } = local;
+    let stored_bytes =
+        engine.long_input.as_ref().filter(|_| each == PerKey::Put).map_or(0, |input| input.len());
+    let is_long =
+        stored_bytes > work::STORED_ON_WORKER_BYTES_MAX || engine.shared.store.evicts_much_for(stored_bytes);
+    engine.leave_if(keys > work::KEYS_ON_WORKER_MAX || is_long)?;
+    let mut act = Act { each, dialect: *dialect, count: 0 };
+    if each == PerKey::Get {
+        reply::array_head(out.bytes(), keys);
     }
-    begin(local.out);
-    seeded_bug!(KeysHandledOneByOne => {
-        (0..keys).try_for_each(|key| act.step(local.engine, arguments, key..key + 1, local.out))?;
-        act.answer(local.out);
-        return Ok(());
-    });
-    act.step(local.engine, arguments, 0..keys, local.out)?;
-    act.answer(local.out);
-    local.engine.ends_turn |= local.engine.budget.is_spent();
+    let at_once = if keys > work::KEYS_AT_ONCE_MAX { work::KEYS_PER_STEP } else { keys };
+    seeded_bug!(KeysHandledOneByOne => let at_once = 1);
+    let mut done = 0;
+    while done < keys {
+        let end = keys.min(done + at_once);
+        act.step(engine, arguments, done..end, out).map_err(|error| match done {
+            1.. if each.changes() => CommandError::DoneInPart { done, all: keys, reason: Box::new(error) },
+            _ => error,
+        })?;
+        done = end;
+    }
+    act.answer(out);
+    engine.ends_turn |= engine.budget.is_spent();
     Ok(())
 }

@@ -3,8 +3,8 @@
 
 use std::mem;
 
-use crate::execute::commit::{Manner, carry_out, carry_out_at};
-use crate::execute::context::Context;
+use crate::execute::commit::{Manner, access_of, carry_out, carry_out_at};
+use crate::execute::context::{Context, LocalContext};
 use crate::execute::deferred::{Deferred, DeferredRequest};
 use crate::execute::engine::Engine;
 use crate::execute::functions;
@@ -22,7 +22,7 @@ use annulus_command::program_error::ProgramError;
 use annulus_command::saving_error::SavingError;
 use annulus_command::spec::{ProgramCommand, entry, named};
 use annulus_command::words::Words;
-use annulus_command::{Command, CommandError, Scan};
+use annulus_command::{Command, CommandError, Dialect, Scan};
 use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::message::notification::EventList;
 use annulus_core::metrics::ErrorKind;
@@ -32,6 +32,7 @@ use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
 use annulus_program::scripts::{SCRIPT, ScriptCommand};
 use annulus_program::{Effect, Outcome, Program, Setting};
+use annulus_store::Access;
 
 const SCRIPT_HELP: &[&str] = &[
     "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -155,7 +156,10 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
             if arguments.len() > 3 || !arguments.get(2).is_none_or(is_mode) {
                 return Err(ProgramError::FlushOption.into());
             }
-            return context.local().run(Command::Scan(Box::new(Scan::Flush(Space::SCRIPTS.into()))));
+            let flush = |local: &mut LocalContext<'_>| {
+                local.run(Command::Scan(Box::new(Scan::Flush(Space::SCRIPTS.into()))))
+            };
+            return flush(&mut context.local()).or_else(|error| context.defer(arguments, error, 0, flush));
         }
         ScriptCommand::Kill if context.engine.shared.programs.kill_scripts() => {
             reply::ok(context.out.bytes());
@@ -179,7 +183,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
         program.user = session.caller();
     }
     let result = match entry(*id).names_one_key() {
-        true => carry_out_at(engine, program, [*hash], outcome),
+        true => carry_out_at(engine, program, [*hash], access_of(entry(*id)), outcome),
         false => carry_out(engine, program, None, Manner::First, outcome),
     };
     if let Ok(Some(hindrance)) = result {
@@ -205,6 +209,7 @@ pub(crate) fn run_series<'a>(
     engine: &mut Engine,
     session: &Session,
     (hashes, requests): (impl Iterator<Item = KeyHash>, impl Iterator<Item = Arguments<'a>>),
+    access: Access,
     out: &mut Output,
     mut on_error: impl FnMut(&mut Engine, usize, &[u8]),
 ) -> Option<()> {
@@ -213,7 +218,7 @@ pub(crate) fn run_series<'a>(
     requests.for_each(|arguments| program.commands.push_request(&arguments));
     prepare_admitted(program, engine, session, false);
     program.setting.is_pipeline = true;
-    let is_done = matches!(carry_out_at(engine, program, hashes, outcome), Ok(None));
+    let is_done = matches!(carry_out_at(engine, program, hashes, access, outcome), Ok(None));
     if is_done {
         outcome.errors.iter().for_each(|(number, at)| on_error(engine, *number, &outcome.reply[*at..]));
         reply_with(outcome, out);
@@ -232,7 +237,8 @@ fn defer(
     hindrance: Hindrance,
 ) {
     let (deferred, operation) = (Deferred::new(context.engine, program, watches, hindrance), context.id.0);
-    context.ask(Pause::Deferred(DeferredRequest { deferred, operation, excerpt: excerpt(arguments) }));
+    let (dialect, excerpt) = (Dialect::Resp(context.session.resp), excerpt(arguments));
+    context.ask(Pause::Deferred(DeferredRequest { deferred, dialect, operation, excerpt }));
 }
 
 fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {

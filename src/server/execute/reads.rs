@@ -4,6 +4,7 @@
 //! [`Read`] computes the reply.
 
 use crate::execute::engine::Engine;
+use crate::execute::hindrance::taken;
 use crate::net::output::Output;
 use annulus_command::error::WRONG_TYPE;
 use annulus_command::string::versions;
@@ -12,7 +13,7 @@ use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version};
-use annulus_store::{LiveCell, is_long};
+use annulus_store::{LiveCell, ShardTaken, is_long};
 
 /// Writes a reply that was computed from `view`; returns how many bytes of a long value were copied.
 #[inline(always)]
@@ -71,15 +72,15 @@ pub(crate) fn read_one(
     read: Read,
     dialect: impl Into<Dialect> + Copy,
     out: &mut Output,
-) {
+) -> Result<(), ShardTaken> {
     if matches!(read, Read::Versioned) {
         return read_versioned(engine, hash, key, dialect.into(), out);
     }
     let (now, store) = (engine.clock.wall(), &engine.shared.store);
-    let (found, bytes) = store.get_prefetched(
-        hash,
-        key,
+    let (found, bytes) = store.try_get(
+        (hash, key),
         now,
+        engine.patience,
         #[inline(always)]
         |view| {
             // The time that is left of a key never rises from one worker's reply to another's.
@@ -89,30 +90,39 @@ pub(crate) fn read_one(
             let examined = if read.looks_at_all() { view.map_or(0, |view| view.value().len()) } else { 0 };
             (view.is_some(), copied + examined)
         },
-    );
+    )?;
     engine.recorder.found(found);
     if bytes > 0 {
         engine.charge_bytes(bytes);
     }
+    Ok(())
 }
 
 /// GETV. Its reply is written in parts, so that a long value is shared as for GET.
 #[inline(never)]
-fn read_versioned(engine: &mut Engine, hash: KeyHash, key: &[u8], dialect: Dialect, out: &mut Output) {
-    let (found, copied_bytes) = engine.shared.store.get(hash, key, engine.clock.wall(), |view| {
-        let Some(cell) = view else { return (false, answer(out, dialect, &Reply::Nil, None)) };
-        if cell.value_type().is_collection() {
-            return (true, answer(out, dialect, &Reply::Error(WRONG_TYPE), None));
-        }
-        reply::array_head(out.bytes(), 2);
-        let copied_bytes = answer(out, dialect, &Reply::Value(cell.value()), view);
-        reply::bulk(out.bytes(), versions::text(cell.version()).as_bytes());
-        (true, copied_bytes)
-    });
+fn read_versioned(
+    engine: &mut Engine,
+    hash: KeyHash,
+    key: &[u8],
+    dialect: Dialect,
+    out: &mut Output,
+) -> Result<(), ShardTaken> {
+    let (found, copied_bytes) =
+        engine.shared.store.try_get((hash, key), engine.clock.wall(), engine.patience, |view| {
+            let Some(cell) = view else { return (false, answer(out, dialect, &Reply::Nil, None)) };
+            if cell.value_type().is_collection() {
+                return (true, answer(out, dialect, &Reply::Error(WRONG_TYPE), None));
+            }
+            reply::array_head(out.bytes(), 2);
+            let copied_bytes = answer(out, dialect, &Reply::Value(cell.value()), view);
+            reply::bulk(out.bytes(), versions::text(cell.version()).as_bytes());
+            (true, copied_bytes)
+        })?;
     engine.recorder.found(found);
     if copied_bytes > 0 {
         engine.charge_bytes(copied_bytes);
     }
+    Ok(())
 }
 
 /// GET.
@@ -125,6 +135,5 @@ pub(crate) fn get(
     out: &mut Output,
 ) -> Result<(), CommandError> {
     engine.check_key(space, key)?;
-    read_one(engine, hash, key, Read::Value, version, out);
-    Ok(())
+    read_one(engine, hash, key, Read::Value, version, out).map_err(taken)
 }

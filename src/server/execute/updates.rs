@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::execute::context::LocalContext;
 use crate::execute::engine::Engine;
+use crate::execute::hindrance::taken;
 use crate::execute::pause::Pause;
 use crate::execute::reads;
 use crate::net::output::Output;
@@ -24,8 +25,9 @@ use annulus_value::mutation::{Mutation, NewValue};
 #[inline]
 fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), CommandError> {
     let mutation = Mutation::string(NewValue::Bytes(value), None);
-    let done = engine.shared.store.update(hash, key, &mut engine.clock, |_| (mutation, ()));
-    done.map(|_| ()).map_err(CommandError::from)
+    let done =
+        engine.shared.store.try_update((hash, key), &mut engine.clock, engine.patience, |_| (mutation, ()));
+    done.map_err(taken)?.map(|_| ()).map_err(CommandError::from)
 }
 
 /// Returns the mutation with its value in `held` if that is a part of `shareable`, so that the store does not copy it.
@@ -53,10 +55,37 @@ pub(crate) fn run(
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
 ) -> Result<Change, CommandError> {
+    if local.engine.long_input.is_some() {
+        make_room(local, key, update)?;
+    }
     match local.engine.shared.store.announcements().are_on() {
         true => run_with_events(local, key, update, parsed_at),
         false => change::<false>(local, key, update, parsed_at),
     }
+}
+
+/// Has a helper evict the many keys that a long value displaces, before the shard of its own key is locked.
+#[cold]
+fn make_room(local: &LocalContext<'_>, key: &[u8], update: &Update<'_>) -> Result<(), CommandError> {
+    let (engine, store) = (&*local.engine, &local.engine.shared.store);
+    if !store.evicts_much_for(engine.long_input.as_ref().map_or(0, Bytes::len)) {
+        return Ok(());
+    }
+    engine.leave_if(true)?;
+    let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
+    let growth_bytes = store.peek(local.hash, key, now, |cell| {
+        let (before, computed) = (cell.map_or(0, |cell| cell.value().len()), &mut Computed::default());
+        match update.evaluate(cell.map(LiveCell::current), now, value_bytes_max, computed) {
+            Ok((Mutation::Store { value: NewValue::Bytes(value), .. }, _)) => {
+                value.len().saturating_sub(before)
+            }
+            Ok((Mutation::Store { value, .. }, _)) => {
+                value.length_from(before).map_or(0, |it| it.saturating_sub(before))
+            }
+            _ => 0,
+        }
+    });
+    Ok(store.make_room(growth_bytes)?)
 }
 
 /// Changes a key with keyspace notifications. A client of RESP then waits while their subscribers are behind.
@@ -86,8 +115,11 @@ fn change<const ANNOUNCES: bool>(
     let (dialect, mut computed) = (*dialect, Computed::default());
     let (shareable, mut held, mut found_bytes) = (Shareable(engine.long_input.as_ref()), None, None);
     let (store, mut change, events) = (&engine.shared.store, Change::Made, Cell::new([None; 4]));
-    let updated =
-        store.update_with_events::<ANNOUNCES, _, 4>((*hash, key), &mut engine.clock, &events, |view| {
+    let updated = store.update_with_events::<ANNOUNCES, _, 4>(
+        (*hash, key),
+        (&mut engine.clock, engine.patience),
+        &events,
+        |view| {
             let now = now.max(store.time());
             if parsed_at.is_some_and(|at| at < now) && update.sets_expiry() {
                 change = Change::Outdated;
@@ -108,8 +140,9 @@ fn change<const ANNOUNCES: bool>(
                 }
                 Err(rejection) => (Mutation::Keep, Err(rejection)),
             }
-        });
-    let Updated { answer, version, copied_bytes } = updated.map_err(CommandError::from)?;
+        },
+    );
+    let Updated { answer, version, copied_bytes } = updated.map_err(taken)?.map_err(CommandError::from)?;
     if change == Change::Outdated {
         return Ok(change);
     }

@@ -18,7 +18,7 @@ use mio::Token;
 
 pub use sockets::Event;
 
-use annulus_store::switching::set_switch;
+use annulus_store::switching::{set_contention, set_switch};
 
 /// The number by which a kernel knows a thread, a socket or a poll.
 pub type Handle = usize;
@@ -48,6 +48,8 @@ pub trait Kernel {
     fn unpark(&self, thread: Handle);
     /// May take the core from the calling thread for a while. That thread holds no lock.
     fn preempt(&self);
+    /// Whether the calling thread finds the shard taken that it tries to lock.
+    fn is_shard_taken(&self) -> bool;
 
     /// Makes a queue of events.
     fn new_poll(&self) -> Handle;
@@ -94,6 +96,7 @@ thread_local! {
 /// Makes `kernel` the system of the calling thread, or with `None` the real one again.
 pub fn install(kernel: Option<Rc<dyn Kernel>>) {
     set_switch(kernel.is_some().then_some(preempt));
+    set_contention(kernel.is_some().then_some(|| issuer().is_shard_taken()));
     KERNEL.set(kernel);
 }
 

@@ -40,6 +40,11 @@ impl Ticket {
         self.hashes.iter().copied().map(KeyHash)
     }
 
+    /// Whether it has waited for any other program.
+    pub(crate) const fn has_joined(&self) -> bool {
+        self.number != 0
+    }
+
     /// Whether it has taken its keys.
     pub(crate) const fn holds(&self) -> bool {
         self.holds

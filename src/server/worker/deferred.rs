@@ -1,6 +1,6 @@
-//! The deferred programs of a worker on a node with all keys: resumes them, and replies when they have ended.
+//! The deferred requests of a worker on a node with all keys: resumes them, and replies when they have ended.
 //!
-//! Invariant: the connection waits, and keeps its later requests. The programs are resumed in the order of their
+//! Invariant: the connection waits, and keeps its later requests. The requests are resumed in the order of their
 //! arrival, within a budget, and only after a reminder: a turn without one pays nothing for them.
 
 use std::mem;
@@ -17,8 +17,8 @@ use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use crate::worker::dispatch::log_if_slow;
 use crate::worker::transactions::prepare_reply;
+use annulus_command::CommandError;
 use annulus_command::counted::operation_name;
-use annulus_command::{CommandError, Dialect};
 use annulus_core::config::work;
 use annulus_program::Outcome;
 use annulus_store::Store;
@@ -27,12 +27,12 @@ use annulus_value::budget::Budget;
 impl Connections {
     /// Adds the program of a request, whose connection already waits.
     pub(super) fn defer_request(&mut self, engine: &Engine, client: ConnectionId, request: DeferredRequest) {
-        let DeferredRequest { deferred, operation, excerpt } = request;
+        let DeferredRequest { deferred, dialect, operation, excerpt } = request;
         if let Some(connection) = self.slab.client_mut(client) {
             connection.working_bytes = deferred.held_bytes;
             self.charge(client.slot);
         }
-        self.deferred.push(WaitingProgram { client, deferred, request: Some((operation, excerpt)) });
+        self.deferred.push(WaitingProgram { client, deferred, request: Some((dialect, operation, excerpt)) });
         engine.shared.remind(self.index);
     }
 
@@ -71,7 +71,8 @@ impl Connections {
         let result = pending.deferred.resume(engine);
         Store::set_author(None);
         if let Some(tracer) = &mut self.tracer {
-            let command = pending.request.as_ref().map(|(operation, _)| operation_name((*operation).into()));
+            let command =
+                pending.request.as_ref().map(|(_, operation, _)| operation_name((*operation).into()));
             tracer.lap(engine.time.now(), command);
         }
         result
@@ -84,8 +85,9 @@ impl Connections {
         pending: WaitingProgram,
         result: Result<Outcome, CommandError>,
     ) {
-        let WaitingProgram { client, deferred, request } = pending;
-        let (spent_us, arrived) = (deferred.spent_ns / 1000, deferred.arrived);
+        let WaitingProgram { client, mut deferred, request } = pending;
+        let (spent_us, arrived, written) =
+            (deferred.spent_ns / 1000, deferred.arrived, deferred.take_output());
         drop(deferred);
         // Each reply costs a write to a socket.
         engine.budget.charge(work::STEPS_PER_REPLY);
@@ -96,7 +98,7 @@ impl Connections {
         if sender.is_some() {
             self.hold(engine, client.slot);
         }
-        let Some((operation, excerpt)) = request else {
+        let Some((dialect, operation, excerpt)) = request else {
             return self.conclude_try(engine, layout, client.session, result);
         };
         self.record_late(engine, client, operation, arrived);
@@ -110,11 +112,12 @@ impl Connections {
                     }
                     prepare_reply(session, result);
                 }
+                Ok(_) if written.waiting_bytes() > 0 => output.append(written),
                 Ok(mut outcome) => {
                     count_error(engine, &outcome, operation);
                     reply_with(&mut outcome, output);
                 }
-                Err(error) => fail(engine, output, Dialect::Resp(session.resp), operation, &error),
+                Err(error) => fail(engine, output, dialect, operation, &error),
             }
         });
     }

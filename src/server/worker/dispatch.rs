@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering;
 use crate::admin;
 use crate::admin::unknown::note_transaction;
 use crate::blocking;
-use crate::execute::context::Context;
-use crate::execute::context::fail;
+use crate::execute::context::{Context, LocalContext, fail};
 use crate::execute::engine::Engine;
+use crate::execute::hindrance::Hindrance;
 use crate::execute::pause::Pause;
 use crate::execute::updates::Change;
 use crate::execute::{native, programs, reads, updates};
@@ -23,6 +23,7 @@ use annulus_command::counted::{operation_name, tells_secrets};
 use annulus_command::level::Leveled;
 use annulus_command::parse::{Parser, parse};
 use annulus_command::spec::{CommandId, GET, ProgramCommand, SET, Spec, Subject, entry, named};
+use annulus_command::words::Words;
 use annulus_command::{Command, CommandError, Dialect};
 use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
 use annulus_core::message::control::SlowEntry;
@@ -56,7 +57,8 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
     }
 }
 
-/// Runs a GET of a stored key, or with a `value` a SET without options.
+/// Runs a GET of a stored key, or with a `value` a SET without options. Returns `false` if it has done nothing, because
+/// the shard is taken.
 #[inline(always)]
 pub(super) fn execute_short(
     engine: &mut Engine,
@@ -65,16 +67,30 @@ pub(super) fn execute_short(
     hash: KeyHash,
     (space, key): (Space, &[u8]),
     value: Option<&[u8]>,
-) {
+) -> bool {
     let id = if value.is_some() { SET } else { GET };
     engine.recorder.count(id.0);
     let result = match value {
         None => reads::get(engine, hash, (space, key), session.resp, out),
         Some(value) => updates::set(engine, hash, (space, key), value, out),
     };
-    if let Err(error) = result {
-        fail(engine, out, Dialect::Resp(session.resp), id.0, &error);
+    result.map_or_else(|error| fail_short(engine, session, out, id, &error), |()| true)
+}
+
+#[cold]
+fn fail_short(
+    engine: &mut Engine,
+    session: &Session,
+    out: &mut Output,
+    id: CommandId,
+    error: &CommandError,
+) -> bool {
+    let is_answered = Hindrance::of(error).is_none();
+    match is_answered {
+        true => fail(engine, out, Dialect::Resp(session.resp), id.0, error),
+        false => engine.recorder.uncount(id.0),
     }
+    is_answered
 }
 
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -110,7 +126,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
 #[inline(always)]
 fn run_on_keys(
     context: &mut Context<'_>,
-    (spec, parser): (&Spec, Parser),
+    (spec, parser): (&'static Spec, Parser),
     arguments: &Arguments<'_>,
     stored: &Arguments<'_>,
 ) -> Result<(), CommandError> {
@@ -120,12 +136,40 @@ fn run_on_keys(
     if is_hindered || matches!(command, Command::MultiKey { .. }) {
         return programs::run_alone(context, arguments);
     }
-    let Command::Update { key, update } = command else { return context.local().run(command) };
-    let parsed_at = Some(context.engine.clock.wall());
-    match updates::run(&mut context.local(), key, &update, parsed_at)? {
-        Change::Made => Ok(()),
-        Change::Outdated => run(context, arguments),
+    let mark = context.out.mark();
+    match run_parsed(&mut context.local(), command) {
+        Ok(Change::Made) => Ok(()),
+        Ok(Change::Outdated) => run(context, arguments),
+        Err(error) if Hindrance::of(&error).is_none() => Err(error),
+        Err(error) => {
+            context.out.rewind(mark);
+            defer(context, (spec, parser), arguments, error)
+        }
     }
+}
+
+/// Runs a command about strings or keys that was parsed just now.
+#[inline(always)]
+fn run_parsed(local: &mut LocalContext<'_>, command: Command<'_>) -> Result<Change, CommandError> {
+    let Command::Update { key, update } = command else { return local.run(command).map(|()| Change::Made) };
+    updates::run(local, key, &update, Some(local.engine.clock.wall()))
+}
+
+/// Defers such a command. It is parsed again for each try.
+#[cold]
+fn defer(
+    context: &mut Context<'_>,
+    (spec, parser): (&'static Spec, Parser),
+    arguments: &Arguments<'_>,
+    error: CommandError,
+) -> Result<(), CommandError> {
+    let (space, owned) = (context.session.database(), context.engine.own(arguments));
+    context.defer(arguments, error, owned.held_bytes(), move |local| {
+        let mut words = Words::default();
+        let stored = words.in_space(space, spec, &owned.arguments());
+        while run_parsed(local, parse(parser, &stored, &local.engine.bounds(space))?)? == Change::Outdated {}
+        Ok(())
+    })
 }
 
 /// Runs the command after AT.

@@ -95,7 +95,9 @@ impl Ran<'_> {
             _ => native::key(&self.input[request.start..], &self.batch.frame_limits),
         };
         let is_long = |view: Option<LiveCell<'_>>| view.is_some_and(|view| is_long(view.value()));
-        key.is_some_and(|key| engine.shared.store.peek(hash, key, engine.clock.wall(), is_long))
+        let peek =
+            |key| engine.shared.store.try_peek((hash, key), engine.clock.wall(), engine.patience, is_long);
+        key.is_some_and(|key| peek(key).unwrap_or(true))
     }
 
     /// Runs the requests. Returns the offset of the first one that did not run, if any, and the pause that a request
@@ -168,8 +170,10 @@ impl Ran<'_> {
             }
             let pause = match self.admit(engine, layout, &mut connection.session, request) {
                 Admission::Run if connection.session.is_plain() => {
-                    if request.is_short && runs_short {
-                        self.run_short(engine, &connection.session, output, request);
+                    if request.is_short
+                        && runs_short
+                        && self.run_short(engine, &connection.session, output, request)
+                    {
                         None
                     } else if request.is_followed
                         && let Some((count, pause)) =
@@ -265,9 +269,10 @@ impl Ran<'_> {
         }
         let (mark, mut pause) = (output.mark(), None);
         match admission {
-            Admission::Run if request.is_short && allows_short(engine) => {
-                self.run_short(engine, &connection.session, output, request);
-            }
+            Admission::Run
+                if request.is_short
+                    && allows_short(engine)
+                    && self.run_short(engine, &connection.session, output, request) => {}
             Admission::Run => pause = self.run_one(engine, connection, output, request),
             Admission::Queue(id) => {
                 transactions::queue(engine, &mut connection.session, output, id, &self.arguments(request));
@@ -297,12 +302,12 @@ impl Ran<'_> {
         }
     }
 
-    /// Runs a GET or SET without options.
+    /// Runs a GET or SET without options. Returns `false` if it must run as any other command, which can be deferred.
     #[inline(always)]
-    fn run_short(&self, engine: &mut Engine, session: &Session, out: &mut Output, request: &Request) {
+    fn run_short(&self, engine: &mut Engine, session: &Session, out: &mut Output, request: &Request) -> bool {
         let (arguments, hash) = (self.arguments(request), request.hash.expect("it has a key"));
         let key = (request.space, self.stored_key(request, &arguments[1]));
-        dispatch::execute_short(engine, session, out, hash, key, arguments.get(2));
+        dispatch::execute_short(engine, session, out, hash, key, arguments.get(2))
     }
 
     // Without this attribute the compiler does not inline the function into the loop.

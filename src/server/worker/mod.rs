@@ -207,7 +207,7 @@ impl Worker {
     #[inline]
     fn idle_for(&self) -> Duration {
         let mailbox = &self.engine.shared.mailboxes[self.index];
-        let unfinished = !self.connections.queued.is_empty() || !self.unfinished.is_empty();
+        let unfinished = !self.connections.queued.is_empty() || self.unfinished.can_continue();
         let unfinished = unfinished || self.queries.has_more() || !self.connections.handshakes.is_empty();
         if unfinished || self.acceptors.iter().any(|acceptor| acceptor.accepting) || !mailbox.is_empty() {
             return Duration::ZERO;
@@ -388,6 +388,12 @@ impl Worker {
                 }
             }
         }
-        connections.slab.is_empty() && self.layout.has_departed(connections, engine.now, late)
+        if late {
+            // A script that a helper runs under the locks of its shards would keep its permit.
+            engine.shared.programs.kill_scripts();
+        }
+        connections.slab.is_empty()
+            && self.layout.has_departed(connections, engine.now, late)
+            && engine.shared.helpers.revoke_permits(self.index)
     }
 }

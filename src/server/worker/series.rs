@@ -4,6 +4,7 @@
 //! Invariant: no client can tell that from running them one by one. So a series has no key on which a client is
 //! blocked, and one that meets a limit or a hindrance has changed nothing, and leaves its requests to run alone.
 
+use crate::execute::commit::access_of;
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::execute::programs::run_series;
@@ -17,6 +18,7 @@ use annulus_command::spec::{CommandId, entry};
 use annulus_core::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
 use annulus_core::metrics::ErrorKind;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::Access;
 
 /// The command of a request that may be a part of a series.
 fn command_of(request: &Request) -> Option<CommandId> {
@@ -71,7 +73,10 @@ impl Ran<'_> {
         let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;
         let commands = series.iter().map(|request| self.arguments(request));
         let hashes = series.iter().filter_map(|request| request.hash);
-        run_series(engine, session, (hashes, commands), output, |engine, number, error| {
+        let only_reads =
+            series.iter().filter_map(command_of).all(|id| access_of(entry(id)) == Access::Shared);
+        let access = if only_reads { Access::Shared } else { Access::Exclusive };
+        run_series(engine, session, (hashes, commands), access, output, |engine, number, error| {
             engine.recorder.error_reply(ErrorKind::Command, Some(operation(&series[number])), error);
         })?;
         series.iter().for_each(|request| engine.recorder.count(operation(request)));

@@ -51,6 +51,12 @@ impl UnfinishedCommands {
         self.0.is_empty()
     }
 
+    /// Whether any command can continue at once.
+    #[inline]
+    pub(super) fn can_continue(&self) -> bool {
+        !self.0.is_empty() && self.0.iter().any(|pending| !pending.unfinished.work.awaits_helper())
+    }
+
     /// Adds the rest of a command, whose connection already waits.
     pub(super) fn add(&mut self, client: ConnectionId, unfinished: Box<Unfinished>, arrived: Timestamp) {
         self.0.push_back(UnfinishedRequest { client, unfinished, arrived, closed_since: None });

@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use super::{Table, cells_of};
+use super::{Patience, Table, cells_of};
 use crate::cell::{Cell, DeadCellKind};
 use crate::is_live;
 use crate::observers::Observers;
@@ -37,7 +37,9 @@ impl Table {
             return 0;
         }
         self.let_others_run();
-        let (shard, mut soonest) = (self.lock(index).read(), WallTime(u64::MAX));
+        let (Ok(shard), mut soonest) = (self.shared(index, Patience::Spins), WallTime(u64::MAX)) else {
+            return 0;
+        };
         for (earlier, cell) in cells_of(&shard).enumerate() {
             if cell.is_dead()
                 || cell.value_type() != ValueType::Hash
@@ -69,7 +71,9 @@ impl Table {
             return 0;
         }
         self.let_others_run();
-        let (shard, mut soonest) = (self.lock(index).read(), WallTime(u64::MAX));
+        let (Ok(shard), mut soonest) = (self.shared(index, Patience::Spins), WallTime(u64::MAX)) else {
+            return 0;
+        };
         for (earlier, cell) in cells_of(&shard).enumerate() {
             let at = match cell.dead_kind() {
                 None => cell.expires_at(),

@@ -1,7 +1,8 @@
 //! Locks the shards of the table, and reads those that have a [lease](crate::leases) without their locks.
 //!
 //! Invariant: every exclusive lock is taken here, because it would wait for a lease for ever. A thread that holds a
-//! [`Reading`] takes no other lock of a shard, so ending a lease waits only briefly.
+//! [`Reading`] takes no other lock of a shard, so ending a lease waits only briefly. Only a caller whose [`Patience`]
+//! allows it sleeps on a lock.
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
@@ -9,11 +10,11 @@ use std::mem;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use dashmap::{RwLock, RwLockWriteGuard};
+use dashmap::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::{Shard, Table};
 use crate::leases::Visit;
-use annulus_core::config::store::RECENT_SAMPLES;
+use annulus_core::config::store::{LOCK_TRIES, PAUSES_PER_LOCK_TRY, RECENT_SAMPLES};
 
 thread_local! {
     /// The number of this thread among the readers of leased shards; 0 until it has one.
@@ -26,6 +27,72 @@ fn own_reader() -> u32 {
         READER.set(READERS.fetch_add(1, Ordering::Relaxed));
     }
     READER.get()
+}
+
+/// What a thread does if another one holds a shard that it needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Patience {
+    /// It tries the lock for some microseconds, and then gives up.
+    Spins,
+    /// It sleeps until it has the lock.
+    Sleeps,
+}
+
+/// An operation has done nothing, because another thread holds one of its shards.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShardTaken;
+
+/// The result of an operation that [sleeps](Patience::Sleeps).
+#[inline(always)]
+pub(crate) fn slept<T>(result: Result<T, ShardTaken>) -> T {
+    result.expect("a thread that sleeps gets its locks")
+}
+
+/// What the holder of a lock may do with its shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Access {
+    /// It only reads, so other readers go on.
+    Shared,
+    /// It may write.
+    Exclusive,
+}
+
+/// The lock of a shard, of either kind.
+pub(crate) enum Guard<'t> {
+    Shared(RwLockReadGuard<'t, Shard>),
+    Exclusive(RwLockWriteGuard<'t, Shard>),
+}
+
+impl Guard<'_> {
+    #[inline]
+    pub(super) fn shard_mut(&mut self) -> &mut Shard {
+        match self {
+            Self::Exclusive(shard) => shard,
+            Self::Shared(_) => unreachable!("only an exclusive lock allows a change"),
+        }
+    }
+}
+
+impl Deref for Guard<'_> {
+    type Target = Shard;
+
+    #[inline(always)]
+    fn deref(&self) -> &Shard {
+        match self {
+            Self::Shared(shard) => shard,
+            Self::Exclusive(shard) => shard,
+        }
+    }
+}
+
+fn spin<G>(try_lock: impl Fn() -> Option<G>) -> Result<G, ShardTaken> {
+    for _ in 0..LOCK_TRIES {
+        if let Some(guard) = try_lock() {
+            return Ok(guard);
+        }
+        (0..PAUSES_PER_LOCK_TRY).for_each(|_| std::hint::spin_loop());
+    }
+    Err(ShardTaken)
 }
 
 /// A shard that is being read: under its lease, or else under a shared lock that this owns.
@@ -74,14 +141,38 @@ impl Table {
 
     /// Begins to read a shard for a client.
     #[inline(always)]
-    pub(super) fn reading(&self, index: usize) -> Reading<'_> {
-        self.let_others_run();
-        let lock = self.lock(index);
+    pub(super) fn reading(&self, index: usize, patience: Patience) -> Result<Reading<'_>, ShardTaken> {
+        self.before_lock(patience)?;
         let visit = if self.leases.has(index) { self.visit(index) } else { None };
         if visit.is_none() {
-            mem::forget(lock.read());
+            mem::forget(self.shared(index, patience)?);
         }
-        Reading { lock, visit }
+        Ok(Reading { lock: self.lock(index), visit })
+    }
+
+    #[inline(always)]
+    pub(super) fn shared(
+        &self,
+        index: usize,
+        patience: Patience,
+    ) -> Result<RwLockReadGuard<'_, Shard>, ShardTaken> {
+        match self.lock(index).try_read() {
+            Some(shard) => Ok(shard),
+            None => self.contend_to_read(index, patience),
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn contend_to_read(
+        &self,
+        index: usize,
+        patience: Patience,
+    ) -> Result<RwLockReadGuard<'_, Shard>, ShardTaken> {
+        match patience {
+            Patience::Spins => spin(|| self.lock(index).try_read()),
+            Patience::Sleeps => Ok(self.lock(index).read()),
+        }
     }
 
     #[cold]
@@ -90,17 +181,59 @@ impl Table {
         self.leases.visit(index, own_reader())
     }
 
-    /// Locks a shard exclusively.
+    /// Locks a shard exclusively, however long that takes.
     #[inline]
     pub(super) fn write(&self, index: usize) -> RwLockWriteGuard<'_, Shard> {
-        self.let_others_run();
-        self.lock(index).try_write().unwrap_or_else(|| self.wait_to_write(index))
+        slept(self.writing(index, Patience::Sleeps))
     }
 
+    /// Locks a shard exclusively.
+    #[inline]
+    pub(super) fn writing(
+        &self,
+        index: usize,
+        patience: Patience,
+    ) -> Result<RwLockWriteGuard<'_, Shard>, ShardTaken> {
+        self.before_lock(patience)?;
+        self.exclusive(index, patience)
+    }
+
+    #[inline(always)]
+    fn exclusive(&self, index: usize, patience: Patience) -> Result<RwLockWriteGuard<'_, Shard>, ShardTaken> {
+        match self.lock(index).try_write() {
+            Some(shard) => Ok(shard),
+            None => self.contend_to_write(index, patience),
+        }
+    }
+
+    /// While a thread sleeps on a lock, no other one gets that exclusively by trying.
     #[cold]
     #[inline(never)]
-    fn wait_to_write(&self, index: usize) -> RwLockWriteGuard<'_, Shard> {
-        self.leases.without(index, |index| self.release_lease(index), || self.lock(index).write())
+    fn contend_to_write(
+        &self,
+        index: usize,
+        patience: Patience,
+    ) -> Result<RwLockWriteGuard<'_, Shard>, ShardTaken> {
+        match patience {
+            Patience::Spins => spin(|| self.try_write(index)),
+            Patience::Sleeps => {
+                Ok(self.leases.without(index, |index| self.release_lease(index), || self.lock(index).write()))
+            }
+        }
+    }
+
+    /// Locks a shard for a thread that may hold others. The simulator switches no threads here.
+    #[inline]
+    pub(super) fn guard(
+        &self,
+        index: usize,
+        access: Access,
+        patience: Patience,
+    ) -> Result<Guard<'_>, ShardTaken> {
+        match access {
+            Access::Shared => self.shared(index, patience).map(Guard::Shared),
+            Access::Exclusive => self.exclusive(index, patience).map(Guard::Exclusive),
+        }
     }
 
     /// Locks a shard exclusively, unless a thread has locked it.
@@ -116,6 +249,29 @@ impl Table {
         if crate::switching::is_used() {
             self.switch_if_unlocked();
         }
+    }
+
+    /// Like [`let_others_run`](Self::let_others_run), and the simulator may also pretend that the shard is taken.
+    #[inline(always)]
+    pub(super) fn before_lock(&self, patience: Patience) -> Result<(), ShardTaken> {
+        #[cfg(all(feature = "simulation", debug_assertions))]
+        if crate::switching::is_used() {
+            self.switch_if_unlocked();
+            return Self::feign_taken(patience);
+        }
+        let _ = patience;
+        Ok(())
+    }
+
+    /// Fails if the simulator pretends that a shard is taken, because its threads stop only without locks.
+    #[inline]
+    pub(super) fn feign_taken(patience: Patience) -> Result<(), ShardTaken> {
+        #[cfg(all(feature = "simulation", debug_assertions))]
+        if patience == Patience::Spins && crate::switching::is_used() && crate::switching::feigns_taken() {
+            return Err(ShardTaken);
+        }
+        let _ = patience;
+        Ok(())
     }
 
     /// Other threads have stopped without locks, so any lock but that of a lease is the caller's.

@@ -6,7 +6,7 @@
 use dashmap::RwLockWriteGuard;
 
 use super::locks::Reading;
-use super::{Shard, Table, cell_at, cells_from, cells_of, signed, take_at};
+use super::{Patience, Shard, ShardTaken, Table, cell_at, cells_from, cells_of, signed, take_at};
 use crate::cell::Cell;
 use crate::observers::Fate;
 use crate::unresolved::is_locked;
@@ -49,10 +49,16 @@ impl Table {
     /// Counts a read of a key, whose shard the caller has locked. That lock may be released in between.
     #[cold]
     #[inline(never)]
-    pub(super) fn count_read<'t>(&'t self, shard: Reading<'t>, hash: KeyHash, key: &[u8]) -> Reading<'t> {
+    pub(super) fn count_read<'t>(
+        &'t self,
+        shard: Reading<'t>,
+        hash: KeyHash,
+        key: &[u8],
+        patience: Patience,
+    ) -> Result<Reading<'t>, ShardTaken> {
         let found = shard.get(hash.0, |(cell, _)| cell.has_key(key));
         if !found.is_some_and(|(cell, _)| Uses::would_count(cell)) {
-            return shard;
+            return Ok(shard);
         }
         drop(shard);
         let index = self.shard_of(hash.token());
@@ -61,7 +67,28 @@ impl Table {
         {
             self.uses.count(hash, cell);
         }
-        self.reading(index)
+        self.reading(index, patience)
+    }
+
+    /// Counts a use of the key with this hash, unless a thread has locked its shard.
+    #[inline(never)]
+    pub(crate) fn count_use(&self, hash: KeyHash) {
+        let index = self.shard_of(hash.token());
+        let would_count = |shard: &Shard| {
+            let found = shard.get(hash.0, |(cell, _)| KeyHash::of(cell.key(), self.seed) == hash);
+            found.is_some_and(|(cell, _)| Uses::would_count(cell))
+        };
+        let is_due = self.lock(index).try_read().is_some_and(|shard| would_count(&shard));
+        if is_due && let Some(mut shard) = self.try_write(index) {
+            self.count_use_in(&mut shard, hash);
+        }
+    }
+
+    pub(super) fn count_use_in(&self, shard: &mut Shard, hash: KeyHash) {
+        if let Some((cell, _)) = shard.get_mut(hash.0, |(cell, _)| KeyHash::of(cell.key(), self.seed) == hash)
+        {
+            self.uses.count(hash, cell);
+        }
     }
 
     /// The shards that may have evictable cells, from the one that `random` selects on.
@@ -122,12 +149,12 @@ impl Table {
         let cell = take_at(&mut shard, slot).expect("it was found under this lock");
         self.notes.note_removed(index, cell.version().stamp);
         self.notes.count(index, -i32::from(cell.expires()), 0);
-        self.notes.spaces.subtract(index, &cell);
         self.tell_observers(&cell, Fate::Lost);
         if self.journal.is_on() {
             let hash = KeyHash::of(cell.key(), self.seed);
             self.journal.record_dropped(hash, cell.key(), cell.version().stamp);
         }
+        self.notes.spaces.subtract(index, &cell);
         self.announcements.add(cell.key(), KeyEvent::Evicted);
         (cell, self.shrink_if_sparse(index, &mut shard))
     }

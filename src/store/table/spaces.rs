@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use dashmap::SharedValue;
 
-use super::{HeldShards, Shard, Table, cells_of, extract, signed, table_bytes};
+use super::{Access, HeldShards, Patience, Shard, ShardTaken, Table, cells_of, extract, signed, table_bytes};
 use crate::cell::Cell;
 use crate::memory::hollow_bytes;
 use crate::space_counts::CellCounts;
@@ -45,14 +45,18 @@ impl Table {
     }
 
     /// Whether a shard surely has no cell of these spaces. Cells that were stored before this call are taken into
-    /// account.
+    /// account, and a shard that is being written may have any.
     pub(crate) fn lacks(&self, index: usize, held: Option<&dyn HeldShards>, spaces: Spaces) -> bool {
         if !spaces.contains(Space::DEFAULT) {
             return self.notes.spaces.of(index, spaces).cells == 0;
         }
+        let has_none = |shard: &Shard| self.counts_in(index, shard, spaces).cells == 0;
         self.is_vacant(index)
             || self.notes.spaces.of(index, spaces.others()).cells > 0
-                && self.with_shard(index, held, |shard| self.counts_in(index, shard, spaces).cells == 0)
+                && match held {
+                    Some(held) => has_none(held.shard(index)),
+                    None => self.lock(index).try_read().is_some_and(|shard| has_none(&shard)),
+                }
     }
 
     /// Returns the test whether a cell of a locked shard belongs to these spaces.
@@ -84,8 +88,9 @@ impl Table {
 
     /// Detaches all cells of these spaces atomically; the caller drops them after the locks are released. Only shards
     /// that have cells of other spaces too are walked, and each is unlocked as soon as it is done.
-    pub(crate) fn take(&self, spaces: Spaces) -> Vec<Taken> {
-        let shards: Vec<_> = (0..self.shards()).map(|index| (index, self.write(index))).collect();
+    pub(crate) fn take(&self, spaces: Spaces, patience: Patience) -> Result<Vec<Taken>, ShardTaken> {
+        let shards = self.lock_all(self.every_shard(), Access::Exclusive, patience)?.into_guards();
+        let _commit = self.notes.spaces.begin_commit();
         let until = Stamp(self.issued.load(Ordering::Relaxed));
         let has =
             |spaces| shards.iter().any(|(index, shard)| self.counts_in(*index, shard, spaces).cells > 0);
@@ -101,22 +106,23 @@ impl Table {
         self.tell_of_flush(&shards.iter().map(|(_, shard)| &**shard), spaces);
         let is_all = !has(spaces.others());
         let mut taken = Vec::new();
-        for (index, mut shard) in shards {
-            let gone = self.counts_in(index, &shard, spaces);
+        for (index, mut guard) in shards {
+            let shard = guard.shard_mut();
+            let gone = self.counts_in(index, shard, spaces);
             if gone.cells > 0 || is_all {
                 self.notes.note_removed(index, until);
-                taken.push(self.detach(index, &mut shard, spaces, gone.cells));
+                taken.push(self.detach(index, shard, spaces, gone.cells));
                 self.notes.count(index, -(gone.expiring as i32), -(gone.dead as i32));
                 self.notes.spaces.forget(index, spaces, gone);
             } else {
                 self.notes.note_issued(index, until);
                 // Scans skip a shard only if it has no table.
                 if shard.is_empty() {
-                    taken.push(self.detach(index, &mut shard, spaces, 0));
+                    taken.push(self.detach(index, shard, spaces, 0));
                 }
             }
         }
-        taken
+        Ok(taken)
     }
 
     /// Detaches the `count` cells of these spaces from a locked shard.

@@ -1,7 +1,10 @@
 //! Operations on several keys: no reader sees half of a change, and there are no deadlocks.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::{Writer, store};
-use crate::{LockedShards, Store};
+use crate::{Access, LockedShards, Patience, ShardTaken, Store};
+use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_value::mutation::{Mutation, NewValue};
 
@@ -54,4 +57,63 @@ fn nobody_sees_half_of_a_change_and_nobody_waits_for_ever() {
         }
     });
     assert_eq!(sum(&store), EACH * ACCOUNTS.len() as i64);
+}
+
+#[test]
+fn a_thread_that_may_not_sleep_does_nothing_in_a_shard_that_is_taken() {
+    let (store, spins) = (store(4096, None), Patience::Spins);
+    let [taken, free] = [b"a", b"b"].map(|key| (store.hash(key), &key[..]));
+    let mut writer = Writer::new(&store, 0);
+    writer.put(taken.1, b"1").unwrap();
+    let both = [taken.0, free.0].into_iter();
+    let held = store.lock_shards([taken.0].into_iter());
+    store.prefetch_cell(taken.0);
+    assert_eq!(store.try_get(taken, NOW, spins, |_| ()), Err(ShardTaken));
+    assert_eq!(
+        store.try_update(taken, &mut writer.clock, spins, |_| (Mutation::Remove, ())),
+        Err(ShardTaken)
+    );
+    assert!(store.try_lock_shards(both.clone(), Access::Exclusive, spins).is_err());
+    assert!(
+        store.read_shards(both.clone(), spins).is_err() && store.flush_at(Spaces::ALL, NOW, spins).is_err()
+    );
+    assert_eq!(store.count_at_once(Space::DEFAULT, spins), Err(ShardTaken), "a commit may be under way");
+    assert!(store.scanner().with_patience(spins).scan_in(Spaces::ALL, 0, 10, NOW, |_| true).is_hindered);
+    let mut reader =
+        store.try_lock_shards([free.0].into_iter(), Access::Shared, spins).expect("no lock was kept");
+    assert_eq!(reader.add(taken.0), Err(ShardTaken));
+    drop(held);
+    assert_eq!((reader.add(taken.0), balance(&reader, taken.0, taken.1)), (Ok(()), 1));
+    assert!(store.try_lock_shards(both, Access::Shared, spins).is_ok(), "readers share their shards");
+    assert_eq!(store.count_at_once(Space::DEFAULT, spins), Ok(1));
+}
+
+#[test]
+fn a_count_without_locks_is_that_of_one_moment() {
+    let (store, is_done) = (store(64, None), AtomicBool::new(false));
+    let name = |number: u32| (number % 100).to_string().into_bytes();
+    Writer::new(&store, 0).put(&name(0), b"v").unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let clock = &mut Writer::new(&store, 1).clock;
+            for number in 0..if cfg!(miri) { 20 } else { 20_000 } {
+                let (old, new) = (name(number), name(number + 1));
+                let (stored, hashes) =
+                    (Mutation::string(NewValue::Integer(1), None), [&old, &new].map(|it| store.hash(it)));
+                // A commit removes the old key first, and single commands store the new one first.
+                if number % 2 == 0 {
+                    let mut shards = store.lock_shards(hashes.into_iter());
+                    shards.update(hashes[0], &old, clock, |_| (Mutation::Remove, ())).unwrap();
+                    shards.update(hashes[1], &new, clock, |_| (stored, ())).unwrap();
+                } else {
+                    store.update(hashes[1], &new, clock, |_| (stored, ())).unwrap();
+                    store.update(hashes[0], &old, clock, |_| (Mutation::Remove, ())).unwrap();
+                }
+            }
+            is_done.store(true, Ordering::SeqCst);
+        });
+        while !is_done.load(Ordering::SeqCst) {
+            assert!(matches!(store.count_at_once(Space::DEFAULT, Patience::Sleeps), Ok(1 | 2)));
+        }
+    });
 }

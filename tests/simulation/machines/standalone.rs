@@ -1,7 +1,7 @@
 //! A standalone node with four workers is one server: the history of [`Workload`] is strictly serializable as a whole.
 //!
-//! Invariant: the node's threads lose their cores in the middle of turns. A crash ends a history, whose last read goes
-//! to the next process, and loses nothing that a client was told.
+//! Invariant: the node's threads lose their cores in the middle of turns, and under every other seed they find shards
+//! taken. A crash ends a history, whose last read goes to the next process, and loses nothing that a client was told.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -123,6 +123,7 @@ fn judge_a_history(cluster: &Rc<Cluster>) -> Verdict<Tally> {
 fn run(seed: u64, is_shown: bool) -> Verdict<Tally> {
     simulate(seed, is_shown, random_layout, |cluster| {
         let mut total = Tally::default();
+        cluster.machine(0, |machine| machine.taken_shards_percent = [0, 25, 0, 95][seed as usize % 4]);
         for _ in 0..HISTORIES {
             cluster.machine(0, |machine| machine.preemption_odds = [2, 4, 16][fastrand::usize(..3)]);
             total.add(&judge_a_history(cluster)?);
@@ -192,8 +193,9 @@ fn histories_show_a_message_that_is_out_of_order() {
     histories_find(SeededBug::MessageSentBeforeSaved, "PUBLISH");
 }
 
-/// One client lets numbered values expire, and then stores each number. The others read that number, and then the key.
-fn read_behind_expiries(cluster: &Rc<Cluster>) -> Verdict {
+/// One client lets numbered values expire, and then stores each number. The others read that number, and then the key,
+/// with `reads` whose replies are these two values or a list of them.
+fn read_behind_expiries(cluster: &Rc<Cluster>, reads: &'static [&'static [&'static str]]) -> Verdict {
     const VALUES: u32 = 40;
     cluster.machine(0, |machine| machine.preemption_odds = 2);
     let number = |reply: Reply| {
@@ -208,10 +210,14 @@ fn read_behind_expiries(cluster: &Rc<Cluster>) -> Verdict {
         }
         let mut expired: Option<u32> = None;
         while expired != Some(VALUES) {
-            open.post(&[&["GET", "expired"][..], &["GET", "expiring"]].repeat(8))?;
+            open.post(&reads.repeat(8))?;
             for _ in 0..8 {
-                expired = number(open.reply()?);
-                if number(open.reply()?).is_some_and(|found| Some(found) <= expired) {
+                let [first, second] = match open.reply()? {
+                    Reply::List(both) => both.try_into().expect("a script returns two values"),
+                    first => [first, open.reply()?],
+                };
+                expired = number(first);
+                if number(second).is_some_and(|found| Some(found) <= expired) {
                     return Ok(false);
                 }
             }
@@ -236,10 +242,62 @@ fn holds_and_finds(scenario: fn(&Rc<Cluster>) -> Verdict, bug: SeededBug, reason
 #[test]
 fn a_key_that_was_found_expired_stays_so() {
     holds_and_finds(
-        read_behind_expiries,
+        |cluster| read_behind_expiries(cluster, &[&["GET", "expired"], &["GET", "expiring"]]),
         SeededBug::ExpiryByTimeOfTurn,
         "a value was found after it had expired",
     );
+}
+
+#[test]
+fn a_key_that_was_found_expired_stays_so_for_a_script_that_has_not_declared_it() {
+    const SCRIPT: &str = "return {redis.call('GET', 'expired'), redis.call('GET', 'expiring')}";
+    holds_and_finds(
+        |cluster| read_behind_expiries(cluster, &[&["EVAL_RO", SCRIPT, "0"]]),
+        SeededBug::FurtherKeyOfLaterTime,
+        "a value was found after it had expired",
+    );
+}
+
+/// Scripts follow a chain of keys, each of which names the next, while shards are taken.
+fn follow_a_chain(cluster: &Rc<Cluster>) -> Verdict {
+    const SCRIPT: &str =
+        "local key = KEYS[1] for _ = 1, 3 do key = redis.call('GET', key) or 'none' end return key";
+    cluster.served(0, &["MSET", "a", "b", "b", "c", "c", "end"])?;
+    let percent = [30, 100][fastrand::usize(..2)];
+    cluster.machine(0, |machine| machine.taken_shards_percent = percent);
+    let ends = cluster.at_once(CLIENTS, |cluster, _| cluster.served(0, &["EVAL", SCRIPT, "1", "a"]));
+    let ends: Vec<Reply> = ends.into_iter().collect::<Verdict<_>>()?;
+    if ends.iter().all(|end| *end == Reply::bulk("end")) { Ok(()) } else { Err("a key was missed".into()) }
+}
+
+#[test]
+fn a_script_finds_its_keys_although_their_shards_are_taken() {
+    holds_and_finds(follow_a_chain, SeededBug::TakenShardIgnored, "a key was missed");
+}
+
+/// A helper runs a write, because its shard is always taken. The power fails as soon as the client has the reply.
+fn cut_power_behind_a_helper(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.machine(0, |machine| machine.taken_shards_percent = 100);
+    for write in [&["SET", "string", "v"][..], &["HSET", "hash", "f", "v"]] {
+        cluster.served(0, write)?;
+        cluster.cut_power(0);
+        cluster.start(0);
+        cluster.wait_until_healthy()?;
+        if cluster.served(0, &["EXISTS", write[1]])? != Reply::Integer(1) {
+            return Err("an acknowledged write is gone".into());
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn the_reply_to_a_write_of_a_helper_waits_for_the_disk() {
+    let layout = || Layout { durability: Durability::Always, ..random_layout() };
+    let run = |seed| simulate(seed, false, layout, cut_power_behind_a_helper);
+    (0..4).for_each(|seed| assert_eq!(run(seed), Ok(()), "seed {seed}"));
+    let why =
+        with_bug(SeededBug::HelperForgetsGroup, || (0..SEEDS_FOR_A_BUG).find_map(|seed| run(seed).err()));
+    assert_eq!(why.as_deref(), Some("an acknowledged write is gone"));
 }
 
 /// Scripts publish the time that they were told. Those of one client are large.

@@ -57,8 +57,10 @@ impl Answer {
                     return requests.rest();
                 }
                 engine.budget.charge(work::STEPS_PER_KEY);
+                let before = requests.clone();
                 match requests.next() {
-                    Some(Ok(envelope)) => self.add(engine, out, &envelope),
+                    Some(Ok(envelope)) if !self.add(engine, out, &envelope) => return before.rest(),
+                    Some(Ok(_)) => {}
                     Some(Err(error)) => refuse_frame(engine, out, &error),
                     None => {}
                 }
@@ -85,20 +87,31 @@ impl Answer {
         true
     }
 
-    fn add(&mut self, engine: &mut Engine, out: &mut Output, envelope: &Envelope<'_>) {
+    /// Runs a request. Returns `false` if its shard is taken, so that it must be tried again in another turn.
+    fn add(&mut self, engine: &mut Engine, out: &mut Output, envelope: &Envelope<'_>) -> bool {
         if let Some(level @ (Level::All | Level::Linearizable)) = envelope.level
             && let Err(error) = engine.require_level(level)
         {
             let operation = operation_of(&envelope.request);
             engine.recorder.count(operation);
-            return fail(engine, out, Dialect::Native(envelope.id), operation, &error);
+            fail(engine, out, Dialect::Native(envelope.id), operation, &error);
+            return true;
         }
         let (mark, before) = (out.mark(), out.shared_bytes());
-        match run(engine, out, &self.limits, envelope, None, self.asked_at).map(|pause| *pause) {
+        // No helper runs a part of a batch.
+        let was_helper = mem::replace(&mut engine.is_helper, true);
+        let ran = run(engine, out, &self.limits, envelope, None, self.asked_at);
+        engine.is_helper = was_helper;
+        let Ok(pause) = ran else {
+            engine.recorder.uncount(operation_of(&envelope.request));
+            engine.budget.charge(work::STEPS_PER_TAKEN_SHARD);
+            return false;
+        };
+        match pause.map(|pause| *pause) {
             None => {}
             Some(Pause::Rest(rest)) => {
                 self.unfinished = Some(rest);
-                return;
+                return true;
             }
             Some(_) => unreachable!("the decoder lets no Stats and no batch into a batch"),
         }
@@ -106,6 +119,7 @@ impl Answer {
             let asked = (Dialect::Native(envelope.id), operation_of(&envelope.request));
             self.fit(engine, out, asked, mark, before);
         }
+        true
     }
 
     /// Replaces the reply to a read by an error if the response would become too long. Nothing was changed.

@@ -7,13 +7,16 @@ mod batch;
 
 use crate::execute::context::{LocalContext, fail};
 use crate::execute::engine::Engine;
+use crate::execute::hindrance::Hindrance;
 use crate::execute::pause::Pause;
 use crate::execute::query::Query;
 use crate::execute::reads::read_one;
 use crate::net::output::Output;
 use crate::session::Session;
+use crate::shared::slow_log::cut;
 use crate::users::execute::log_in;
 use crate::users::shared::LoginReply;
+use annulus_command::counted::operation_name;
 use annulus_command::counted::{BAD_REQUEST, operation_of};
 use annulus_command::users::DEFAULT_USER;
 use annulus_command::{Command, CommandError, Dialect, Read};
@@ -67,6 +70,7 @@ pub(crate) fn execute(
         }
         Ok(Envelope { id, request: Request::Get { key }, durable: false, .. }) => {
             get(engine, out, id, key, hash)
+                .unwrap_or_else(|hindrance| defer(engine, out, (input, limits), hindrance))
         }
         Ok(Envelope { id, request: Request::Authenticate { user, password }, .. }) => {
             authenticate(engine, session, out, id, (user, password))
@@ -79,6 +83,7 @@ pub(crate) fn execute(
         Ok(envelope) => {
             let asked_at = engine.catch_up();
             run(engine, out, limits, &envelope, hash, asked_at)
+                .unwrap_or_else(|hindrance| defer(engine, out, (input, limits), hindrance))
         }
         Err(error) => {
             refuse_frame(engine, out, &error);
@@ -173,14 +178,39 @@ fn get(
     id: RequestId,
     key: &[u8],
     hash: Option<KeyHash>,
-) -> Option<Box<Pause>> {
+) -> Result<Option<Box<Pause>>, Hindrance> {
     engine.recorder.count(operation_of(&Request::Get { key }));
     let hash = hash.unwrap_or_else(|| engine.shared.store.hash(key));
-    read_one(engine, hash, key, Read::Value, id, out);
-    None
+    read_one(engine, hash, key, Read::Value, id, out).map(|()| None).map_err(|_| Hindrance::Taken)
 }
 
-/// Runs a request; relative expiry times count from `asked_at`.
+/// Defers the request about a single key at the beginning of `input`.
+#[cold]
+fn defer(
+    engine: &mut Engine,
+    out: &mut Output,
+    (input, limits): (&[u8], &FrameLimits),
+    hindrance: Hindrance,
+) -> Option<Box<Pause>> {
+    const VALID: &str = "the request has run once";
+    let Ok(Split::Frame(frame)) = split_frame(input, limits) else { unreachable!("{VALID}") };
+    let (kept, limits, asked_at) =
+        (engine.shareable().share(&input[..frame.bytes_total()]), *limits, engine.clock.wall());
+    let Envelope { id, request, .. } = decode_request(frame, &limits).expect(VALID);
+    let (operation, key, held_bytes) = (operation_of(&request), request.key().expect(VALID), kept.len());
+    let run = move |local: &mut LocalContext<'_>| {
+        let Ok(Split::Frame(frame)) = split_frame(&kept, &limits) else { unreachable!("{VALID}") };
+        let request = decode_request(frame, &limits).expect(VALID).request;
+        local.run(Command::of(&request, asked_at).expect(VALID))
+    };
+    let excerpt = vec![operation_name(usize::from(operation)).into(), cut(key)];
+    let (dialect, hash, mut pause) = (Dialect::Native(id), engine.shared.store.hash(key), None);
+    let mut local = LocalContext { engine, out, dialect, operation, hash, pause: &mut pause };
+    local.defer(hindrance, excerpt, held_bytes, Box::new(run));
+    pause
+}
+
+/// Runs a request; relative expiry times count from `asked_at`. One that is hindered has only been counted.
 #[inline]
 fn run(
     engine: &mut Engine,
@@ -189,7 +219,7 @@ fn run(
     envelope: &Envelope<'_>,
     hash: Option<KeyHash>,
     asked_at: WallTime,
-) -> Option<Box<Pause>> {
+) -> Result<Option<Box<Pause>>, Hindrance> {
     let Envelope { id, request, .. } = *envelope;
     if let Request::Get { key } = request {
         return get(engine, out, id, key, hash);
@@ -202,15 +232,16 @@ fn run(
         (None, None) => KeyHash(0),
     };
     let Some(command) = Command::of(&request, asked_at) else {
-        return run_other(engine, out, limits, envelope);
+        return Ok(run_other(engine, out, limits, envelope));
     };
     let (dialect, mark, mut pause) = (Dialect::Native(id), out.mark(), None);
     let result = LocalContext { engine, out, dialect, operation, hash, pause: &mut pause }.run(command);
     if let Err(error) = result {
         out.rewind(mark);
+        Hindrance::of(&error).map_or(Ok(()), Err)?;
         fail(engine, out, dialect, operation, &error);
     }
-    pause
+    Ok(pause)
 }
 
 /// Runs a request that concerns no key, or a batch.

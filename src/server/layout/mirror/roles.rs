@@ -13,6 +13,7 @@ use crate::shared::mirror::{MirrorHandle, WorkerRole};
 use crate::worker::connections::Connections;
 use crate::worker::saving::HeldReplies;
 use annulus_core::config::passing::ADOPTION_INTERVAL;
+use annulus_store::Patience;
 
 impl Connections {
     /// Whether the role has changed, a wait is over, or another worker has published a kill.
@@ -34,11 +35,16 @@ impl Connections {
         self.passing.next_at = NEVER;
         if change != self.passing.change {
             self.adopt_role(engine, role, change);
+            // A follower's store may be emptied for a copy before a deferred read would run.
+            let has_clients = matches!(role, WorkerRole::Serves | WorkerRole::Drains);
+            engine.patience = if has_clients { Patience::Spins } else { Patience::Sleeps };
         }
         if self.passing.is_adopting {
             let has_clients = role == WorkerRole::Drains && self.drain_bound(engine);
             let has_commands = has_unfinished || !self.deferred.is_empty() || !self.blocked.is_empty();
-            if role != WorkerRole::Serves && self.passing.has_served && (has_clients || has_commands) {
+            // A helper may be removing expired fields.
+            let is_busy = || has_clients || has_commands || !engine.shared.helpers.revoke_permits(self.index);
+            if role != WorkerRole::Serves && self.passing.has_served && is_busy() {
                 // The client of a script is gone by now, and SCRIPT KILL would go to the next primary.
                 if role != WorkerRole::Drains {
                     engine.shared.programs.kill_scripts();

@@ -43,6 +43,8 @@ pub(crate) struct Machine {
     pub(crate) lag_max: Duration,
     /// Its threads lose their cores at one in so many locks of shards and calls on sockets; never if this is 0.
     pub(crate) preemption_odds: u32,
+    /// So many of a hundred tries of a shard's lock fail, as if another thread held it.
+    pub(crate) taken_shards_percent: u32,
     /// The work between two readings of its clock takes so much longer. A script reads it every 1,000 instructions.
     pub(crate) work_time: Duration,
     /// A thread works so long on each byte that it reads from a socket or writes to one, and keeps its locks meanwhile.
@@ -233,6 +235,11 @@ impl Kernel for System {
                 1..if fastrand::u8(..16) == 0 { 3_000 } else { 100 },
             )));
         }
+    }
+
+    fn is_shard_taken(&self) -> bool {
+        let percent = self.state.borrow().machines[self.machine()].taken_shards_percent;
+        percent > 0 && fastrand::u32(..100) < percent
     }
 
     fn new_poll(&self) -> Handle {
