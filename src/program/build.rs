@@ -14,7 +14,7 @@ struct Patch {
     new: &'static str,
 }
 
-const PATCHES: [Patch; 5] = [
+const PATCHES: &[Patch] = &[
     // Lua hashes at most 31 bytes of a string, so similar strings share a chain and take quadratic time. Hash all
     // bytes, and those of a long string eight at a time. Short strings keep their hash, and so their order in
     // `pairs`.
@@ -51,7 +51,27 @@ const PATCHES: [Patch; 5] = [
         old: "strchr(svalue(mode), 'v')",
         new: "memchr(svalue(mode), 'v', strnlen(svalue(mode), 64))",
     },
+    // Tell whether a function has written to what its library has made. New tables, closures and upvalues get the
+    // `birthmark`, and each write to one of them passes a barrier of the collector, which notes its marks.
+    Patch { file: "lstate.h", old: "lu_byte currentwhite;", new: "$old lu_byte birthmark, written;" },
+    Patch { file: "lstate.c", old: "g->gcstate = GCSpause;", new: "$old g->birthmark = g->written = 0;" },
+    Patch { file: "lgc.c", old: "o->gch.marked = luaC_white(g)", new: "$old | g->birthmark" },
+    Patch { file: "lfunc.c", old: "uv->marked = luaC_white(g)", new: "$old | g->birthmark" },
+    Patch {
+        file: "lgc.h",
+        old: "luaC_barrier(L,p,v) {",
+        new: "$old G(L)->written |= obj2gco(p)->gch.marked;",
+    },
+    Patch { file: "lgc.h", old: "luaC_barriert(L,t,v) {", new: "$old G(L)->written |= (t)->marked;" },
+    Patch {
+        file: "lapi.c",
+        old: "hvalue(obj)->metatable = mt;",
+        new: "$old G(L)->written |= hvalue(obj)->marked;",
+    },
 ];
+
+/// Our own functions in C.
+const ADDITIONS: &str = "script/additions.c";
 
 /// The libraries that reach files, processes and the insides of the interpreter, and the list that opens them.
 const LEFT_OUT: [&str; 5] = ["liolib.c", "loslib.c", "loadlib.c", "ldblib.c", "linit.c"];
@@ -61,6 +81,7 @@ const UNPATCHED: &str = "unpatched";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed={ADDITIONS}");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo names the output folder"));
     let (unpatched, patched) = (out.join(UNPATCHED), out.join("patched"));
     if env::args().nth(1).as_deref() == Some(UNPATCHED) {
@@ -78,11 +99,8 @@ fn main() {
             sources.push(patched.join(name));
         }
     }
-    assert!(
-        PATCHES.iter().all(|patch| sources.contains(&patched.join(patch.file))),
-        "each patch has its file"
-    );
-    compile(&sources);
+    assert!(PATCHES.iter().all(|patch| patched.join(patch.file).exists()), "each patch has its file");
+    compile(&patched, &sources);
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {
@@ -117,8 +135,9 @@ fn apply(mut text: String, patch: &Patch) -> String {
     text
 }
 
-fn compile(sources: &[PathBuf]) {
+fn compile(folder: &Path, sources: &[PathBuf]) {
     let mut build = cc::Build::new();
+    build.include(folder).file(ADDITIONS);
     // Scripts choose integers that overflow in Lua's libraries, which must not be undefined behaviour.
     build.files(sources).warnings(false).define("LUA_USE_POSIX", None).flag("-fwrapv");
     if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() {

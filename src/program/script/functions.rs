@@ -2,14 +2,15 @@
 //!
 //! Invariant: every call finds the variables of its library as its top level has left them. An evaluation may be
 //! dropped or repeated on another node, so nothing of it must stay. The functions that a library has registered serve
-//! further calls only as long as no call has [changed](super::reach) what it reaches; then the top level runs again.
+//! further calls only as long as no call has written to a table, closure or upvalue that the top level has made; then
+//! the top level runs again. A call can change nothing else that stays, because the globals are read-only.
 
 use std::collections::HashMap;
 
 use crate::script::native::{Kept, Kind, Raise, Slot};
-use crate::script::registering::{self, CALLBACK, RECORD};
+use crate::script::registering::{self, CALLBACK};
 use crate::script::state::{Stack, State};
-use crate::script::{Call, Host, Sha, Stopped, convert, reach, sandbox};
+use crate::script::{Call, Host, Sha, Stopped, convert, sandbox};
 use annulus_command::functions::{Function, FunctionError, quote};
 use annulus_core::config::script::{
     COMPILER_BYTES_MAX, FUNCTIONS_MAX, GARBAGE_BYTES_MAX, LIBRARIES_BYTES_MAX, LOADED_BYTES_MAX,
@@ -111,7 +112,6 @@ impl Libraries {
                 other => return Ok(other.and(Err(FunctionError::NoFunction))),
             };
             let entry = stack.push_element(registered, index + 1);
-            let record = push_record(stack, entry)?;
             let function = stack.push_element(entry, CALLBACK);
             for places in [0..call.key_count, call.key_count..call.keys.len()] {
                 let table = stack.push_table(places.len(), 0);
@@ -122,13 +122,15 @@ impl Libraries {
                 }
             }
             stack.run().begin(call.seed);
+            // The top level's own writes do not count.
+            stack.take_written();
             stack.limit_memory(call.memory_bytes_max);
             match stack.call(function, false, Some(handler)) {
                 // The handler has turned an error into a table that is an error reply.
                 Ok(()) | Err(Raise::Thrown) => convert::put_reply(stack, function, call, out)?,
                 Err(stopped) => return Err(stopped),
             }
-            if reach::is_unchanged(stack, record)? {
+            if !stack.take_written() {
                 put_back(stack, library, registered);
             }
             Ok(Ok(()))
@@ -191,16 +193,4 @@ fn take_registered(
 fn put_back(stack: &Stack<'_>, library: Slot, registered: Slot) {
     stack.push_copy(registered);
     stack.set_element(library, REGISTERED);
-}
-
-/// Pushes the record of a registered function, which is made before its first call.
-fn push_record(stack: &Stack<'_>, entry: Slot) -> Result<Slot, Raise> {
-    let record = stack.push_element(entry, RECORD);
-    if stack.kind(record) == Kind::Nil {
-        stack.push_copy(reach::push_record(stack, stack.push_element(entry, CALLBACK))?);
-        stack.set_element(entry, RECORD);
-        stack.replace(record);
-        stack.truncate(record);
-    }
-    Ok(record)
 }

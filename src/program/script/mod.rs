@@ -15,7 +15,6 @@ mod native;
 mod number;
 mod packing;
 mod pattern;
-mod reach;
 mod registering;
 mod run;
 mod sandbox;

@@ -16,8 +16,6 @@ pub(super) const CALLBACK: usize = 1;
 const NAME: usize = 2;
 const DESCRIPTION: usize = 3;
 const FLAGS: usize = 4;
-/// Its [record](super::reach), from its first call on.
-pub(super) const RECORD: usize = 5;
 
 /// The fields of `server` that a loading library has too.
 const SHARED_FIELDS: &str = "log LOG_DEBUG LOG_VERBOSE LOG_NOTICE LOG_WARNING \
@@ -62,7 +60,7 @@ pub(super) fn run(stack: &Stack<'_>, memory_bytes_max: usize) -> Result<Result<S
     show_globals(stack, Kept::LoadingGlobals);
     stack.run().begin(0);
     stack.limit_memory(memory_bytes_max);
-    let called = stack.call(chunk, false, None);
+    let called = stack.watch_new(|| stack.call(chunk, false, None));
     stack.limit_memory(usize::MAX);
     show_globals(stack, Kept::Globals);
     let registered = stack.push_kept(Kept::Registered);
@@ -117,7 +115,7 @@ fn register_function(stack: &Stack<'_>) -> Outcome {
     let is_loading = stack.kind(registered) == Kind::Table;
     require(stack, is_loading, "server.register_function can only be called on FUNCTION LOAD command")?;
     require(stack, matches!(count, 1 | 2), "wrong number of arguments to server.register_function")?;
-    let entry = stack.push_table(RECORD, 0);
+    let entry = stack.push_table(FLAGS, 0);
     if count == 1 {
         read_named(stack, entry)?;
     } else {

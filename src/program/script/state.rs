@@ -25,6 +25,12 @@ use annulus_core::config::script::{
     STACK_BYTES_MAX, WORK_PER_CHECK,
 };
 
+// These are in `additions.c`.
+unsafe extern "C" {
+    fn lua_watchnew(lua: *mut lua_State, on: c_int);
+    fn lua_takewritten(lua: *mut lua_State) -> c_int;
+}
+
 /// What a native function returns to have the C function that it guards run in its place.
 const DELEGATED: c_int = -1;
 
@@ -490,6 +496,22 @@ impl<'a> Stack<'a> {
         self.context.largest_bytes.set(self.context.largest_bytes.get().min(self.used_bytes()));
     }
 
+    /// Calls `act`. The tables, closures and upvalues that are made meanwhile are watched for as long as they exist.
+    pub(super) fn watch_new<T>(&self, act: impl FnOnce() -> T) -> T {
+        // SAFETY: the thread is live, and this only sets a flag.
+        let watch = |on| unsafe { lua_watchnew(self.lua, on) };
+        watch(1);
+        let result = act();
+        watch(0);
+        result
+    }
+
+    /// Whether anything that is [watched](Self::watch_new) was written since this was last asked.
+    pub(super) fn take_written(&self) -> bool {
+        // SAFETY: the thread is live.
+        unsafe { lua_takewritten(self.lua) != 0 }
+    }
+
     /// Makes the next coroutine of this thread look at the clock often: it inherits the hook.
     pub(super) fn prepare_coroutine(&self) {
         // SAFETY: the thread is live.
@@ -587,12 +609,6 @@ impl<'a> Stack<'a> {
     pub(super) fn is_true(&self, slot: Slot) -> bool {
         // SAFETY: the slot exists.
         unsafe { ffi::lua_toboolean(self.lua, self.valid(slot)) != 0 }
-    }
-
-    /// Whether two slots hold the same value, without metamethods.
-    pub(super) fn are_same(&self, one: Slot, other: Slot) -> bool {
-        // SAFETY: the slots exist.
-        unsafe { ffi::lua_rawequal(self.lua, self.valid(one), self.valid(other)) != 0 }
     }
 
     /// The number in `slot`, or the one that a string there spells.
@@ -699,13 +715,6 @@ impl<'a> Stack<'a> {
         assert!(number > 0 && self.frame(0).is_some(), "a native function has the upvalue");
         // SAFETY: there is room, and a C function is running.
         self.push(|lua| unsafe { ffi::lua_pushvalue(lua, ffi::lua_upvalueindex(c_int::from(number) + 1)) })
-    }
-
-    /// Pushes an upvalue of any function, if it has that many; they count from 1.
-    pub(super) fn push_upvalue_of(&self, function: Slot, number: c_int) -> Option<Slot> {
-        let free = self.free();
-        // SAFETY: there is room, and the slot exists. Lua pushes nothing if it has no function or no such upvalue.
-        (!unsafe { ffi::lua_getupvalue(self.lua, self.valid(function), number) }.is_null()).then_some(free)
     }
 
     /// Pops the top value into an upvalue of the running native function.

@@ -1,5 +1,6 @@
 //! Tests of the interpreter with a fake host. Expected replies and texts are those of Valkey 9.1, except at limits.
 
+mod functions;
 mod generated;
 
 use super::source::ScriptFlags;
