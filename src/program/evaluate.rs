@@ -41,7 +41,7 @@ use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, WallTime};
-use annulus_value::collection::{Compaction, Meter};
+use annulus_value::collection::{Compaction, Meter, TimeLimit};
 use annulus_value::demand::Purpose;
 
 /// The end of a program whose scripts take too long for a series or a shared attempt. No client gets it.
@@ -74,6 +74,11 @@ pub trait Environment {
 
     /// The time limit in milliseconds, if the evaluation has exceeded it.
     fn exceeded_ms(&mut self) -> Option<u64>;
+
+    /// The same question, for the meter to ask in the middle of a command.
+    fn time_limit(&mut self) -> TimeLimit {
+        Box::new(|| None)
+    }
 
     /// Whether SCRIPT KILL has ended the script that asks.
     fn is_killed(&mut self) -> bool;
@@ -228,7 +233,7 @@ impl Evaluator {
             run.effects.push((run.at, Effect::Expired(count)));
         }
         if meter.is_spent() {
-            return Err(Unfinished::Large);
+            return run.finish_spent();
         }
         *blocked = run.blocked.take().filter(|_| !setting.is_block && run.scripts == 0).map(Box::new);
         if blocked.is_some() && program.is_woken_try() {
@@ -296,6 +301,25 @@ impl Run<'_> {
             self.environment.log_refusals(&std::mem::take(self.refusals));
         }
         unfinished.map_or(Ok(()), Err)
+    }
+
+    /// Returns why the meter has refused work.
+    #[cold]
+    fn finish_spent(mut self) -> Result<(), Unfinished> {
+        let limit_ms = self.cells.meter.exceeded_ms().ok_or(Unfinished::Large)?;
+        // The caller asks the environment how long the program has taken.
+        self.environment.exceeded_ms();
+        self.unfinished.get_or_insert(Unfinished::Failed(ProgramError::TooSlow(limit_ms)));
+        self.finish()
+    }
+
+    /// Has the time limit end even a single command from now on. It applies to transactions and scripts only, and a
+    /// limit of steps ends a command sooner.
+    #[inline]
+    pub(crate) fn limit_time(&mut self) {
+        if self.limits.steps_max.is_none() {
+            self.cells.meter.limit_time(|| self.environment.time_limit());
+        }
     }
 
     /// Ends the program, unless it has ended for another reason.
@@ -376,6 +400,7 @@ impl Run<'_> {
     ) {
         let (program, start, reply_bytes_max) = (self.program, out.len(), self.limits.reply_bytes_max);
         if program.setting.is_block {
+            self.limit_time();
             reply::array_head(out, program.commands.len());
         }
         let mut evaluated = 0;

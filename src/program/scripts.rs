@@ -124,6 +124,7 @@ impl Run<'_> {
         // Each script of a transaction gets other random numbers.
         let seed = self.program.setting.seed.wrapping_add(self.scripts);
         self.scripts += 1;
+        self.limit_time();
         Call {
             keys: arguments.behind(3),
             key_count,

@@ -4,7 +4,9 @@ use rustix::process::Signal;
 use support::harness::{Reply, request, wait_until};
 
 use crate::cluster::nodes::Cluster;
-use crate::node::long_programs::{a_loop_over_scan_ends, a_queue_is_emptied};
+use crate::node::long_programs::{
+    a_loop_over_scan_ends, a_queue_is_emptied, the_time_limit_ends_one_long_command,
+};
 use crate::node::programs::{
     SCRIPTS, TRANSACTIONS, a_full_store_can_be_emptied, converse, messages_follow_the_commit,
     rules_hold_inside, transaction, transfers_add_up, watches_notice_every_write,
@@ -123,6 +125,14 @@ fn scripts_clean_up_behind_a_backlog() {
     let cluster = Cluster::start_with_options(3, &PATIENT);
     a_queue_is_emptied(&mut cluster.resp(0), 10_000);
     a_loop_over_scan_ends(&mut cluster.resp(1));
+    wait_until_nothing_is_left(&cluster, 0..3);
+}
+
+#[test]
+fn one_long_command_is_ended_only_in_a_transaction_or_script() {
+    let cluster =
+        Cluster::start_with_options(3, &["--operation-timeout-ms", "20000", "--program-time-max", "1"]);
+    the_time_limit_ends_one_long_command(&mut cluster.resp(0));
     wait_until_nothing_is_left(&cluster, 0..3);
 }
 

@@ -162,6 +162,36 @@ fn the_limits_of_programs_are_settings_with_the_names_of_redis_too() {
     );
 }
 
+/// The time limit ends a transaction and a script in the middle of their last command, but no command outside them.
+/// The node's limit must be 1 ms.
+pub(crate) fn the_time_limit_ends_one_long_command(client: &mut Client) {
+    let places: String = (0..8_000).map(|it| format!(" 13.{it:04} 52 {it}")).collect();
+    converse(client, &[(&format!("GEOADD places{places}"), ":8000")]);
+    // Each place is compared with each vertex.
+    let border: String = (0..3_000)
+        .map(|it| (f64::from(it) * std::f64::consts::TAU / 3e3).sin_cos())
+        .map(|(north, east)| format!(" {:.5} {:.5}", 13.0 + east, 52.0 + north))
+        .collect();
+    let search = format!("places BYPOLYGON 3000{border} COUNT 1");
+    let script = "redis.call('SET', KEYS[1], 1) return redis.pcall('GEOSEARCH', unpack(ARGV))";
+    let in_script: Vec<_> = ["EVAL", script, "1", "k"].into_iter().chain(search.split(' ')).collect();
+    let search = format!("GEOSEARCH {search}");
+    for reply in [transaction(client, &["SET k 1", &search]), client.call(&in_script)] {
+        let error = reply.error();
+        assert!(
+            error.contains("nothing was changed: the transaction or script has run for more than 1 ms"),
+            "{error}"
+        );
+    }
+    converse(client, &[("EXISTS k", ":0"), (&search, "[")]);
+}
+
+#[test]
+fn one_long_command_is_ended_only_in_a_transaction_or_script() {
+    let process = Process::start(&["--program-time-max", "1"]);
+    the_time_limit_ends_one_long_command(&mut Client::connect(process.address));
+}
+
 #[test]
 fn a_script_on_a_helper_counts_with_its_whole_time() {
     let process = Process::start(&["--program-time-max", "200"]);

@@ -3,6 +3,7 @@
 //! Invariant: a program is past its time only if its thread has run for a quarter of it. So a node that was suspended
 //! does not make a program fail, and one that shares its core still ends a program before others give up on it.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ use annulus_program::script::{Script, Sha};
 use annulus_program::time::ProgramTime;
 use annulus_program::transaction::decide::Proposing;
 use annulus_value::budget::Budget;
-use annulus_value::collection::Compaction;
+use annulus_value::collection::{Compaction, TimeLimit};
 
 /// A program that has run for longer ends the turn of its worker.
 const SLOW: Duration = Duration::from_millis(1);
@@ -41,21 +42,41 @@ const SLOW: Duration = Duration::from_millis(1);
 /// Maximum length of a line that a script logs.
 const LOGGED_BYTES_MAX: usize = 1024;
 
+/// The time of one program.
+#[derive(Clone, Copy, Default)]
+struct Timer {
+    /// Its limit, with the time for its commands.
+    allowed: Duration,
+    /// When it first asked for the time, and how long it has taken since.
+    started: Option<Timestamp>,
+    elapsed: Duration,
+    /// The time of the thread when the program became slow. Reading that clock is a system call.
+    thread_started: Option<Duration>,
+}
+
+impl Timer {
+    #[inline]
+    fn exceeded_ms(&mut self, now: Timestamp) -> Option<u64> {
+        self.elapsed = Duration::from_nanos(now.nanos_since(*self.started.get_or_insert(now)));
+        if self.elapsed < SLOW {
+            return None;
+        }
+        let since = *self.thread_started.get_or_insert_with(thread_time);
+        let is_over = self.elapsed > self.allowed && thread_time() - since > self.allowed / 4;
+        is_over.then_some(self.allowed.as_millis() as u64)
+    }
+}
+
 /// The node, for the programs that one worker evaluates.
 pub(crate) struct Node<'a> {
     shared: &'a Shared,
     clock: Clock,
     /// In a cluster, the limit of requests, which is that of what a program writes too.
     request_bytes_max: Option<usize>,
-    /// The time limit of a program, and that of the present one with its commands.
+    /// The time limit of a program.
     time_max: Duration,
-    allowed: Duration,
-    /// When the present program first asked for the time, and how long it has taken since.
-    started: Option<Timestamp>,
-    elapsed: Duration,
-    /// The time of the thread when the program became slow. Reading that clock is a system call.
-    thread_started: Option<Duration>,
-    /// Its script, once that has become slow.
+    timer: Timer,
+    /// The script of the present program, once that has become slow.
     running: Option<RunningScript>,
     users: Option<Arc<Users>>,
     /// The account of the present program's user, once it was found.
@@ -85,10 +106,7 @@ impl<'a> Node<'a> {
             clock,
             request_bytes_max,
             time_max,
-            allowed: time_max,
-            started: None,
-            elapsed: Duration::ZERO,
-            thread_started: None,
+            timer: Timer { allowed: time_max, ..Timer::default() },
             running: None,
             users: None,
             account: None,
@@ -109,9 +127,9 @@ impl<'a> Node<'a> {
 
 impl Environment for Node<'_> {
     fn begin(&mut self, commands: usize) -> ProgramLimits {
-        (self.started, self.thread_started, self.elapsed) = (None, None, Duration::ZERO);
         self.account = None;
-        self.allowed = self.time_max.saturating_add(TIME_PER_COMMAND * commands as u32);
+        let allowed = self.time_max.saturating_add(TIME_PER_COMMAND * commands as u32);
+        self.timer = Timer { allowed, ..Timer::default() };
         let Shared { limits, settings, store, .. } = self.shared;
         // The longest message between nodes must hold the collection with a lock.
         let collection_bytes_max = settings.collection_bytes_max().min(VALUE_BYTES_MAX_BOUND - LOCK_BYTES);
@@ -137,14 +155,19 @@ impl Environment for Node<'_> {
     }
 
     fn exceeded_ms(&mut self) -> Option<u64> {
-        let now = self.clock.now();
-        self.elapsed = Duration::from_nanos(now.nanos_since(*self.started.get_or_insert(now)));
-        if self.elapsed < SLOW {
-            return None;
-        }
-        let since = *self.thread_started.get_or_insert_with(thread_time);
-        let is_over = self.elapsed > self.allowed && thread_time() - since > self.allowed / 4;
-        is_over.then_some(self.allowed.as_millis() as u64)
+        self.timer.exceeded_ms(self.clock.now())
+    }
+
+    fn time_limit(&mut self) -> TimeLimit {
+        // The copy of the timer must count from the same moment.
+        self.timer.started.get_or_insert_with(|| self.clock.now());
+        let (clock, kept) = (self.clock, Cell::new(self.timer));
+        Box::new(move || {
+            let mut timer = kept.get();
+            let exceeded_ms = timer.exceeded_ms(clock.now());
+            kept.set(timer);
+            exceeded_ms
+        })
     }
 
     fn is_killed(&mut self) -> bool {
@@ -155,7 +178,7 @@ impl Environment for Node<'_> {
     }
 
     fn announce_function(&mut self, command: Option<&Arguments<'_>>) {
-        let (programs, since) = (&self.shared.programs, self.started.unwrap_or_default());
+        let (programs, since) = (&self.shared.programs, self.timer.started.unwrap_or_default());
         let function = command.map(|command| programs.begin_function(excerpt(command), since));
         self.running.get_or_insert_with(|| programs.begin_script()).function = function;
     }
@@ -166,11 +189,11 @@ impl Environment for Node<'_> {
     }
 
     fn elapsed(&self) -> Duration {
-        self.elapsed
+        self.timer.elapsed
     }
 
     fn is_slow(&self) -> bool {
-        self.elapsed >= SLOW
+        self.timer.elapsed >= SLOW
     }
 
     fn script(&self, sha: Sha) -> Option<Arc<Script>> {

@@ -27,7 +27,7 @@ use packed::Packed;
 pub use bytes::require;
 pub use editor::{Compaction, Editor};
 pub use head::has_second_sequence;
-pub use meter::{Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
+pub use meter::{Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH, TimeLimit};
 
 /// The bytes of a value are no collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
