@@ -1,4 +1,4 @@
-//! Builds Lua 5.1 for scripts: the source that `lua-src` ships, with a few patches.
+//! Builds Lua 5.1 for scripts: the source that `lua-src` ships, with patches and additions.
 //!
 //! Invariant: the build fails unless each patch applies in exactly one place, so no node runs Lua without them. The
 //! patched source exists only in Cargo's output folder. `mlua-sys` declares Lua's functions, and builds nothing.
@@ -68,13 +68,77 @@ const PATCHES: &[Patch] = &[
         old: "hvalue(obj)->metatable = mt;",
         new: "$old G(L)->written |= hvalue(obj)->marked;",
     },
+    // The caches of strings and of open upvalues, and the short cuts. Their functions are in `ADDITIONS`.
+    Patch {
+        file: "lstate.h",
+        old: "TValue l_registry;",
+        new: "$old TString *recentstrings[1 << RECENT_STRING_BITS]; UpVal *recentupvalues[RECENT_UPVALUES];",
+    },
+    Patch {
+        file: "lstate.c",
+        old: "g->gcdept = 0;",
+        new: "$old memset(g->recentstrings, 0, sizeof g->recentstrings); \
+              memset(g->recentupvalues, 0, sizeof g->recentupvalues);",
+    },
+    Patch { file: "lstring.c", old: "TString *luaS_newlstr (", new: "static TString *intern (" },
+    Patch {
+        file: "lgc.c",
+        old: "g->estimate = g->totalbytes - udsize;",
+        new: "$old memset(g->recentstrings, 0, sizeof g->recentstrings);",
+    },
+    Patch { file: "lobject.h", old: "TValue *v;  /*", new: "lu_byte place; $old" },
+    Patch {
+        file: "lfunc.c",
+        old: "while (*pp != NULL && (p = ngcotouv(*pp))->v >= level) {",
+        new: "p = g->recentupvalues[upvalueplace(level)]; \
+              if (p != NULL && p->v == level && !isdead(g, obj2gco(p))) return p; \
+              $old",
+    },
+    Patch {
+        file: "lfunc.c",
+        old: "uv->v = level;",
+        new: "$old uv->place = upvalueplace(level); g->recentupvalues[uv->place] = uv;",
+    },
+    Patch {
+        file: "lfunc.c",
+        old: "static void unlinkupval (UpVal *uv) {",
+        new: "\n#define unlinkupval(uv) (G(L)->recentupvalues[(uv)->place] = NULL, unlinkopen(uv))\n\
+              static void unlinkopen (UpVal *uv) {",
+    },
+    Patch {
+        file: "lvm.c",
+        old: "Protect(luaV_gettable(L, &g, rb, ra))",
+        new: "if (!quickget(L, &g, rb, ra)) $old",
+    },
+    Patch {
+        file: "lvm.c",
+        old: "Protect(luaV_gettable(L, RB(i), RKC(i), ra))",
+        new: "if (!quickget(L, RB(i), RKC(i), ra)) $old",
+    },
+    Patch { file: "lvm.c", old: "lua_number2str(s, n);", new: "if (!writeinteger(s, n)) $old" },
+    Patch {
+        file: "lobject.c",
+        old: "*result = lua_str2number(s, &endptr);",
+        new: "if (readinteger(s, result)) return 1; $old",
+    },
+    // Each table without an array asks for no bytes, and frees none.
+    Patch {
+        file: "lmem.c",
+        old: "block = (*g->frealloc)",
+        new: "if (osize == 0 && nsize == 0) return NULL; $old",
+    },
+    // The only hook is that which counts instructions, and all bytecode comes from the compiler.
+    Patch {
+        file: "lvm.c",
+        old: "(L->hookmask & (LUA_MASKLINE | LUA_MASKCOUNT)) &&\n        \
+              (--L->hookcount == 0 || L->hookmask & LUA_MASKLINE)",
+        new: "__builtin_expect(--L->hookcount == 0, 0)",
+    },
+    Patch { file: "lvm.c", old: "switch (GET_OPCODE(i)) {", new: "$old default: __builtin_unreachable();" },
 ];
 
-/// Our own functions in C.
+/// Our own functions in C. This file includes those of Lua.
 const ADDITIONS: &str = "script/additions.c";
-
-/// The libraries that reach files, processes and the insides of the interpreter, and the list that opens them.
-const LEFT_OUT: [&str; 5] = ["liolib.c", "loslib.c", "loadlib.c", "ldblib.c", "linit.c"];
 
 /// The argument with which this program builds Lua as it is.
 const UNPATCHED: &str = "unpatched";
@@ -89,18 +153,14 @@ fn main() {
         return;
     }
     fs::create_dir_all(&patched).expect("the output folder is writable");
-    let mut sources = Vec::new();
     for path in files(&find_source(&unpatched)) {
         let name = path.file_name().and_then(|name| name.to_str()).expect("Lua's files have plain names");
         let text = fs::read_to_string(&path).expect("Lua's source is readable");
         let text = PATCHES.iter().filter(|patch| patch.file == name).fold(text, apply);
         fs::write(patched.join(name), text).expect("the output folder is writable");
-        if name.ends_with(".c") && !LEFT_OUT.contains(&name) {
-            sources.push(patched.join(name));
-        }
     }
     assert!(PATCHES.iter().all(|patch| patched.join(patch.file).exists()), "each patch has its file");
-    compile(&patched, &sources);
+    compile(&patched);
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {
@@ -135,11 +195,13 @@ fn apply(mut text: String, patch: &Patch) -> String {
     text
 }
 
-fn compile(folder: &Path, sources: &[PathBuf]) {
+fn compile(folder: &Path) {
     let mut build = cc::Build::new();
-    build.include(folder).file(ADDITIONS);
+    build.include(folder).file(ADDITIONS).define("RECENT_STRING_BITS", "9").define("RECENT_UPVALUES", "128");
+    // Functions that another library could replace would not be inlined.
+    build.flag("-fvisibility=hidden");
     // Scripts choose integers that overflow in Lua's libraries, which must not be undefined behaviour.
-    build.files(sources).warnings(false).define("LUA_USE_POSIX", None).flag("-fwrapv");
+    build.warnings(false).define("LUA_USE_POSIX", None).flag("-fwrapv");
     if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() {
         // Lua checks each call of its interface, and its own invariants.
         build.define("LUA_USE_APICHECK", None).define("lua_assert", "assert").opt_level(1).debug(true);

@@ -329,9 +329,15 @@ impl Run<'_> {
         }
     }
 
+    /// Ends the program if it has exceeded its memory.
+    #[inline]
+    pub(crate) fn check_memory(&mut self) {
+        self.cells.check_limit(self.cells.source.held_bytes());
+    }
+
     /// Ends the program if it has exceeded its time or its memory. One that is too slow for a worker is large.
     pub(crate) fn check_limits(&mut self) {
-        self.cells.check_limit(self.cells.source.held_bytes());
+        self.check_memory();
         match self.environment.exceeded_ms().filter(|_| !self.has_ended()) {
             Some(_) if self.limits.steps_max.is_some() => self.unfinished = Some(Unfinished::Large),
             Some(limit_ms) => self.end(ProgramError::TooSlow(limit_ms)),

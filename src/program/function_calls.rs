@@ -110,7 +110,7 @@ impl Host for FunctionHost<'_, '_, '_> {
         command: &Arguments<'_>,
         resp: RespVersion,
         out: &mut Vec<u8>,
-    ) -> Result<(), HostStop> {
+    ) -> Result<usize, HostStop> {
         self.script.call(command, resp, out)
     }
 

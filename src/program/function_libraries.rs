@@ -311,7 +311,7 @@ struct LoadingHost<'r, 'a> {
 }
 
 impl Host for LoadingHost<'_, '_> {
-    fn call(&mut self, _: &Arguments<'_>, _: RespVersion, _: &mut Vec<u8>) -> Result<(), HostStop> {
+    fn call(&mut self, _: &Arguments<'_>, _: RespVersion, _: &mut Vec<u8>) -> Result<usize, HostStop> {
         Err(HostStop)
     }
 

@@ -213,11 +213,15 @@ impl Host for ScriptHost<'_, '_> {
         command: &Arguments<'_>,
         resp: RespVersion,
         out: &mut Vec<u8>,
-    ) -> Result<(), HostStop> {
-        if self.run.cells.meter.charge(STEPS_PER_CALL).is_ok() {
+    ) -> Result<usize, HostStop> {
+        let meter = self.run.cells.meter;
+        let before = meter.steps();
+        // What the script does around the call counts like the instructions between two looks.
+        if meter.charge(STEPS_PER_CALL + STEPS_PER_LOOK).is_ok() {
             self.run.command_of_script(command, resp, self.read_only, out);
+            self.run.check_memory();
         }
-        if self.run.has_ended() { Err(HostStop) } else { Ok(()) }
+        if self.run.has_ended() { Err(HostStop) } else { Ok(meter.steps() - before) }
     }
 
     fn may(&mut self, command: &Arguments<'_>) -> Option<bool> {

@@ -24,6 +24,15 @@ fn parse<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
     str::from_utf8(digits).ok()?.parse().ok()
 }
 
+/// The same for an integer, which is mostly a single digit or a few.
+#[inline]
+fn parse_integer<T: std::str::FromStr + From<u16>>(digits: &[u8]) -> Option<T> {
+    if !(1..=4).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
+        return parse(digits);
+    }
+    Some(digits.iter().fold(0, |sum, digit| sum * 10 + u16::from(digit - b'0')).into())
+}
+
 /// Pushes the value of the reply at the start of `input`, and consumes the reply.
 pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> Result<(), Raise> {
     stack.descend(depth)?;
@@ -34,7 +43,7 @@ pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> 
     match marker {
         b'$' | b'*' if line == b"-1" => _ = stack.push_boolean(false),
         b'$' | b'=' => {
-            let length: usize = parse(line).ok_or_else(malformed)?;
+            let length: usize = parse_integer(line).ok_or_else(malformed)?;
             let bytes = input.get(..length).ok_or_else(malformed)?;
             *input = input.get(length + 2..).ok_or_else(malformed)?;
             if marker == b'$' {
@@ -48,7 +57,7 @@ pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> 
                 stack.wrap("verbatim_string");
             }
         }
-        b':' => _ = stack.push_number(parse::<i64>(line).ok_or_else(malformed)? as f64),
+        b':' => _ = stack.push_number(parse_integer::<i64>(line).ok_or_else(malformed)? as f64),
         b'+' | b'(' => {
             stack.push_bytes(line);
             stack.wrap(if marker == b'+' { "ok" } else { "big_number" });
@@ -61,7 +70,7 @@ pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> 
             stack.wrap("double");
         }
         b'*' | b'>' => {
-            let count = parse(line).ok_or_else(malformed)?;
+            let count = parse_integer(line).ok_or_else(malformed)?;
             let table = stack.push_table(count, 0);
             for index in 1..=count {
                 push_reply(stack, input, depth + 1)?;
@@ -69,7 +78,7 @@ pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> 
             }
         }
         b'%' | b'~' => {
-            let count = parse(line).ok_or_else(malformed)?;
+            let count = parse_integer(line).ok_or_else(malformed)?;
             let table = stack.push_table(0, count);
             for _ in 0..count {
                 push_reply(stack, input, depth + 1)?;
@@ -140,7 +149,9 @@ impl Writer<'_> {
             Kind::Table => {
                 stack.descend(depth + 1)?;
                 let top = stack.top();
-                if !self.scalar(slot)? {
+                if stack.is_array(slot) {
+                    self.array(slot, depth + 1)?;
+                } else if !self.scalar(slot)? {
                     self.collection(slot, depth + 1)?;
                 }
                 stack.truncate(top);
@@ -203,7 +214,11 @@ impl Writer<'_> {
             reply::set_head(self.out, self.resp, hold_entries(stack, set)?);
             return stack.for_each(set, |key, _| self.value(key, depth));
         }
-        let mut length = 0;
+        self.array(table, depth)
+    }
+
+    fn array(&mut self, table: Slot, depth: usize) -> Result<(), Raise> {
+        let (stack, mut length) = (self.stack, 0);
         while stack.kind(stack.push_element(table, length + 1)) != Kind::Nil {
             stack.pop();
             stack.work(16)?;

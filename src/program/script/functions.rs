@@ -154,17 +154,18 @@ impl Libraries {
         let result = state.enter(host, act);
         match result {
             // A run that the host has stopped is often repeated, so the compiled libraries stay.
-            Ok(_) | Err(Stopped::Host | Stopped::Time) => state.enter(None, |stack| {
-                if stack.used_bytes() > self.settled_bytes + GARBAGE_BYTES_MAX {
-                    stack.push_nil();
-                    stack.keep(Kept::Numbered);
-                    stack.collect_garbage();
-                    // What the libraries keep can be as large as a block of one run.
-                    stack.bound_sizes();
-                    self.settled_bytes = stack.used_bytes();
+            Ok(_) | Err(Stopped::Host | Stopped::Time) => {
+                if state.used_bytes() > self.settled_bytes + GARBAGE_BYTES_MAX {
+                    self.settled_bytes = state.enter(None, |stack| {
+                        stack.push_nil();
+                        stack.keep(Kept::Numbered);
+                        stack.collect_garbage();
+                        // What the libraries keep can be as large as a block of one run.
+                        stack.bound_sizes();
+                        Ok(stack.used_bytes())
+                    })?;
                 }
-                Ok(())
-            })?,
+            }
             // Closing the state is the quickest way to free what the run has made.
             Err(_) => *self = Self::default(),
         }

@@ -81,9 +81,14 @@ pub struct HostStop;
 
 /// The server, as a script sees it.
 pub trait Host {
-    /// Runs a command, which has at least its name, and appends its one reply, which may be an error.
-    fn call(&mut self, command: &Arguments<'_>, resp: RespVersion, out: &mut Vec<u8>)
-    -> Result<(), HostStop>;
+    /// Runs a command, which has at least its name, and appends its one reply, which may be an error. Returns the work
+    /// that this was, in steps of about a nanosecond, which brings the next look at the clock closer.
+    fn call(
+        &mut self,
+        command: &Arguments<'_>,
+        resp: RespVersion,
+        out: &mut Vec<u8>,
+    ) -> Result<usize, HostStop>;
 
     /// Whether the user may run the command; `None` if there is no such command.
     fn may(&mut self, command: &Arguments<'_>) -> Option<bool>;
@@ -171,7 +176,9 @@ impl Interpreter {
         match result {
             // A run that the host has stopped is often repeated, so the compiled scripts stay.
             Ok(_) | Err(Stopped::Host | Stopped::Time) => {
-                state.enter(None, |stack| self.cache.tidy(stack))?;
+                if state.used_bytes() > self.cache.settled_bytes + GARBAGE_BYTES_MAX {
+                    state.enter(None, |stack| self.cache.tidy(stack))?;
+                }
             }
             // Closing the state is the quickest way to free what the script has made.
             Err(_) => (self.state, self.cache) = Default::default(),
@@ -208,14 +215,12 @@ impl Cache {
 
     /// Frees what a large run has left behind. Lua collects the garbage of small runs by itself, in steps.
     fn tidy(&mut self, stack: &Stack<'_>) -> Result<(), Raise> {
-        if stack.used_bytes() > self.settled_bytes + GARBAGE_BYTES_MAX {
-            set_arguments(stack, 0, &Arguments::new(&[], &[], &[]))?;
-            stack.push_nil();
-            stack.keep(Kept::Numbered);
-            stack.collect_garbage();
-            stack.forget_sizes();
-            self.settled_bytes = stack.used_bytes();
-        }
+        set_arguments(stack, 0, &Arguments::new(&[], &[], &[]))?;
+        stack.push_nil();
+        stack.keep(Kept::Numbered);
+        stack.collect_garbage();
+        stack.forget_sizes();
+        self.settled_bytes = stack.used_bytes();
         Ok(())
     }
 }

@@ -68,6 +68,13 @@ impl Kind {
     }
 }
 
+/// A value as the argument of a command.
+pub(super) enum Word<'a> {
+    Text(&'a [u8]),
+    Number(f64),
+    Other,
+}
+
 /// The values in Lua's registry, which no script can reach.
 #[derive(Clone, Copy)]
 pub(super) enum Kept {
@@ -197,6 +204,7 @@ impl Stack<'_> {
     }
 
     /// Prepares for a value that `depth` others enclose.
+    #[inline(always)]
     pub(super) fn descend(&self, depth: usize) -> Result<(), Raise> {
         if depth > DEPTH_MAX {
             return Err(self.stop(Stopped::Depth));

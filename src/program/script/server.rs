@@ -2,17 +2,18 @@
 //!
 //! Invariant: its errors are tables with the field `err`, and they have Valkey's texts.
 
-use std::mem::take;
-
-use crate::script::native::{Buffer, Kind, Outcome, Raise, Slot};
+use crate::script::native::{Buffer, Kind, Outcome, Raise, Slot, Word};
+use crate::script::run::Run;
 use crate::script::state::Stack;
 use crate::script::{HostStop, Sha, Stopped, convert, number};
-use annulus_command::words::Words;
 use annulus_core::config::script::WORK_PER_CHECK;
 use annulus_core::protocol::resp::RespVersion;
 
 /// Buffers for a command and its reply are reused unless they have held more than this.
 const REUSED_BYTES_MAX: usize = 64 << 10;
+
+/// No number is longer as the argument of a command.
+const NUMBER_BYTES_MAX: usize = 32;
 
 const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
 
@@ -72,50 +73,48 @@ fn caught(outcome: Outcome) -> Outcome {
     if matches!(outcome, Err(Raise::Thrown)) { Ok(1) } else { outcome }
 }
 
-/// Calls `act` with the arguments as a command, and with an empty buffer.
-fn with_command(stack: &Stack<'_>, act: impl FnOnce(&Words, &mut Vec<u8>) -> Outcome) -> Outcome {
+/// Calls `act` with the run, whose command has the arguments as its words, and whose reply is empty.
+#[inline]
+fn with_command(stack: &Stack<'_>, act: impl FnOnce(&mut Run) -> Outcome) -> Outcome {
     if stack.top() == 0 {
         return Err(throw(stack, "ERR Please specify at least one argument for this call"));
     }
-    let (mut words, mut buffer) = {
-        let mut run = stack.run();
-        (take(&mut run.command), take(&mut run.reply))
-    };
-    let mut charged_bytes = 0;
-    let mut add = |word: &[u8]| {
-        stack.charge(word.len())?;
-        charged_bytes += word.len();
-        words.push(word);
-        Ok(())
-    };
-    let added = (1..=stack.top()).try_for_each(|slot| {
-        if stack.kind(slot) == Kind::Number {
-            buffer.clear();
-            number::put_shortest(&mut buffer, stack.number_argument(slot)?);
-            return add(&buffer);
-        }
-        let added = stack.with_bytes(slot, &mut add);
-        added.unwrap_or_else(|| Err(throw(stack, "ERR Command arguments must be strings or integers")))
+    let (mut charged_bytes, mut are_words) = (0, true);
+    stack.for_each_word(|word| match word {
+        Word::Text(text) => charged_bytes += text.len(),
+        Word::Number(_) => charged_bytes += NUMBER_BYTES_MAX,
+        Word::Other => are_words = false,
     });
-    buffer.clear();
-    let outcome = added.and_then(|()| act(&words, &mut buffer));
+    if !are_words {
+        return Err(throw(stack, "ERR Command arguments must be strings or integers"));
+    }
+    stack.charge(charged_bytes)?;
+    let run = &mut *stack.run();
+    run.command.clear();
+    stack.for_each_word(|word| match word {
+        Word::Text(text) => run.command.push(text),
+        Word::Number(value) => {
+            run.reply.clear();
+            number::put_shortest(&mut run.reply, value);
+            run.command.push(&run.reply);
+        }
+        Word::Other => {}
+    });
+    run.reply.clear();
+    let outcome = act(run);
     stack.release(charged_bytes);
-    if charged_bytes.max(buffer.capacity()) <= REUSED_BYTES_MAX {
-        words.clear();
-        let mut run = stack.run();
-        (run.command, run.reply) = (words, buffer);
+    if charged_bytes.max(run.reply.capacity()) > REUSED_BYTES_MAX {
+        (run.command, run.reply) = Default::default();
     }
     outcome
 }
 
 fn call(stack: &Stack<'_>, throws: bool) -> Outcome {
-    let outcome = with_command(stack, |words, reply| {
-        let resp = stack.run().resp;
-        stack
-            .with_host(|host| host.call(&words.arguments(), resp, reply))?
+    let outcome = with_command(stack, |Run { command, resp, reply, .. }| {
+        let work = stack
+            .with_host(|host| host.call(&command.arguments(), *resp, reply))?
             .map_err(|HostStop| stack.stop(Stopped::Host))?;
-        // A command can take any time, so the clock is read after each.
-        stack.work(WORK_PER_CHECK)?;
+        stack.work(work)?;
         stack.truncate(0);
         convert::push_reply(stack, &mut &reply[..], 0)?;
         if reply.starts_with(b"-") { Err(Raise::Thrown) } else { Ok(1) }
@@ -124,7 +123,7 @@ fn call(stack: &Stack<'_>, throws: bool) -> Outcome {
 }
 
 fn acl_check_cmd(stack: &Stack<'_>) -> Outcome {
-    with_command(stack, |words, _| match stack.with_host(|host| host.may(&words.arguments()))? {
+    with_command(stack, |run| match stack.with_host(|host| host.may(&run.command.arguments()))? {
         Some(may) => boolean(stack, may),
         None => Err(throw(stack, "ERR Invalid command passed to server.acl_check_cmd()")),
     })

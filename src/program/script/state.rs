@@ -17,7 +17,7 @@ use std::ptr::{self, NonNull};
 
 use mlua_sys::{self as ffi, lua_State};
 
-use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot};
+use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot, Word};
 use crate::script::run::Run;
 use crate::script::{Host, Stopped};
 use annulus_core::config::script::{
@@ -29,6 +29,147 @@ use annulus_core::config::script::{
 unsafe extern "C" {
     fn lua_watchnew(lua: *mut lua_State, on: c_int);
     fn lua_takewritten(lua: *mut lua_State) -> c_int;
+    fn lua_isarray(lua: *mut lua_State, table: c_int) -> c_int;
+}
+
+/// The start of Lua's `lua_State`. The stack is read and written in place, because a call of the C interface takes
+/// longer than most of what it does. `additions.c` asserts this layout and the next two.
+#[repr(C)]
+struct Thread {
+    header: [u64; 2],
+    /// The first free slot.
+    top: *mut Value,
+    /// Slot 1 of the running function.
+    base: *mut Value,
+}
+
+/// Lua's `TValue`.
+#[derive(Clone, Copy)]
+#[repr(C)]
+struct Value {
+    payload: Payload,
+    kind: c_int,
+}
+
+#[derive(Clone, Copy)]
+#[repr(C)]
+union Payload {
+    number: f64,
+    boolean: c_int,
+    text: *const Text,
+}
+
+/// Lua's `TString`, which its bytes follow.
+#[repr(C)]
+struct Text {
+    header: [u64; 2],
+    length: usize,
+}
+
+impl Text {
+    /// # Safety
+    /// `text` is a string that lives for `'a`.
+    #[inline]
+    const unsafe fn bytes<'a>(text: *const Self) -> &'a [u8] {
+        // SAFETY: so many bytes follow it in its block.
+        unsafe { std::slice::from_raw_parts(text.add(1).cast(), (*text).length) }
+    }
+}
+
+/// Blocks up to this size are kept for reuse when Lua frees them …
+const SPARE_BLOCK_BYTES_MAX: usize = 256;
+/// … up to so many bytes in all. That is about what the collector frees in one cycle of ordinary scripts.
+const SPARE_BYTES_MAX: usize = 256 << 10;
+
+/// The memory of one state. Small blocks have whole words, and each spare one holds the address of the next.
+struct Blocks {
+    /// The first spare block of each number of words.
+    spare: [Cell<*mut u8>; SPARE_BLOCK_BYTES_MAX / 8 + 1],
+    spare_bytes: Cell<usize>,
+}
+
+impl Default for Blocks {
+    fn default() -> Self {
+        Self { spare: std::array::from_fn(|_| Cell::default()), spare_bytes: Cell::new(0) }
+    }
+}
+
+impl Blocks {
+    fn layout(bytes: usize) -> Layout {
+        Layout::from_size_align(bytes, 8).expect("a block is smaller than the address space").pad_to_align()
+    }
+
+    #[inline]
+    fn take_spare(&self, bytes: usize) -> Option<NonNull<u8>> {
+        let words = bytes.div_ceil(8);
+        let first = self.spare.get(words)?;
+        let block = NonNull::new(first.get())?;
+        // SAFETY: `free` has written the address of the next block into this one.
+        first.set(unsafe { block.cast().read() });
+        self.spare_bytes.set(self.spare_bytes.get() - 8 * words);
+        Some(block)
+    }
+
+    /// Returns a block of `new` bytes with the contents of `block`, or null if there is no memory.
+    ///
+    /// # Safety
+    /// `new` is not zero. Unless `old` is zero, `block` came from here with that size, and is not used again.
+    unsafe fn resize(&self, block: *mut u8, old: usize, new: usize) -> *mut u8 {
+        // SAFETY: each block was allocated with the layout of its size, and a spare one overlaps no other.
+        unsafe {
+            match (self.take_spare(new), old) {
+                (Some(spare), 0) => spare.as_ptr(),
+                (Some(spare), _) => {
+                    block.copy_to_nonoverlapping(spare.as_ptr(), old.min(new));
+                    self.free(block, old);
+                    spare.as_ptr()
+                }
+                (None, 0) => alloc::alloc(Self::layout(new)),
+                (None, _) => alloc::realloc(block, Self::layout(old), Self::layout(new).size()),
+            }
+        }
+    }
+
+    /// # Safety
+    /// `block` came from here with this size, which is not zero, and is not used again.
+    #[inline]
+    unsafe fn free(&self, block: *mut u8, bytes: usize) {
+        let words = bytes.div_ceil(8);
+        // SAFETY: the block has at least one aligned word.
+        unsafe {
+            match self.spare.get(words) {
+                Some(first) if self.spare_bytes.get() < SPARE_BYTES_MAX => {
+                    block.cast::<*mut u8>().write(first.replace(block));
+                    self.spare_bytes.set(self.spare_bytes.get() + 8 * words);
+                }
+                _ => Self::release(block, bytes),
+            }
+        }
+    }
+
+    /// # Safety
+    /// As for [`Blocks::free`].
+    #[inline(never)]
+    unsafe fn release(block: *mut u8, bytes: usize) {
+        // SAFETY: the block was allocated with this layout.
+        unsafe { alloc::dealloc(block, Self::layout(bytes)) };
+    }
+
+    /// Returns the spare blocks to the allocator.
+    fn clear(&self) {
+        for bytes in (8..=SPARE_BLOCK_BYTES_MAX).step_by(8) {
+            while let Some(block) = self.take_spare(bytes) {
+                // SAFETY: the block is out of its list.
+                unsafe { Self::release(block.as_ptr(), bytes) };
+            }
+        }
+    }
+}
+
+impl Drop for Blocks {
+    fn drop(&mut self) {
+        self.clear();
+    }
 }
 
 /// What a native function returns to have the C function that it guards run in its place.
@@ -72,6 +213,7 @@ struct Context {
     /// The address of the thread's stack at the start of [`State::enter`].
     stack_start: Cell<usize>,
     run: RefCell<Run>,
+    blocks: Blocks,
     #[cfg(test)]
     strain: Cell<Strain>,
 }
@@ -143,11 +285,30 @@ impl Context {
     fn work(&self, units: usize) {
         self.work.set(self.work.get().saturating_add(units));
         if self.work.get() >= WORK_PER_CHECK {
-            self.work.set(0);
-            if self.with_host(|host| host.is_overdue()) == Some(true) {
-                self.stop(Stopped::Time);
-            }
+            self.look();
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn look(&self) {
+        self.work.set(0);
+        if self.with_host(|host| host.is_overdue()) == Some(true) {
+            self.stop(Stopped::Time);
+        }
+    }
+
+    /// Whether a new block of so many bytes, which are few, passes no limit and is due no check.
+    #[inline]
+    fn is_routine(&self, bytes: usize) -> bool {
+        #[cfg(test)]
+        if self.strain.get().failure.is_some() {
+            return false;
+        }
+        self.used_bytes.get() + bytes <= self.allowed_bytes.get().min(self.crowded_bytes.get())
+            && self.work.get() + bytes < WORK_PER_CHECK
+            && bytes <= self.largest_bytes.get()
+            && self.stopped.get().is_none()
     }
 
     /// Takes note that a block is about to grow from `old` to `new` bytes, and stops the run if that is too much.
@@ -179,6 +340,33 @@ unsafe extern "C" fn allocate(
 ) -> *mut c_void {
     // SAFETY: this is the pointer that `State::new` gave to Lua.
     let context = unsafe { &*context.cast::<Context>() };
+    if new == 0 {
+        context.used_bytes.set(context.used_bytes.get() - old);
+        if old > 0 {
+            // SAFETY: Lua passes the size with which it allocated `block`.
+            unsafe { context.blocks.free(block.cast(), old) };
+        }
+        return ptr::null_mut();
+    }
+    if old == 0
+        && new <= SPARE_BLOCK_BYTES_MAX
+        && context.is_routine(new)
+        && let Some(spare) = context.blocks.take_spare(new)
+    {
+        context.used_bytes.set(context.used_bytes.get() + new);
+        context.work.set(context.work.get() + new);
+        return spare.as_ptr().cast();
+    }
+    // SAFETY: Lua passes the size with which it allocated `block`, and zero for a null pointer.
+    unsafe { resize(context, block, old, new) }
+}
+
+/// Allocates with all checks.
+///
+/// # Safety
+/// As for [`Blocks::resize`].
+#[inline(never)]
+unsafe extern "C" fn resize(context: &Context, block: *mut c_void, old: usize, new: usize) -> *mut c_void {
     if new > old {
         context.grow(old, new);
         if context.may_refuse.get() && context.stopped.get().is_some() {
@@ -189,22 +377,10 @@ unsafe extern "C" fn allocate(
     if context.is_crowded() {
         context.arm();
     }
-    let layout =
-        |bytes| Layout::from_size_align(bytes, 8).expect("a block is smaller than the address space");
-    // SAFETY: Lua passes the size with which it allocated `block`, and zero for a null pointer.
-    let moved = unsafe {
-        match (old, new) {
-            (0, 0) => return ptr::null_mut(),
-            (_, 0) => {
-                alloc::dealloc(block.cast(), layout(old));
-                return ptr::null_mut();
-            }
-            (0, _) => alloc::alloc(layout(new)),
-            _ => alloc::realloc(block.cast(), layout(old), layout(new).size()),
-        }
-    };
+    // SAFETY: the caller's promises are passed on.
+    let moved = unsafe { context.blocks.resize(block.cast(), old, new) };
     if moved.is_null() {
-        alloc::handle_alloc_error(layout(new));
+        alloc::handle_alloc_error(Blocks::layout(new));
     }
     moved.cast()
 }
@@ -239,6 +415,7 @@ unsafe extern "C-unwind" fn hook(lua: *mut lua_State, _: *mut ffi::lua_Debug) {
         unwind_if_stopped(lua, context, WORK_PER_CHECK);
         if collects {
             ffi::lua_gc(lua, ffi::LUA_GCCOLLECT, 0);
+            context.blocks.clear();
             context.plan_collection();
         }
         if context.main.get() == NonNull::new(lua) {
@@ -326,6 +503,11 @@ impl State {
         }
     }
 
+    pub(super) fn used_bytes(&self) -> usize {
+        // SAFETY: the context lives as long as the state.
+        unsafe { self.context.as_ref() }.used_bytes.get()
+    }
+
     /// Calls `act` with an empty stack. The result is an error if a limit was passed meanwhile.
     pub(super) fn enter<T>(
         &mut self,
@@ -389,9 +571,9 @@ impl<'a> Stack<'a> {
     /// # Safety
     /// `lua` is the running thread, and its frame has `LUA_MINSTACK` free slots.
     unsafe fn new(lua: *mut lua_State, context: &'a Context) -> Self {
-        // SAFETY: the thread is live.
-        let room = unsafe { ffi::lua_gettop(lua) } + ffi::LUA_MINSTACK;
-        Self { lua, context, room: room.into(), pinned: 0.into(), lent: 0.into() }
+        let stack = Self { lua, context, room: 0.into(), pinned: 0.into(), lent: 0.into() };
+        stack.room.set(stack.top() + ffi::LUA_MINSTACK);
+        stack
     }
 
     /// Runs `native`, and returns the number of its results, or `None` with its error on top.
@@ -470,6 +652,7 @@ impl<'a> Stack<'a> {
     }
 
     /// Counts memory outside Lua against the limit, until it is released.
+    #[inline]
     pub(super) fn charge(&self, bytes: usize) -> Result<(), Raise> {
         self.context.grow(0, bytes);
         self.work(0)?;
@@ -484,6 +667,7 @@ impl<'a> Stack<'a> {
     pub(super) fn collect_garbage(&self) {
         // SAFETY: a collection runs no code.
         unsafe { ffi::lua_gc(self.lua, ffi::LUA_GCCOLLECT, 0) };
+        self.context.blocks.clear();
     }
 
     /// Forgets how large blocks have been. No value of a script may be left.
@@ -519,12 +703,29 @@ impl<'a> Stack<'a> {
     }
 
     #[inline]
+    const fn thread(&self) -> *mut Thread {
+        self.lua.cast()
+    }
+
+    #[inline]
     pub(super) fn top(&self) -> Slot {
-        // SAFETY: the thread is live.
-        unsafe { ffi::lua_gettop(self.lua) }
+        // SAFETY: the thread is live, and both pointers are into its stack.
+        unsafe { (*self.thread()).top.offset_from((*self.thread()).base) as Slot }
+    }
+
+    /// The value in `slot`, which is of no kind above the top.
+    #[inline]
+    fn value(&self, slot: Slot) -> Value {
+        if slot < 1 || slot > self.top() {
+            self.valid(slot);
+            return Value { payload: Payload { number: 0.0 }, kind: ffi::LUA_TNONE };
+        }
+        // SAFETY: the slot is filled.
+        unsafe { (*self.thread()).base.add(slot as usize - 1).read() }
     }
 
     /// Makes room for `count` more pushes.
+    #[inline]
     pub(super) fn reserve(&self, count: Slot) -> Result<(), Raise> {
         let needed = self.top() + count + 4;
         if needed > self.room.get() {
@@ -567,8 +768,15 @@ impl<'a> Stack<'a> {
     /// Removes the slots above `top`, or fills those up to it with nil.
     #[inline]
     pub(super) fn truncate(&self, top: Slot) {
+        self.loose(top + 1);
         // SAFETY: the slots exist, and none that is removed is borrowed.
-        unsafe { ffi::lua_settop(self.lua, self.loose(top + 1) - 1) };
+        unsafe {
+            if top <= self.top() {
+                (*self.thread()).top = (*self.thread()).base.add(top as usize);
+            } else {
+                ffi::lua_settop(self.lua, top);
+            }
+        }
     }
 
     #[inline]
@@ -592,8 +800,7 @@ impl<'a> Stack<'a> {
 
     #[inline]
     pub(super) fn kind(&self, slot: Slot) -> Kind {
-        // SAFETY: the slot exists.
-        match unsafe { ffi::lua_type(self.lua, self.valid(slot)) } {
+        match self.value(slot).kind {
             ffi::LUA_TNONE => Kind::Absent,
             ffi::LUA_TNIL => Kind::Nil,
             ffi::LUA_TBOOLEAN => Kind::Boolean,
@@ -612,19 +819,29 @@ impl<'a> Stack<'a> {
     }
 
     /// The number in `slot`, or the one that a string there spells.
+    #[inline]
     pub(super) fn number(&self, slot: Slot) -> Option<f64> {
-        // SAFETY: the slot exists.
+        let Value { payload, kind } = self.value(slot);
+        // SAFETY: the slot exists, and its kind says what its payload is.
         unsafe {
+            if kind == ffi::LUA_TNUMBER {
+                return Some(payload.number);
+            }
             (ffi::lua_isnumber(self.lua, self.valid(slot)) != 0).then(|| ffi::lua_tonumber(self.lua, slot))
         }
     }
 
     /// # Safety
     /// The slot must not change while the result is in use.
+    #[inline]
     unsafe fn borrow(&self, slot: Slot) -> Option<&[u8]> {
-        let mut length = 0;
-        // SAFETY: the slot exists, and a string does not move while a slot holds it.
+        let Value { payload, kind } = self.value(slot);
+        // SAFETY: the slot exists, its kind says what its payload is, and a string does not move while a slot holds it.
         unsafe {
+            if kind == ffi::LUA_TSTRING {
+                return Some(Text::bytes(payload.text));
+            }
+            let mut length = 0;
             let start = ffi::lua_tolstring(self.lua, self.valid(slot), &raw mut length);
             (!start.is_null()).then(|| std::slice::from_raw_parts(start.cast(), length))
         }
@@ -637,6 +854,7 @@ impl<'a> Stack<'a> {
     }
 
     /// Like [`Stack::bytes`], but the slots can change again afterwards.
+    #[inline]
     pub(super) fn with_bytes<T>(&self, slot: Slot, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
         let before = self.lent.replace(self.lent.get().max(slot));
         // SAFETY: the slot is lent until `read` returns.
@@ -645,10 +863,48 @@ impl<'a> Stack<'a> {
         result
     }
 
+    /// Passes each value on the stack to `visit`, from the first.
+    #[inline]
+    pub(super) fn for_each_word(&self, mut visit: impl FnMut(Word<'_>)) {
+        let top = self.top();
+        let before = self.lent.replace(self.lent.get().max(top));
+        for place in 0..top as usize {
+            // SAFETY: the slot is filled and lent, and its kind says what its payload is.
+            visit(unsafe {
+                let Value { payload, kind } = (*self.thread()).base.add(place).read();
+                match kind {
+                    ffi::LUA_TSTRING => Word::Text(Text::bytes(payload.text)),
+                    ffi::LUA_TNUMBER => Word::Number(payload.number),
+                    _ => Word::Other,
+                }
+            });
+        }
+        self.lent.set(before);
+    }
+
     /// The result of `#` for a table.
     pub(super) fn length(&self, table: Slot) -> usize {
         // SAFETY: the slot holds a table.
         unsafe { ffi::lua_objlen(self.lua, self.table(table)) }
+    }
+
+    /// Whether a table surely has no keys but positions.
+    pub(super) fn is_array(&self, table: Slot) -> bool {
+        // SAFETY: the slot holds a table.
+        unsafe { lua_isarray(self.lua, self.table(table)) != 0 }
+    }
+
+    /// Pushes a value that refers to no object, or that another slot holds.
+    #[inline]
+    fn push_value(&self, payload: Payload, kind: c_int) -> Slot {
+        let slot = self.free();
+        // SAFETY: there is room, and the collector needs no barrier for a stack.
+        unsafe {
+            let top = (*self.thread()).top;
+            top.write(Value { payload, kind });
+            (*self.thread()).top = top.add(1);
+        }
+        slot
     }
 
     #[inline]
@@ -659,8 +915,7 @@ impl<'a> Stack<'a> {
     }
 
     pub(super) fn push_nil(&self) -> Slot {
-        // SAFETY: there is room.
-        self.push(|lua| unsafe { ffi::lua_pushnil(lua) })
+        self.push_value(Payload { number: 0.0 }, ffi::LUA_TNIL)
     }
 
     /// Pushes `cjson.null`.
@@ -670,16 +925,15 @@ impl<'a> Stack<'a> {
     }
 
     pub(super) fn push_boolean(&self, value: bool) -> Slot {
-        // SAFETY: there is room.
-        self.push(|lua| unsafe { ffi::lua_pushboolean(lua, value.into()) })
+        self.push_value(Payload { boolean: value.into() }, ffi::LUA_TBOOLEAN)
     }
 
     pub(super) fn push_number(&self, value: f64) -> Slot {
-        // SAFETY: there is room.
-        self.push(|lua| unsafe { ffi::lua_pushnumber(lua, value) })
+        self.push_value(Payload { number: value }, ffi::LUA_TNUMBER)
     }
 
     /// Counts the bytes as work, because Lua hashes and compares them even if it has the string already.
+    #[inline]
     pub(super) fn push_bytes(&self, value: &[u8]) -> Slot {
         self.context.work(value.len());
         let start = if value.is_empty() { c"".as_ptr() } else { value.as_ptr().cast() };
@@ -688,8 +942,8 @@ impl<'a> Stack<'a> {
     }
 
     pub(super) fn push_copy(&self, slot: Slot) -> Slot {
-        // SAFETY: there is room, and the slot exists.
-        self.push(|lua| unsafe { ffi::lua_pushvalue(lua, self.valid(slot)) })
+        let Value { payload, kind } = self.value(slot);
+        self.push_value(payload, if kind == ffi::LUA_TNONE { ffi::LUA_TNIL } else { kind })
     }
 
     /// Pushes a table with room for so many elements and other fields.
@@ -812,12 +1066,14 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
+    #[inline]
     pub(super) fn push_element(&self, table: Slot, index: usize) -> Slot {
         // SAFETY: there is room, and the slot holds a table.
         self.push(|lua| unsafe { ffi::lua_rawgeti_(lua, self.table(table), index as c_int) })
     }
 
     /// Pops the top value into `table`.
+    #[inline]
     pub(super) fn set_element(&self, table: Slot, index: usize) {
         self.loose(self.top());
         // SAFETY: the slot holds a table, and the top is not borrowed.

@@ -7,7 +7,7 @@ use super::source::ScriptFlags;
 use super::state::Strain;
 use super::*;
 use annulus_command::words::Words;
-use annulus_core::config::script::SOURCE_BYTES_MAX;
+use annulus_core::config::script::{SOURCE_BYTES_MAX, WORK_PER_CHECK};
 
 const BYTES_MAX: usize = 128 << 20;
 
@@ -23,7 +23,7 @@ impl Host for Fake {
         command: &Arguments<'_>,
         resp: RespVersion,
         out: &mut Vec<u8>,
-    ) -> Result<(), HostStop> {
+    ) -> Result<usize, HostStop> {
         match &command[0] {
             b"echo" => reply::bulk(out, &command[1]),
             b"raw" => out.extend_from_slice(&command[1]),
@@ -32,7 +32,7 @@ impl Host for Fake {
             b"stop" => return Err(HostStop),
             _ => reply::error(out, "WRONG command"),
         }
-        Ok(())
+        Ok(WORK_PER_CHECK)
     }
 
     fn may(&mut self, command: &Arguments<'_>) -> Option<bool> {
@@ -536,4 +536,47 @@ fn a_run_that_is_out_of_time_leaves_the_compiled_scripts() {
     bench.looks = 1;
     assert_eq!(bench.run(&long), Err(Stopped::Time));
     assert_eq!(bench.interpreter.cache.places.len(), 2);
+}
+
+#[test]
+fn short_cuts_give_the_results_of_lua() {
+    let view = "setmetatable({1, nil, 3}, {__index = setmetatable({a = 1, [2] = 2}, {__index = {b = 4}})})";
+    Bench::new().values(&[
+        (
+            "1 .. '', 1e14 - 1 .. '', 1e14 .. '', 1.5 .. '', -7 .. '', 0 .. ''",
+            "1|99999999999999|1e+14|1.5|-7|0",
+        ),
+        (
+            "'007' + 0, '12 ' + 0, '1e2' + 0, '0x10' + 0, not tonumber(''), not tonumber('1x')",
+            "7|12|100|16|true|true",
+        ),
+        ("'999999999999999' + 1 == 1e15, '9007199254740993' + 0 == 2^53", "true|true"),
+        (
+            &format!("(function(t) return t[1], t[2], t[1.5] or t[0] or t[4] or t[0/0] or 0 end)({view})"),
+            "1|2|0",
+        ),
+        (&format!("(function(t) return t.a, t.b, t.c or 0 end)({view})"), "1|4|0"),
+    ]);
+}
+
+#[test]
+fn caches_confuse_no_strings_and_no_upvalues() {
+    let strings = "for length = 1, 70 do for place = 1, length do for byte = 97, 99 do \
+                     local text = ('x'):rep(place - 1) .. string.char(byte) .. ('x'):rep(length - place) \
+                     if #text ~= length or text:byte(place) ~= byte then return text end \
+                   end end end return 0";
+    // The stack moves as it grows, and several coroutines have open upvalues at once.
+    let upvalues = "local function nest(depth) \
+                      local n = 0 local function add() n = n + 1 end \
+                      if depth > 0 then nest(depth - 1) else coroutine.yield() end \
+                      local function get() return n end \
+                      add() assert(get() == 1) \
+                    end \
+                    for round = 1, 5 do \
+                      local all = {} \
+                      for i = 1, 4 do all[i] = coroutine.wrap(nest) all[i](100 * i) end \
+                      all[4] = nil collectgarbage() \
+                      for i = 1, 3 do all[i]() end \
+                    end return 0";
+    Bench::new().replies(&[(strings, ":0"), (upvalues, ":0")]);
 }
