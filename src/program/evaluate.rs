@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::calls::Calls;
 use crate::estimates::Estimates;
+use crate::library::Edition;
 use crate::listings::Walk;
 use crate::overlay::{Overlay, WriteLimit, Writes};
 use crate::rights::{Caller, Origin, Refused, add_refusal};
@@ -99,6 +100,11 @@ pub trait Environment {
 
     /// A script that the node has at hand.
     fn script(&self, sha: Sha) -> Option<Arc<Script>>;
+
+    /// The edition of the scripts that are at hand, if the node keeps any.
+    fn scripts_edition(&self) -> Option<Edition> {
+        None
+    }
 
     /// Keeps a script at hand.
     fn keep_script(&self, script: &Arc<Script>);

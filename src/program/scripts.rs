@@ -76,9 +76,8 @@ pub(crate) fn key_count(given: i64, arguments: &Arguments<'_>) -> Result<usize, 
 }
 
 impl Run<'_> {
-    /// The script with this SHA-1 in hexadecimal digits.
-    fn script_named(&mut self, hex: &[u8]) -> Option<Arc<Script>> {
-        let sha = Sha::parse(hex)?;
+    /// The script with this SHA-1.
+    fn script_named(&mut self, sha: Sha) -> Option<Arc<Script>> {
         self.environment.script(sha).or_else(|| {
             let stored = self.cells.read(&key_of(sha), |cell| Script::new(cell?.value).ok());
             stored.map(Arc::new).inspect(|script| self.environment.keep_script(script))
@@ -98,13 +97,22 @@ impl Run<'_> {
             return Err(ProgramError::NoScript.into());
         }
         let key_count = key_count(integer(&arguments[2])?, arguments)?;
-        let script = if by_sha {
-            self.script_named(&arguments[1]).ok_or(ProgramError::NoScript)?
-        } else {
-            let Some(script) = self.script_of(interpreter, &arguments[1], out) else { return Ok(()) };
-            script
+        let sha = match by_sha {
+            true => Sha::parse(&arguments[1]).ok_or(ProgramError::NoScript)?,
+            false => interpreter.digests.of(&arguments[1]),
         };
-        let flags = script.flags();
+        let edition = self.environment.scripts_edition();
+        let ready = match edition.and_then(|edition| interpreter.find(sha, edition)) {
+            Some(ready) => Ok(ready),
+            None if by_sha => {
+                interpreter.prepare(&*self.script_named(sha).ok_or(ProgramError::NoScript)?, edition)
+            }
+            None => self
+                .script_of(interpreter, sha, &arguments[1])
+                .and_then(|it| interpreter.prepare(&it, edition)),
+        };
+        let Ok(ready) = ready.map_err(|text| reply::error(out, text)) else { return Ok(()) };
+        let flags = ready.flags;
         if read_only && flags.has_shebang && !flags.no_writes {
             return Err(ProgramError::ScriptWrites.into());
         }
@@ -113,7 +121,7 @@ impl Run<'_> {
         }
         let (space, call) = (self.space, self.begin_script(arguments, key_count));
         let host = &mut ScriptHost { run: self, read_only: read_only || flags.no_writes };
-        let result = interpreter.run(&script, &call, host, out);
+        let result = interpreter.run_ready(ready, &call, host, out);
         self.end_script(result, space);
         Ok(())
     }
@@ -146,18 +154,17 @@ impl Run<'_> {
         self.space = space;
     }
 
-    /// The script with this source, which is kept at hand. If it does not compile, the error is appended to `out`.
+    /// The script with this source and its SHA-1, which is kept at hand. The error is the text of an error reply.
     fn script_of(
-        &mut self,
+        &self,
         interpreter: &mut Interpreter,
+        sha: Sha,
         source: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Option<Arc<Script>> {
-        self.environment.script(interpreter.digests.of(source)).or_else(|| {
-            let script = compile(interpreter, source).map_err(|text| reply::error(out, text)).ok()?;
-            self.environment.keep_script(&script);
-            Some(script)
-        })
+    ) -> Result<Arc<Script>, Vec<u8>> {
+        match self.environment.script(sha) {
+            Some(script) => Ok(script),
+            None => compile(interpreter, source).inspect(|script| self.environment.keep_script(script)),
+        }
     }
 
     /// SCRIPT LOAD, EXISTS and SHOW.
@@ -171,14 +178,20 @@ impl Run<'_> {
             ScriptCommand::Exists => {
                 reply::array_head(out, arguments.len() - 2);
                 for hex in arguments.iter_from(2, 1) {
-                    reply::integer(out, self.script_named(hex).is_some().into());
+                    reply::integer(
+                        out,
+                        Sha::parse(hex).and_then(|sha| self.script_named(sha)).is_some().into(),
+                    );
                 }
             }
             ScriptCommand::Show => {
-                reply::bulk(out, self.script_named(&arguments[2]).ok_or(ProgramError::NoScript)?.source());
+                let script = Sha::parse(&arguments[2]).and_then(|sha| self.script_named(sha));
+                reply::bulk(out, script.ok_or(ProgramError::NoScript)?.source());
             }
             ScriptCommand::Load => {
-                let Some(script) = self.script_of(interpreter, &arguments[2], out) else { return Ok(()) };
+                let sha = interpreter.digests.of(&arguments[2]);
+                let script = self.script_of(interpreter, sha, &arguments[2]);
+                let Ok(script) = script.map_err(|text| reply::error(out, text)) else { return Ok(()) };
                 let key = key_of(script.sha());
                 // The cell of a script that was only evaluated expires.
                 if self.cells.read(&key, |cell| cell.is_none_or(|cell| cell.expires_at.is_some())) {

@@ -25,14 +25,16 @@ mod strings;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use hashbrown::HashTable;
 
+use crate::library::Edition;
 use annulus_core::config::script::{
     COMPILED_MAX, COMPILED_SOURCE_BYTES_MAX, COMPILER_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX,
 };
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use native::{Kept, Raise};
+use source::ScriptFlags;
 use state::{Stack, State};
 
 pub(crate) use functions::{Compiled, Libraries};
@@ -114,27 +116,47 @@ pub struct Interpreter {
 /// What is known about the contents of a state.
 #[derive(Default)]
 struct Cache {
-    /// The places of the functions in [`Kept::Compiled`].
-    places: HashMap<Sha, usize>,
+    /// The compiled scripts, each with the edition of the node's library in which it was last found.
+    places: HashTable<(Sha, Ready, Option<Edition>)>,
     source_bytes: usize,
     /// The memory in use after the last full collection.
     settled_bytes: usize,
 }
 
+/// A script that an [`Interpreter`] can run until it compiles another one, or a run is stopped.
+#[derive(Clone, Copy)]
+pub(crate) struct Ready {
+    /// The place of its function in [`Kept::Compiled`].
+    place: usize,
+    pub(crate) flags: ScriptFlags,
+}
+
 impl Interpreter {
     /// Compiles a script without running it. The error is the text of an error reply.
     pub(crate) fn compile(&mut self, script: &Script) -> Result<(), Vec<u8>> {
-        self.place_of(script).map(drop)
+        self.prepare(script, None).map(drop)
     }
 
-    /// The place of the function of `script`, which is compiled if necessary. The host cannot stop that: a long script
-    /// would never be compiled by an interpreter whose runs have little time.
-    fn place_of(&mut self, script: &Script) -> Result<usize, Vec<u8>> {
-        if let Some(&place) = self.cache.places.get(&script.sha()) {
-            return Ok(place);
+    /// The script with this SHA-1, if it was prepared in this `edition` of the library, which therefore still has it.
+    #[inline]
+    pub(crate) fn find(&self, sha: Sha, edition: Edition) -> Option<Ready> {
+        let found = self.cache.places.find(sha.word(), |it| it.0 == sha && it.2 == Some(edition));
+        found.map(|it| it.1)
+    }
+
+    /// Compiles `script` if necessary, and notes the `edition` of the library that has it. The host cannot stop that:
+    /// a long script would never be compiled by an interpreter whose runs have little time.
+    pub(crate) fn prepare(&mut self, script: &Script, edition: Option<Edition>) -> Result<Ready, Vec<u8>> {
+        let sha = script.sha();
+        if let Some((_, ready, noted)) = self.cache.places.find_mut(sha.word(), |it| it.0 == sha) {
+            *noted = edition;
+            return Ok(*ready);
         }
-        self.enter(None, |stack, cache| cache.add(stack, script))
-            .unwrap_or_else(|stopped| Err(stopped.to_string().into_bytes()))
+        let added = self.enter(None, |stack, cache| cache.add(stack, script));
+        let place = added.unwrap_or_else(|stopped| Err(stopped.to_string().into_bytes()))?;
+        let ready = Ready { place, flags: script.flags() };
+        self.cache.places.insert_unique(sha.word(), (sha, ready, edition), |it| it.0.word());
+        Ok(ready)
     }
 
     /// Runs a script and appends its one reply, which may be an error. If it is stopped, nothing is appended.
@@ -145,8 +167,21 @@ impl Interpreter {
         host: &mut dyn Host,
         out: &mut Vec<u8>,
     ) -> Result<(), Stopped> {
+        let Ok(ready) = self.prepare(script, None).map_err(|text| reply::error(out, text)) else {
+            return Ok(());
+        };
+        self.run_ready(ready, call, host, out)
+    }
+
+    /// The same for a script that is compiled.
+    pub(crate) fn run_ready(
+        &mut self,
+        Ready { place, .. }: Ready,
+        call: &Call<'_>,
+        host: &mut dyn Host,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Stopped> {
         let start = out.len();
-        let Ok(place) = self.place_of(script).map_err(|text| reply::error(out, text)) else { return Ok(()) };
         #[cfg(test)]
         let strain = self.strain;
         self.enter(Some(host), |stack, _| {
@@ -208,7 +243,6 @@ impl Cache {
         }
         let place = self.places.len() + 1;
         stack.set_element(compiled, place);
-        self.places.insert(script.sha(), place);
         self.source_bytes += script.source().len();
         Ok(Ok(place))
     }

@@ -6,6 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use annulus_core::config::script::SOURCE_BYTES_MAX;
 
+/// The value of each byte as a hexadecimal digit, or 255.
+const DIGITS: [u8; 256] = {
+    let (mut digits, mut byte) = ([u8::MAX; 256], 0);
+    while byte < digits.len() {
+        if let Some(digit) = (byte as u8 as char).to_digit(16) {
+            digits[byte] = digit as u8;
+        }
+        byte += 1;
+    }
+    digits
+};
+
 /// The SHA-1 digest of a source, by which clients name a script.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Sha([u8; 20]);
@@ -19,12 +31,17 @@ impl Sha {
     /// Reads 40 hexadecimal digits of either case.
     pub fn parse(hex: &[u8]) -> Option<Self> {
         let hex: &[u8; 40] = hex.try_into().ok()?;
-        let digit = |place: usize| char::from(hex[place]).to_digit(16);
-        let mut bytes = [0; 20];
-        for (place, byte) in bytes.iter_mut().enumerate() {
-            *byte = (digit(2 * place)? << 4 | digit(2 * place + 1)?) as u8;
+        let (mut bytes, mut all) = ([0; 20], 0);
+        for (byte, &[high, low]) in bytes.iter_mut().zip(hex.as_chunks().0) {
+            let (high, low) = (DIGITS[usize::from(high)], DIGITS[usize::from(low)]);
+            (*byte, all) = (high << 4 | low, all | high | low);
         }
-        Some(Self(bytes))
+        (all < 16).then_some(Self(bytes))
+    }
+
+    /// Its first bytes, which serve as a hash.
+    pub(crate) const fn word(&self) -> u64 {
+        u64::from_le_bytes(*self.0.first_chunk().expect("a digest has 20 bytes"))
     }
 
     pub(crate) fn hex(&self) -> [u8; 40] {

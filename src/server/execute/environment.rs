@@ -28,6 +28,7 @@ use annulus_core::space::Space;
 use annulus_core::types::{Epoch, Stamp, Timestamp, WallTime};
 use annulus_program::Program;
 use annulus_program::evaluate::{Asked, Environment, ProgramLimits, Question};
+use annulus_program::library::Edition;
 use annulus_program::overlay::WriteLimit;
 use annulus_program::rights::{Caller, Refused};
 use annulus_program::script::{Script, Sha};
@@ -198,6 +199,10 @@ impl Environment for Node<'_> {
 
     fn script(&self, sha: Sha) -> Option<Arc<Script>> {
         self.shared.programs.library.get(sha, self.shared.store.flushes(Space::SCRIPTS))
+    }
+
+    fn scripts_edition(&self) -> Option<Edition> {
+        Some(self.shared.programs.library.edition(self.shared.store.flushes(Space::SCRIPTS)))
     }
 
     fn keep_script(&self, script: &Arc<Script>) {
