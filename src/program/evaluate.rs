@@ -14,6 +14,7 @@ use crate::overlay::{Overlay, WriteLimit, Writes};
 use crate::rights::{Caller, Origin, Refused, add_refusal};
 use crate::script::{Interpreter, Script, Sha};
 use crate::source::Source;
+use crate::spare_libraries::SpareLibraries;
 use crate::{Effect, Outcome, Program, Setting};
 use annulus_command::cells::Cells;
 use annulus_command::channels::check_name;
@@ -108,6 +109,11 @@ pub trait Environment {
 
     /// Keeps a script at hand.
     fn keep_script(&self, script: &Arc<Script>);
+
+    /// The libraries of functions that the node's threads share, if it keeps any.
+    fn spare_libraries(&self) -> Option<&SpareLibraries> {
+        None
+    }
 
     /// Number of loaded scripts that the node stores.
     fn loaded_scripts(&self) -> usize;

@@ -56,14 +56,20 @@ impl Run<'_> {
     ) -> Result<(), CommandError> {
         let found = self.cells.read(&function_key(&arguments[1]), |cell| {
             let FunctionCell { sha, flags, index, library } = FunctionCell::decode(cell?.value)?;
-            Some((flags, index, libraries.find(sha).ok_or_else(|| (sha, library.to_vec()))))
+            let loaded = libraries.find(sha).filter(|compiled| libraries.is_loaded(*compiled));
+            Some((sha, flags, index, loaded.ok_or_else(|| library.to_vec())))
         });
-        let (flags, index, compiled) = found.ok_or(FunctionError::NoFunction)?;
+        let (sha, flags, index, loaded) = found.ok_or(FunctionError::NoFunction)?;
         let key_count = key_count(parse_integer(&arguments[2]).ok_or(FunctionError::KeyCount)?, arguments)?;
         if read_only && !flags.only_reads() {
             return Err(ProgramError::ScriptWrites.into());
         }
-        let compiled = compiled.or_else(|(sha, library)| self.compile_stored(libraries, sha, &library))?;
+        let mut spare = if loaded.is_ok() { None } else { self.borrow_library(libraries, sha) };
+        let libraries = spare.as_deref_mut().unwrap_or(libraries);
+        let compiled = loaded.or_else(|name| match libraries.find(sha) {
+            Some(compiled) => Ok(compiled),
+            None => self.compile_stored(libraries, sha, &name),
+        })?;
         if flags.runs_when_full() {
             self.cells.allow_when_full();
         }
@@ -77,8 +83,22 @@ impl Run<'_> {
         if let Some(Unfinished::Failed(ProgramError::Killed(command))) = &mut self.unfinished {
             *command = "FUNCTION";
         }
+        if let Some((spare, shared)) = spare.and_then(|it| Some((it, self.environment.spare_libraries()?))) {
+            shared.put(sha, spare);
+        }
         self.end_script(result, space);
         Ok(())
+    }
+
+    /// The state for a call of a library that this thread has not loaded, unless the thread is to load it in its `own`.
+    /// A worker first tries that. A helper keeps no state of its own beyond one program, so it loads for all threads.
+    #[cold]
+    fn borrow_library(&self, own: &Libraries, sha: Sha) -> Option<Box<Libraries>> {
+        let shared = self.environment.spare_libraries()?;
+        match self.limits.steps_max {
+            Some(_) => own.find(sha).and_then(|_| shared.take(sha)),
+            None => Some(shared.take(sha).unwrap_or_default()),
+        }
     }
 
     /// Compiles the stored source of a library. It has another SHA-1 if it is only a guess, or after a loss of data.

@@ -19,6 +19,7 @@ pub mod rights;
 pub mod script;
 pub mod scripts;
 pub mod source;
+pub mod spare_libraries;
 mod swap;
 pub mod time;
 pub mod transaction;

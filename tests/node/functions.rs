@@ -121,6 +121,21 @@ fn a_library_is_not_run_again_for_calls_that_change_none_of_its_variables() {
 }
 
 #[test]
+fn a_library_whose_top_level_needs_a_helper_is_not_run_for_each_call() {
+    let scratch = Scratch::new();
+    let log = std::fs::File::create(scratch.path("log")).unwrap();
+    let node = Process::start_logging(&["--workers", "1"], log.into());
+    let client = &mut Client::connect(node.address);
+    let top = "local t = {7} for _ = 1, 4e5 do end server.log(server.LOG_WARNING, 'top level')";
+    load(client, "constant", top, "return t[1]");
+    converse(client, &[("FCALL constant 0", ":7"); 20]);
+    client.call(&["EVAL", "server.log(server.LOG_WARNING, 'the mark')", "0"]);
+    let log = || std::fs::read_to_string(scratch.path("log")).unwrap();
+    wait_until("the mark is logged", || log().contains("the mark"));
+    assert_eq!(log().matches("top level").count(), 2, "it runs for FUNCTION LOAD, and for the first call");
+}
+
+#[test]
 fn a_library_that_exceeds_a_limit_changes_nothing() {
     let node = node(|_| {});
     let client = &mut Client::connect(node.address());

@@ -43,6 +43,19 @@ impl Libraries {
         self.places.get(&sha).copied().map(Compiled)
     }
 
+    /// Whether a call would find the functions of this library without running its top level.
+    pub(crate) fn is_loaded(&mut self, compiled: Compiled) -> bool {
+        let kind = self.enter(None, |stack| {
+            let library = stack.push_element(stack.push_kept(Kept::Compiled), compiled.0);
+            Ok(stack.kind(stack.push_element(library, REGISTERED)))
+        });
+        kind == Ok(Kind::Table)
+    }
+
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.state.as_ref().map_or(0, State::used_bytes)
+    }
+
     /// Compiles the code of the source with this SHA-1, unless it is at hand. No host can stop that.
     pub(crate) fn compile(&mut self, sha: Sha, code: &[u8]) -> Result<Compiled, FunctionError> {
         if let Some(compiled) = self.find(sha) {

@@ -32,6 +32,7 @@ use annulus_program::library::Edition;
 use annulus_program::overlay::WriteLimit;
 use annulus_program::rights::{Caller, Refused};
 use annulus_program::script::{Script, Sha};
+use annulus_program::spare_libraries::SpareLibraries;
 use annulus_program::time::ProgramTime;
 use annulus_program::transaction::decide::Proposing;
 use annulus_value::budget::Budget;
@@ -207,6 +208,10 @@ impl Environment for Node<'_> {
 
     fn keep_script(&self, script: &Arc<Script>) {
         self.shared.programs.library.add(script, self.shared.store.flushes(Space::SCRIPTS));
+    }
+
+    fn spare_libraries(&self) -> Option<&SpareLibraries> {
+        Some(&self.shared.programs.spare_libraries)
     }
 
     fn loaded_scripts(&self) -> usize {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::types::Timestamp;
 use annulus_program::library::Library;
+use annulus_program::spare_libraries::SpareLibraries;
 use annulus_program::time::ChangeTimes;
 
 /// Maximum number of lines that scripts log in a second.
@@ -59,6 +60,7 @@ impl SpokenProtocol {
 pub(crate) struct Programs {
     pub(crate) protocol: SpokenProtocol,
     pub(crate) library: Library,
+    pub(crate) spare_libraries: SpareLibraries,
     pub(crate) change_times: ChangeTimes,
     /// Number of locks and of records in the local replica, when they were last counted.
     pub(crate) locks: AtomicU64,
