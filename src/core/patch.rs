@@ -119,44 +119,53 @@ fn split_range(bytes: &[u8]) -> Option<(usize, &[u8], &[u8])> {
     Some((number(head)?, part, rest))
 }
 
-fn put_number(number: usize, out: &mut Vec<u8>) {
-    out.extend_from_slice(&u32::try_from(number).expect("values are bounded below 4 GiB").to_le_bytes());
+#[inline]
+fn encoded(number: usize) -> [u8; 4] {
+    u32::try_from(number).expect("values are bounded below 4 GiB").to_le_bytes()
 }
 
-/// Replaces the content of `out` by the patch that gives `base` the length `new_bytes` and these `parts`, which ascend.
-/// Bytes that a part does not change are left out.
-fn encode<'o, 'p>(
-    base: &[u8],
-    new_bytes: usize,
-    parts: impl Iterator<Item = (usize, &'p [u8])>,
+/// Makes a patch from the parts of the new value that may differ from its base.
+struct Encoder<'b, 'o> {
+    base: &'b [u8],
     out: &'o mut Vec<u8>,
-) -> Patch<'o> {
-    out.clear();
-    put_number(new_bytes, out);
-    put_number(0, out);
-    for (offset, part) in parts {
-        let before = base.get(offset..).unwrap_or_default();
+}
+
+impl<'b, 'o> Encoder<'b, 'o> {
+    /// Begins to replace the content of `out` by a patch that gives `base` the length `new_bytes`.
+    fn new(base: &'b [u8], new_bytes: usize, out: &'o mut Vec<u8>) -> Self {
+        out.clear();
+        out.extend_from_slice([new_bytes, 0].map(encoded).as_flattened());
+        Self { base, out }
+    }
+
+    /// Adds a part behind the earlier ones, without the bytes that it does not change.
+    fn add(&mut self, offset: usize, part: &[u8]) {
+        let before = self.base.get(offset..).unwrap_or_default();
         let mut end = 0;
         loop {
-            let start = end_of_words(part, before, end + equal_blocks_bytes(part, before, end), false);
+            end += equal_blocks_bytes::<{ 16 * WORD_BYTES }>(part, before, end);
+            // The compiler compares so many bytes without a call.
+            end += equal_blocks_bytes::<{ 2 * WORD_BYTES }>(part, before, end);
+            let start = end_of_words(part, before, end, false);
             if start == part.len() {
                 break;
             }
             end = end_of_words(part, before, start, true);
-            put_number(offset + start, out);
-            put_number(end - start, out);
-            out.extend_from_slice(&part[start..end]);
+            self.out.extend_from_slice([offset + start, end - start].map(encoded).as_flattened());
+            self.out.extend_from_slice(&part[start..end]);
         }
     }
-    let checksum = Patch(out).checksum(base);
-    out[4..HEAD_BYTES].copy_from_slice(&checksum);
-    Patch(out)
+
+    fn finish(self) -> Patch<'o> {
+        let checksum = Patch(self.out).checksum(self.base);
+        self.out[4..HEAD_BYTES].copy_from_slice(&checksum);
+        Patch(self.out)
+    }
 }
 
 /// How many bytes from `start` on are equal, in whole blocks. Most of a part is, and blocks are compared fastest.
-fn equal_blocks_bytes(part: &[u8], before: &[u8], start: usize) -> usize {
-    // The compiler compares so many bytes without a call.
-    const BLOCK_BYTES: usize = 2 * WORD_BYTES;
+#[inline]
+fn equal_blocks_bytes<const BLOCK_BYTES: usize>(part: &[u8], before: &[u8], start: usize) -> usize {
     let [new, old] =
         [part, before].map(|bytes| bytes.get(start..).unwrap_or_default().as_chunks::<BLOCK_BYTES>().0);
     BLOCK_BYTES * new.iter().zip(old).take_while(|(new, old)| new == old).count()

@@ -7,10 +7,11 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::parts::{Part, Parts};
-use super::{PATCHED_BYTES_ABOVE, Patch, encode};
+use super::{Encoder, PATCHED_BYTES_ABOVE, Patch};
 
-/// So many parts seldom lie in one page of a large value.
+/// So many parts seldom lie in one page of a large value, nor does one more for each so many of its bytes.
 const FEW_PARTS: usize = 32;
+const BYTES_PER_FEW_PART: usize = 8 << 10;
 
 /// What was changed in a value.
 #[derive(Clone, Default, Debug)]
@@ -78,13 +79,31 @@ impl Edits {
 
     /// Replaces the content of `out` by the patch that makes these edits in `base`.
     pub fn patch<'o>(&self, base: &[u8], out: &'o mut Vec<u8>) -> Patch<'o> {
-        encode(base, self.value_bytes(), self.ranges(), out)
+        let mut encoder = Encoder::new(base, self.value_bytes(), out);
+        self.parts.in_order(|part| encoder.add(part.offset, &self.buffer[part.place()]));
+        encoder.add(self.kept_bytes, &self.tail);
+        encoder.finish()
     }
 
-    /// The bytes that may differ from the base, each range with its offset.
+    /// The bytes that may differ from the base, each range with its offset. They do not overlap, and have any order.
     pub fn ranges(&self) -> impl Iterator<Item = (usize, &[u8])> {
         let parts = self.parts.iter().map(|part| (part.offset, &self.buffer[part.place()]));
         parts.chain([(self.kept_bytes, &self.tail[..])])
+    }
+
+    /// A range of the value, if it lies in one piece.
+    #[inline(never)]
+    fn borrow<'a>(&'a self, base: &'a [u8], range: Range<usize>) -> Option<&'a [u8]> {
+        if range.end > self.kept_bytes {
+            return self.tail.get(range.start.checked_sub(self.kept_bytes)?..range.end - self.kept_bytes);
+        }
+        match if range.is_empty() { None } else { self.parts.any_in(range.clone()) } {
+            None => base.get(range),
+            Some(part) if part.offset <= range.start && range.end <= part.end => self
+                .buffer
+                .get(part.start + (range.start - part.offset)..part.start + (range.end - part.offset)),
+            Some(_) => None,
+        }
     }
 
     /// Frees the bytes of parts that later ones have replaced. A script could otherwise pile them up without a bound.
@@ -92,19 +111,33 @@ impl Edits {
     fn drop_replaced_parts(&mut self) {
         let mut buffer = Vec::new();
         for part in self.parts.iter_mut() {
-            buffer.extend_from_slice(&self.buffer[part.place()]);
-            part.start = buffer.len() - part.bytes;
+            let place = part.place();
+            part.start = buffer.len();
+            buffer.extend_from_slice(&self.buffer[place]);
         }
         self.buffer = buffer;
     }
 
-    /// Makes a range that has no part a part with these `bytes`.
-    #[inline]
-    fn add_part(&mut self, offset: usize, bytes: &[u8]) -> Part {
-        let part = Part { offset, bytes: bytes.len(), start: self.buffer.len() };
-        self.buffer.extend_from_slice(bytes);
-        self.parts.insert(part);
-        part
+    /// Makes a range of the kept bytes one part, and returns where it begins in the buffer. No part has all of it.
+    #[inline(never)]
+    fn add_part(&mut self, base: &[u8], wanted: Range<usize>, is_overlapped: bool) -> usize {
+        let zone = self.parts.crowded_zone(wanted.start);
+        let joins = is_overlapped || zone.is_some();
+        let range = zone.map_or(wanted.clone(), |it| it.start..it.end.min(self.kept_bytes).max(wanted.end));
+        if joins && self.buffer.len() > 2 * self.kept_bytes {
+            self.drop_replaced_parts();
+        }
+        let start = self.buffer.len();
+        self.buffer.extend_from_slice(&base[range.clone()]);
+        if joins {
+            self.parts.each_in(range.clone(), |part| {
+                let part = part.within(range.clone());
+                self.buffer.copy_within(part.place(), start + (part.offset - range.start));
+            });
+            self.parts.cut_out(range.clone());
+        }
+        self.parts.insert(Part { offset: range.start, end: range.end, start });
+        start + (wanted.start - range.start)
     }
 }
 
@@ -152,39 +185,37 @@ impl<'a> View<'a> {
     #[must_use]
     pub fn get(self, range: Range<usize>) -> Option<Cow<'a, [u8]>> {
         match self.edits {
-            Some(edits) if edits.parts.may_overlap(&range) || range.end > edits.kept_bytes => {
-                self.get_edited(edits, range)
-            }
-            _ => self.base.get(range).map(Cow::Borrowed),
+            Some(edits) => match edits.borrow(self.base, range.clone()) {
+                Some(bytes) => Some(Cow::Borrowed(bytes)),
+                None => self.assemble(edits, range).map(Cow::Owned),
+            },
+            None => self.base.get(range).map(Cow::Borrowed),
         }
     }
 
-    fn get_edited(self, edits: &'a Edits, range: Range<usize>) -> Option<Cow<'a, [u8]>> {
-        if range.start > range.end || range.end > edits.value_bytes() {
-            return None;
+    /// So many bytes from `offset` on; `None` if they reach beyond the end, or if [`View::get`] would copy them.
+    #[inline]
+    #[must_use]
+    pub fn chunk<const BYTES: usize>(self, offset: usize) -> Option<&'a [u8; BYTES]> {
+        match self.edits {
+            Some(edits) => edits.borrow(self.base, offset..offset + BYTES)?.first_chunk(),
+            None => self.base.get(offset..)?.first_chunk(),
         }
-        let within = |offset: usize, part: &'a [u8]| {
-            part.get(range.start.checked_sub(offset)?..range.end - offset).map(Cow::Borrowed)
-        };
-        let found = if range.end > edits.kept_bytes {
-            within(edits.kept_bytes, &edits.tail)
-        } else if let Some(part) = edits.parts.last_in(range.clone()) {
-            within(part.offset, &edits.buffer[part.place()])
-        } else {
-            return self.base.get(range).map(Cow::Borrowed);
-        };
-        found.or_else(|| self.assemble(edits, range).map(Cow::Owned))
     }
 
     #[cold]
     fn assemble(self, edits: &Edits, range: Range<usize>) -> Option<Vec<u8>> {
+        if range.start > range.end || range.end > edits.value_bytes() {
+            return None;
+        }
         let kept_end = range.end.min(edits.kept_bytes);
         let mut bytes = Vec::with_capacity(range.len());
         bytes.extend_from_slice(self.base.get(range.start..kept_end)?);
-        for part in edits.parts.overlapping(range.start..kept_end).map(|it| it.within(range.start..kept_end))
-        {
-            bytes[part.offset - range.start..][..part.bytes].copy_from_slice(&edits.buffer[part.place()]);
-        }
+        edits.parts.each_in(range.start..kept_end, |part| {
+            let part = part.within(range.start..kept_end);
+            bytes[part.offset - range.start..part.end - range.start]
+                .copy_from_slice(&edits.buffer[part.place()]);
+        });
         bytes.extend_from_slice(&edits.tail[..range.end - kept_end]);
         Some(bytes)
     }
@@ -228,7 +259,7 @@ impl<'a> Draft<'a> {
     /// Whether it has so few edits that a read across the ends of one is still cheap.
     #[must_use]
     pub const fn has_few_edits(&self) -> bool {
-        self.edits.parts.are_at_most(FEW_PARTS)
+        self.edits.parts.len() <= FEW_PARTS + self.edits.kept_bytes / BYTES_PER_FEW_PART
     }
 
     /// Whether any of the methods below was called.
@@ -240,6 +271,22 @@ impl<'a> Draft<'a> {
     /// A range of the value for changing; `None` if it reaches beyond the end. Later calls for this range or a part of
     /// it copy nothing.
     pub fn get_mut(&mut self, range: Range<usize>) -> Option<&mut [u8]> {
+        if range.is_empty() || range.end > self.edits.kept_bytes {
+            return self.get_mut_at_end(range);
+        }
+        self.is_touched = true;
+        let start = match self.edits.parts.any_in(range.clone()) {
+            Some(part) if part.offset <= range.start && range.end <= part.end => {
+                part.start + (range.start - part.offset)
+            }
+            found => self.edits.add_part(self.base, range.clone(), found.is_some()),
+        };
+        self.edits.buffer.get_mut(start..start + (range.end - range.start))
+    }
+
+    /// The same for a range that is empty or reaches beyond the kept bytes.
+    #[inline(never)]
+    fn get_mut_at_end(&mut self, range: Range<usize>) -> Option<&mut [u8]> {
         if range.start > range.end || range.end > self.edits.value_bytes() {
             return None;
         }
@@ -247,28 +294,9 @@ impl<'a> Draft<'a> {
         if range.is_empty() {
             return Some(&mut []);
         }
-        if range.end > self.edits.kept_bytes {
-            self.keep_at_most(range.start);
-            let kept_bytes = self.edits.kept_bytes;
-            return self.edits.tail.get_mut(range.start - kept_bytes..range.end - kept_bytes);
-        }
-        let part = match self.edits.parts.last_in(range.clone()) {
-            Some(part) if part.offset <= range.start && range.end <= part.end() => part.within(range),
-            Some(_) => self.join(range)?,
-            None => self.edits.add_part(range.start, &self.base[range]),
-        };
-        self.edits.buffer.get_mut(part.place())
-    }
-
-    /// Makes `range` one part, and cuts the parts that overlap it.
-    #[inline(never)]
-    fn join(&mut self, range: Range<usize>) -> Option<Part> {
-        if self.edits.buffer.len() > 2 * self.edits.kept_bytes {
-            self.edits.drop_replaced_parts();
-        }
-        let bytes = self.view().get(range.clone())?.into_owned();
-        self.edits.parts.cut_out(range.clone());
-        Some(self.edits.add_part(range.start, &bytes))
+        self.keep_at_most(range.start);
+        let kept_bytes = self.edits.kept_bytes;
+        self.edits.tail.get_mut(range.start - kept_bytes..range.end - kept_bytes)
     }
 
     /// Moves the bytes from `offset` on into the tail.
@@ -287,8 +315,12 @@ impl<'a> Draft<'a> {
 
     /// Drops the bytes of the base from `offset` on, and the parts in them.
     fn cut(&mut self, offset: usize) {
+        if offset == 0 {
+            self.edits.parts.clear();
+        } else {
+            self.edits.parts.cut_out(offset..self.edits.kept_bytes);
+        }
         self.edits.kept_bytes = offset;
-        self.edits.parts.cut_out(offset..usize::MAX);
     }
 
     /// Cuts the value to this length, or fills it with zeros.

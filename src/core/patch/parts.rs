@@ -1,157 +1,260 @@
-//! The changed parts of a value, in the order of their offsets.
+//! The changed parts of a value, in a hash table of the *zones* that they touch. A zone is one KiB of the value.
 //!
-//! Invariant: no run is empty, unless it is the only one. A command changes a few parts, which fit the first run, and
-//! that keeps its memory for the next command. A script may change millions, so a run is split when it is full.
+//! Invariant: a part has a link in the chain of each zone that it touches, so a search costs the same among a few parts
+//! and among millions. A part only ever shrinks. One without bytes is dead, and stays until the table is rebuilt.
 
 use std::ops::Range;
 
-/// Maximum number of parts in a run.
-const RUN_PARTS_MAX: usize = if cfg!(test) { 4 } else { 256 };
+const ZONE_BYTES: usize = if cfg!(test) { 16 } else { 1024 };
 
-/// Among so few parts, a look at each is quicker than a binary search.
-const SCANNED_PARTS_MAX: usize = if cfg!(test) { 2 } else { 12 };
+/// Number of chains for the first parts. It is a power of two, and more than a series of commands needs.
+const CHAINS_MIN: usize = if cfg!(test) { 4 } else { 1024 };
 
-const ZONE_BYTES: usize = 1024;
-const ZONES: usize = 512;
+/// A zone with more parts than this is crowded.
+const ZONE_PARTS_MAX: usize = if cfg!(test) { 3 } else { 6 };
+
+/// The end of a chain.
+const END: u32 = u32::MAX;
 
 /// A range of the value whose new bytes are in a buffer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part {
     pub(super) offset: usize,
-    pub(super) bytes: usize,
+    pub(super) end: usize,
     /// Where it begins in the buffer.
     pub(super) start: usize,
 }
 
 impl Part {
-    pub(super) const fn end(self) -> usize {
-        self.offset + self.bytes
-    }
+    const DEAD: Self = Self { offset: 0, end: 0, start: 0 };
 
     /// Its range of the buffer.
+    #[inline]
     pub(super) const fn place(self) -> Range<usize> {
-        self.start..self.start + self.bytes
+        self.start..self.start + (self.end - self.offset)
     }
 
     /// What it has of a range of the value, which must overlap it.
+    #[inline]
     pub(super) fn within(self, range: Range<usize>) -> Self {
-        let (offset, end) = (self.offset.max(range.start), self.end().min(range.end));
-        Self { offset, bytes: end - offset, start: self.start + offset - self.offset }
+        let (offset, end) = (self.offset.max(range.start), self.end.min(range.end));
+        Self { offset, end, start: self.start + (offset - self.offset) }
     }
+
+    #[inline]
+    const fn overlaps(self, range: &Range<usize>) -> bool {
+        self.offset < range.end && range.start < self.end
+    }
+}
+
+/// Says that a part touches a zone, or did so before it shrank.
+#[derive(Clone, Copy, Debug)]
+struct Link {
+    zone: u32,
+    part: u32,
+    next: u32,
 }
 
 /// Parts that do not overlap.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Parts {
-    first: Vec<Part>,
-    /// The other runs.
-    others: Vec<Vec<Part>>,
-    /// A bit for each zone of the value in which a part was added. The numbers of zones repeat.
-    zones: [u64; ZONES / 64],
+    parts: Vec<Part>,
+    dead: usize,
+    links: Vec<Link>,
+    /// The first link of each chain. There are none before the first part, and then at least as many as links.
+    chains: Vec<u32>,
 }
 
-/// The zones of the first and the last byte of a range; `None` if it may touch others too.
+/// The zones that a range with bytes touches.
 #[inline]
-const fn zones_of(range: &Range<usize>) -> Option<[usize; 2]> {
-    if range.end.wrapping_sub(range.start) > ZONE_BYTES {
-        return None;
-    }
-    Some([range.start / ZONE_BYTES % ZONES, range.end.wrapping_sub(1) / ZONE_BYTES % ZONES])
+const fn zones_of(range: &Range<usize>) -> Range<usize> {
+    range.start / ZONE_BYTES..range.end.div_ceil(ZONE_BYTES)
 }
 
 impl Parts {
     #[inline]
     pub(super) const fn is_empty(&self) -> bool {
-        self.first.is_empty()
+        self.parts.is_empty()
     }
 
+    /// Number of parts.
+    #[inline]
+    pub(super) const fn len(&self) -> usize {
+        self.parts.len() - self.dead
+    }
+
+    /// Removes all parts. The memory for a few stays.
     #[inline]
     pub(super) fn clear(&mut self) {
-        self.first.clear();
-        self.zones = Default::default();
-        if !self.others.is_empty() {
-            self.others = Vec::new();
+        if !self.is_empty() {
+            self.clear_table();
         }
-    }
-
-    /// Whether there are at most so many.
-    #[inline]
-    pub(super) const fn are_at_most(&self, count: usize) -> bool {
-        self.first.len() <= count && self.others.is_empty()
-    }
-
-    /// Returns `false` only if no part overlaps the range. Most reads of a large value end here.
-    #[inline]
-    pub(super) fn may_overlap(&self, range: &Range<usize>) -> bool {
-        let has = |zone: usize| self.zones[zone / 64] >> (zone % 64) & 1 != 0;
-        !self.is_empty() && zones_of(range).is_none_or(|[first, last]| has(first) | has(last))
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = Part> {
-        self.first.iter().chain(self.others.iter().flatten()).copied()
-    }
-
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Part> {
-        self.first.iter_mut().chain(self.others.iter_mut().flatten())
-    }
-
-    /// The number of the run with the last part that begins before `end`, or 0.
-    #[inline]
-    fn run_before(&self, end: usize) -> usize {
-        self.others.partition_point(|run| run[0].offset < end)
-    }
-
-    /// The last part that overlaps a range.
-    #[inline]
-    pub(super) fn last_in(&self, range: Range<usize>) -> Option<Part> {
-        if self.are_at_most(SCANNED_PARTS_MAX) {
-            let last = self.first.iter().rfind(|part| part.offset < range.end);
-            return last.copied().filter(|part| part.end() > range.start);
-        }
-        self.search(range)
     }
 
     #[inline(never)]
-    fn search(&self, range: Range<usize>) -> Option<Part> {
-        let run = self.run_before(range.end).checked_sub(1).map_or(&self.first, |other| &self.others[other]);
-        let index = run.partition_point(|part| part.offset < range.end).checked_sub(1)?;
-        Some(run[index]).filter(|part| part.end() > range.start)
+    fn clear_table(&mut self) {
+        if self.chains.len() > CHAINS_MIN {
+            *self = Self::default();
+            return;
+        }
+        self.links.drain(..).for_each(|link| self.chains[link.zone as usize % CHAINS_MIN] = END);
+        self.parts.clear();
+        self.dead = 0;
     }
 
-    /// The parts that overlap a range, the last one first.
-    pub(super) fn overlapping(&self, range: Range<usize>) -> impl Iterator<Item = Part> {
-        let before = move |part: &Part| self.last_in(range.start..part.offset);
-        std::iter::successors(self.last_in(range.start..range.end), before)
+    /// The parts, in any order.
+    #[inline]
+    pub(super) fn iter(&self) -> impl Iterator<Item = Part> {
+        self.parts.iter().copied().filter(|part| part.end > 0)
     }
 
-    /// Adds a part that overlaps no other.
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Part> {
+        self.parts.iter_mut().filter(|part| part.end > 0)
+    }
+
+    /// Calls `each` with the parts in the order of their offsets.
+    pub(super) fn in_order(&self, mut each: impl FnMut(Part)) {
+        // The few parts of a command are sorted without an allocation.
+        let (mut few, mut many) = ([0; 32], Vec::new());
+        let keys = few.get_mut(..self.parts.len()).unwrap_or_else(|| {
+            many.resize(self.parts.len(), 0);
+            &mut many
+        });
+        for ((key, part), index) in keys.iter_mut().zip(&self.parts).zip(0..) {
+            *key = (part.offset as u64) << u32::BITS | index;
+        }
+        keys.sort_unstable();
+        keys.iter()
+            .map(|key| self.parts[*key as u32 as usize])
+            .filter(|part| part.end > 0)
+            .for_each(&mut each);
+    }
+
+    /// The index of the chain of a zone. It is beyond the chains if there are none.
+    #[inline]
+    const fn chain_of(&self, zone: usize) -> usize {
+        zone & self.chains.len().wrapping_sub(1)
+    }
+
+    /// The links of a zone, and those of the other zones in its chain.
+    #[inline]
+    fn chain(&self, zone: usize) -> impl Iterator<Item = Link> {
+        let mut next = self.chains.get(self.chain_of(zone)).copied().unwrap_or(END);
+        std::iter::from_fn(move || self.links.get(next as usize).copied().inspect(|link| next = link.next))
+    }
+
+    /// A part that overlaps a range with bytes.
+    #[inline(always)]
+    pub(super) fn any_in(&self, range: Range<usize>) -> Option<&Part> {
+        let (mut zone, last) = (range.start / ZONE_BYTES, (range.end - 1) / ZONE_BYTES);
+        loop {
+            let mut next = *self.chains.get(self.chain_of(zone))?;
+            while let Some(link) = self.links.get(next as usize) {
+                let part = self.parts.get(link.part as usize)?;
+                if part.overlaps(&range) {
+                    return Some(part);
+                }
+                next = link.next;
+            }
+            if zone == last {
+                return None;
+            }
+            zone += 1;
+        }
+    }
+
+    /// Calls `each` once with each part that overlaps a range with bytes.
+    #[inline]
+    pub(super) fn each_in(&self, range: Range<usize>, mut each: impl FnMut(Part)) {
+        if zones_of(&range).len() > self.parts.len() {
+            return self.iter().filter(|part| part.overlaps(&range)).for_each(each);
+        }
+        for zone in zones_of(&range) {
+            for link in self.chain(zone).filter(|link| link.zone as usize == zone) {
+                let part = self.parts[link.part as usize];
+                if part.overlaps(&range) && part.offset.max(range.start) / ZONE_BYTES == zone {
+                    each(part);
+                }
+            }
+        }
+    }
+
+    /// The zone of an offset, if it has so many parts that they should become one.
+    #[inline]
+    pub(super) fn crowded_zone(&self, offset: usize) -> Option<Range<usize>> {
+        let zone = offset / ZONE_BYTES;
+        let links = || self.chain(zone).filter(|link| link.zone as usize == zone);
+        (self.len() > ZONE_PARTS_MAX && links().count() > ZONE_PARTS_MAX)
+            .then(|| zone * ZONE_BYTES..(zone + 1) * ZONE_BYTES)
+    }
+
+    /// Adds a part that has bytes and overlaps no other.
     #[inline]
     pub(super) fn insert(&mut self, part: Part) {
-        match zones_of(&(part.offset..part.end())) {
-            Some(zones) => zones.into_iter().for_each(|zone| self.zones[zone / 64] |= 1 << (zone % 64)),
-            None => self.zones.fill(u64::MAX),
+        let zones = zones_of(&(part.offset..part.end));
+        if self.links.len() + zones.len() > self.chains.len() {
+            self.rebuild(zones.len());
         }
-        let number = self.run_before(part.offset);
-        let run = number.checked_sub(1).map_or(&mut self.first, |other| &mut self.others[other]);
-        run.insert(run.partition_point(|other| other.offset < part.offset), part);
-        if run.len() > RUN_PARTS_MAX {
-            let half = run.split_off(RUN_PARTS_MAX / 2);
-            self.others.insert(number, half);
-        }
+        self.link(part);
     }
 
-    /// Removes a range of the value from the parts.
-    pub(super) fn cut_out(&mut self, range: Range<usize>) {
-        while let Some(part) = self.last_in(range.clone()) {
-            let number = self.run_before(part.end());
-            let run = number.checked_sub(1).map_or(&mut self.first, |other| &mut self.others[other]);
-            run.remove(run.partition_point(|other| other.offset < part.offset));
-            if run.is_empty() && !self.others.is_empty() {
-                let removed = self.others.remove(number.saturating_sub(1));
-                self.first.extend(removed);
-            }
-            let rests = [part.offset..range.start, range.end..part.end()];
-            rests.into_iter().filter(|rest| !rest.is_empty()).for_each(|rest| self.insert(part.within(rest)));
+    #[inline]
+    fn link(&mut self, part: Part) {
+        for zone in zones_of(&(part.offset..part.end)) {
+            let chain = self.chain_of(zone);
+            let next = std::mem::replace(&mut self.chains[chain], self.links.len() as u32);
+            self.links.push(Link { zone: zone as u32, part: self.parts.len() as u32, next });
         }
+        self.parts.push(part);
+    }
+
+    /// Drops what is dead, and makes room for so many more links, and then for as many again as there are.
+    #[cold]
+    fn rebuild(&mut self, added_links: usize) {
+        let parts: Vec<_> = self.iter().collect();
+        let links = parts.iter().map(|part| zones_of(&(part.offset..part.end)).len()).sum::<usize>();
+        self.parts.clear();
+        self.links.clear();
+        self.chains.clear();
+        self.chains.resize((2 * links + added_links).next_power_of_two().max(CHAINS_MIN), END);
+        self.dead = 0;
+        parts.into_iter().for_each(|part| self.link(part));
+    }
+
+    /// Removes a range with bytes from the parts. No part may reach beyond both of its ends.
+    pub(super) fn cut_out(&mut self, range: Range<usize>) {
+        let mut dead = 0;
+        let mut cut = |part: &mut Part| {
+            if !part.overlaps(&range) {
+            } else if part.offset < range.start {
+                part.end = range.start;
+            } else if part.end > range.end {
+                *part = part.within(range.end..part.end);
+            } else {
+                (*part, dead) = (Part::DEAD, dead + 1);
+            }
+        };
+        if zones_of(&range).len() > self.parts.len().max(2) {
+            self.parts.iter_mut().for_each(cut);
+        } else if !self.is_empty() {
+            for zone in zones_of(&range) {
+                let chain = self.chain_of(zone);
+                let (mut previous, mut index) = (END, self.chains[chain]);
+                while let Some(&link) = self.links.get(index as usize) {
+                    let part = &mut self.parts[link.part as usize];
+                    cut(part);
+                    // A link that has lost its part leaves the chain, which so stays short.
+                    if zones_of(&(part.offset..part.end)).contains(&(link.zone as usize)) {
+                        previous = index;
+                    } else if let Some(previous) = self.links.get_mut(previous as usize) {
+                        previous.next = link.next;
+                    } else {
+                        self.chains[chain] = link.next;
+                    }
+                    index = link.next;
+                }
+            }
+        }
+        self.dead += dead;
     }
 }
