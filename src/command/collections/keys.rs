@@ -53,9 +53,10 @@ pub trait CollectionCells {
     }
 }
 
-/// Compacts a changed collection if that is due. A damaged one stays as it is, and its next command says so.
-pub fn compact(draft: Draft<'_>, compaction: Compaction) {
-    _ = Editor::new(draft).map(|editor| editor.finish_with(compaction));
+/// Compacts a patched collection if that is due. It [used](Collection::used_bytes) so many bytes before the patch. A
+/// damaged one stays damaged, and its next command says so.
+pub fn compact(draft: Draft<'_>, before_bytes: usize, compaction: Compaction) {
+    _ = Editor::new(draft).map(|editor| editor.changed_from(before_bytes).finish_with(compaction));
 }
 
 impl From<Damaged> for CommandError {

@@ -26,6 +26,7 @@ use annulus_core::patch::{Edits, View};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{Epoch, KeyHash, Stamp, ValueType, Version, WallTime};
+use annulus_value::collection::Collection;
 use annulus_value::mutation::{Current, Edited};
 
 /// What the evaluation of a step needs from the proposer's node.
@@ -274,6 +275,7 @@ impl<N: Proposing> Deciding<'_, N> {
         let value_type = self.value_type();
         let mut value = self.evaluated.edit(self.input.view());
         value.resize(under.map_or(0, |(value, _)| value.len()));
+        let before_bytes = Collection::new(value.view()).and_then(Collection::used_bytes).unwrap_or(0);
         let kind = match new {
             Some(new) => new.apply(&mut value, value_type),
             None => {
@@ -281,7 +283,7 @@ impl<N: Proposing> Deciding<'_, N> {
             }
         };
         if matches!(new, Some(Value::Patched(..))) && kind.is_some_and(Kind::is_collection) {
-            compact(value, self.node.begin(0).compaction);
+            compact(value, before_bytes, self.node.begin(0).compaction);
         }
         self.evaluated.is_edited = matches!(kind, Some(Kind::Value { .. }));
         // The value under the lock is not the one that was read. The lock stays, and raises an alert.

@@ -1,12 +1,73 @@
 //! Reads numbers and ranges from bytes that may be wrong. All numbers have their lowest byte first.
 
 use std::borrow::Cow;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 
 use super::Damaged;
+use annulus_core::patch::{Draft, View};
 
 /// The most bytes of a variable-length number.
 pub(super) const VARIABLE_BYTES_MAX: usize = 5;
+
+/// So many bytes of a collection. The compiler knows their number, which saves most checks of offsets.
+pub(super) enum Chunk<'a, const BYTES: usize> {
+    Borrowed(&'a [u8; BYTES]),
+    /// An edit begins or ends in them.
+    Copied(Box<[u8; BYTES]>),
+}
+
+impl<'a, const BYTES: usize> Chunk<'a, BYTES> {
+    #[inline]
+    pub(super) fn read(view: View<'a>, offset: usize) -> Result<Self, Damaged> {
+        match view.chunk(offset) {
+            Some(bytes) => Ok(Self::Borrowed(bytes)),
+            None => Self::copy(view, offset).map(Self::Copied).ok_or(Damaged),
+        }
+    }
+
+    #[cold]
+    fn copy(view: View<'_>, offset: usize) -> Option<Box<[u8; BYTES]>> {
+        view.get(offset..offset + BYTES)?.into_owned().try_into().ok()
+    }
+
+    /// A range of them, which is borrowed for as long as they are.
+    #[inline]
+    pub(super) fn part(&self, range: Range<usize>) -> Result<Cow<'a, [u8]>, Damaged> {
+        match self {
+            Self::Borrowed(bytes) => bytes.get(range).map(Cow::Borrowed),
+            Self::Copied(bytes) => bytes.get(range).map(|part| Cow::Owned(part.to_vec())),
+        }
+        .ok_or(Damaged)
+    }
+}
+
+impl<const BYTES: usize> Deref for Chunk<'_, BYTES> {
+    type Target = [u8; BYTES];
+
+    #[inline]
+    fn deref(&self) -> &[u8; BYTES] {
+        match self {
+            Self::Borrowed(bytes) => bytes,
+            Self::Copied(bytes) => bytes,
+        }
+    }
+}
+
+impl<const BYTES: usize> AsRef<[u8]> for Chunk<'_, BYTES> {
+    #[inline]
+    fn as_ref(&self) -> &[u8] {
+        &**self
+    }
+}
+
+/// So many bytes of a collection for changing.
+#[inline]
+pub(super) fn chunk_mut<'d, const BYTES: usize>(
+    draft: &'d mut Draft<'_>,
+    offset: usize,
+) -> Result<&'d mut [u8; BYTES], Damaged> {
+    draft.get_mut(offset..offset + BYTES).and_then(<[u8]>::first_chunk_mut).ok_or(Damaged)
+}
 
 /// Reports a collection as damaged unless a condition `holds`.
 #[inline]

@@ -6,16 +6,20 @@
 use std::ops::Range;
 
 use super::bytes::require;
-use super::head::{Head, LARGE_HEAD_BYTES, PACKED_HEAD_BYTES};
-use super::large::{self, Writer};
+use super::head::{Head, LARGE_HEAD_BYTES, PACKED_HEAD_BYTES, Root};
+use super::large::{self, Stretch, Writer};
 use super::meter::{Meter, STEPS_PER_CHANGE, STEPS_PER_REMOVED, charge};
 use super::{Collection, CollectionResult, Damaged, Order, Sequence, packed};
-use annulus_core::patch::{Draft, Edits};
+use annulus_core::patch::{Draft, Edits, View};
 
 /// A large collection is packed again when it uses no more bytes than this.
 const REPACKED_BYTES_MAX: usize = 4608;
 
-/// When a large collection is copied without its free bytes. The removals that freed them pay for the copy.
+/// A collection that may have no more free bytes than this, besides the slack, has too little room for moves.
+const COPIED_FREE_BYTES_MAX: usize = 64 << 10;
+
+/// How many free bytes a large collection may have. Moves begin at half of that. If they cannot help, it is copied
+/// without its free bytes. The removals that freed those pay for both.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Compaction {
     /// The free bytes exceed the used ones divided by this, …
@@ -47,6 +51,10 @@ impl Compaction {
     pub fn up_to(self, used_bytes_max: usize) -> Self {
         Self { used_bytes_max: used_bytes_max.min(self.used_bytes_max), ..self }
     }
+
+    const fn free_bytes_max(self, used_bytes: usize) -> usize {
+        used_bytes / self.share + self.slack_bytes
+    }
 }
 
 /// A collection for changing. After an error its draft must be dropped.
@@ -54,13 +62,15 @@ pub struct Editor<'a> {
     draft: Draft<'a>,
     head: Head,
     meter: Option<&'a Meter>,
+    /// The bytes in use before the first change of a tree, or 0 until then.
+    before_bytes: usize,
 }
 
 impl<'a> Editor<'a> {
     /// Checks only the head of the bytes.
     #[inline]
     pub fn new(draft: Draft<'a>) -> Result<Self, Damaged> {
-        Ok(Self { head: Head::read(draft.view())?, draft, meter: None })
+        Ok(Self { head: Head::read(draft.view())?, draft, meter: None, before_bytes: 0 })
     }
 
     /// The same editor, which charges its work to `meter`.
@@ -68,6 +78,14 @@ impl<'a> Editor<'a> {
     #[must_use]
     pub const fn metered(mut self, meter: &'a Meter) -> Self {
         self.meter = Some(meter);
+        self
+    }
+
+    /// The same editor for a draft that was changed without it, in which [so many bytes](Collection::used_bytes) were
+    /// in use before.
+    #[must_use]
+    pub const fn changed_from(mut self, used_bytes: usize) -> Self {
+        self.before_bytes = used_bytes;
         self
     }
 
@@ -88,6 +106,22 @@ impl<'a> Editor<'a> {
             }
         }
         self.change_tree(sequence, |tree| tree.put(key, value))
+    }
+
+    /// Shows `change` the value of a key, and gives the key the value that it returns, if any. This searches only once.
+    #[inline]
+    pub fn update<V: AsRef<[u8]>>(
+        &mut self,
+        sequence: Sequence,
+        key: &[u8],
+        change: impl FnOnce(Option<&[u8]>) -> Option<V>,
+    ) -> CollectionResult<()> {
+        if self.head.is_large && self.read().len(sequence) > 0 {
+            assert!(sequence.order != Order::Position, "only entries with keys are updated");
+            return self.change_tree(sequence, |tree| tree.update(key, change));
+        }
+        let value = change(self.read().get(sequence, key)?.as_deref());
+        value.map_or(Ok(()), |value| self.put(sequence, key, value.as_ref()).map(drop))
     }
 
     /// Removes a key; returns whether it was there. If it was not, nothing counts as changed.
@@ -149,7 +183,7 @@ impl<'a> Editor<'a> {
         self.finish_with(Compaction::USUAL)
     }
 
-    /// The same with another rule for compacting. After an error the draft is as it was.
+    /// The same with another rule for compacting.
     #[inline]
     pub fn finish_with(mut self, compaction: Compaction) -> CollectionResult<bool> {
         if self.head.is_large && self.draft.is_touched() {
@@ -166,17 +200,49 @@ impl<'a> Editor<'a> {
         }
     }
 
-    fn shrink(
-        &mut self,
-        Compaction { share, slack_bytes, used_bytes_max }: Compaction,
-    ) -> CollectionResult<()> {
-        let free_bytes = large::free_bytes(self.draft.view())?;
-        let used_bytes = self.draft.view().len().checked_sub(free_bytes).ok_or(Damaged)?;
-        let are_few =
-            self.head.roots.iter().all(|root| root.entries as usize <= packed::entries_max(root.order) / 2);
-        if used_bytes <= REPACKED_BYTES_MAX && are_few {
+    #[inline]
+    fn shrink(&mut self, compaction: Compaction) -> CollectionResult<()> {
+        let used_bytes = large::used_bytes(self.draft.view())?;
+        let free_bytes = self.draft.view().len() - used_bytes;
+        let is_few = |root: &Root| root.entries as usize <= packed::entries_max(root.order) / 2;
+        if used_bytes <= REPACKED_BYTES_MAX && self.head.roots.iter().all(is_few) {
             *self.draft.replace() = to_packed(self.read())?;
-        } else if free_bytes > used_bytes / share + slack_bytes && used_bytes <= used_bytes_max {
+        } else if free_bytes > compaction.slack_bytes
+            && free_bytes > compaction.free_bytes_max(used_bytes / 2)
+            && used_bytes <= compaction.used_bytes_max
+        {
+            self.compact(compaction, used_bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Moves blocks for the bytes that were freed, or copies the collection if that is due and moves do not help.
+    #[inline(never)]
+    fn compact(&mut self, compaction: Compaction, used_bytes: usize) -> CollectionResult<()> {
+        let exceeds = |view: View<'_>, free_bytes_max: usize| view.len() > used_bytes + free_bytes_max;
+        let free_bytes_max = compaction.free_bytes_max(used_bytes);
+        // A round takes at most a quarter of the free bytes that are allowed, so it ends before they are reached.
+        let stretch = Stretch::paid_by(self.before_bytes, used_bytes, 4 * compaction.share);
+        // A change that removes a third of the collection at once moves nothing before it must.
+        let waits = stretch.is_none() || 2 * self.before_bytes > 3 * used_bytes;
+        if waits && !exceeds(self.draft.view(), free_bytes_max) {
+            return Ok(());
+        }
+        // A change that has freed more than it has left pays for a copy, which is quicker than moves.
+        let moves_help = used_bytes / compaction.share > COPIED_FREE_BYTES_MAX
+            && self.before_bytes < 2 * used_bytes
+            && !large::is_scattered(self.draft.view())?;
+        // Moves get more time than the rule gives, and most if it has just become stricter and no round has failed.
+        let mut copied_above =
+            if moves_help { 2 * used_bytes + compaction.slack_bytes } else { free_bytes_max };
+        if let Some(stretch) = stretch.filter(|_| moves_help) {
+            let had_room = large::sweep(&mut self.draft, &mut self.head, &stretch, self.meter)?;
+            if !had_room || stretch.is_whole_round() {
+                copied_above = compaction.free_bytes_max(2 * used_bytes);
+            }
+        }
+        if exceeds(self.draft.view(), copied_above) {
+            let used_bytes = large::used_bytes(self.draft.view())?;
             charge(self.meter, 0, 2 * used_bytes)?;
             *self.draft.replace() = large::compacted(self.draft.view(), self.head, used_bytes)?;
         }
@@ -213,6 +279,9 @@ impl<'a> Editor<'a> {
         change: impl FnOnce(&mut Writer<'_, 'a>) -> CollectionResult<R>,
     ) -> CollectionResult<R> {
         charge(self.meter, STEPS_PER_CHANGE, 0)?;
+        if self.before_bytes == 0 {
+            self.before_bytes = large::used_bytes(self.draft.view())?;
+        }
         let before = self.head.root(sequence)?;
         let mut writer = Writer { draft: &mut self.draft, root: before };
         let result = change(&mut writer)?;

@@ -139,6 +139,11 @@ impl<'a> Collection<'a> {
         }
     }
 
+    /// Its length without its free blocks.
+    pub fn used_bytes(self) -> Result<usize, Damaged> {
+        if self.head.is_large { large::used_bytes(self.view) } else { Ok(self.view.len()) }
+    }
+
     /// Whether it has the form of small collections.
     #[must_use]
     pub const fn is_packed(self) -> bool {

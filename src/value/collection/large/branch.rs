@@ -2,8 +2,8 @@
 //! child before.
 //!
 //! Invariant: no entry of a child has a lower lead than the child, and no entry of the child before has a higher one.
-//! The lead of the first child has no meaning. Most changes touch only the counts, so the counts are read and changed
-//! as a range of their own.
+//! The lead of the first child has no meaning. A branch is read and changed as one range, so that hardly any
+//! edit begins or ends in it.
 //!
 //! ```text
 //! children 4 | entries 4 × 63 | place 4 × 63 | lead 8 × 63, unless the sequence is ordered by position
@@ -19,6 +19,7 @@ use annulus_core::patch::{Draft, View};
 pub(super) const CHILDREN_MAX: usize = 63;
 const COUNTS_BYTES: usize = 4 + 4 * CHILDREN_MAX;
 const PLACES_BYTES: usize = 4 * CHILDREN_MAX;
+const LEADS: usize = COUNTS_BYTES + PLACES_BYTES;
 
 pub(super) const fn branch_bytes(order: Order) -> usize {
     COUNTS_BYTES + PLACES_BYTES + if matches!(order, Order::Position) { 0 } else { 8 * CHILDREN_MAX }
@@ -33,51 +34,48 @@ pub(super) struct Child {
 
 /// A branch for reading.
 pub(super) struct Branch<'a> {
-    counts: Cow<'a, [u8]>,
-    rest: Cow<'a, [u8]>,
+    bytes: Cow<'a, [u8]>,
     /// Number of children.
     pub(super) len: usize,
 }
 
 impl<'a> Branch<'a> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn read(view: View<'a>, order: Order, place: usize) -> Result<Self, Damaged> {
-        let counts = view.get(place..place + COUNTS_BYTES).ok_or(Damaged)?;
-        let rest = view.get(place + COUNTS_BYTES..place + branch_bytes(order)).ok_or(Damaged)?;
-        let len = u32_at(&counts, 0)?;
+        let bytes = view.get(place..place + branch_bytes(order)).ok_or(Damaged)?;
+        let len = u32_at(&bytes, 0)?;
         require((1..=CHILDREN_MAX).contains(&len))?;
-        Ok(Self { counts, rest, len })
+        Ok(Self { bytes, len })
     }
 
     /// Prepares a search of a branch that is probably not in the processor's cache.
     #[inline]
     pub(super) fn prefetch(&self) {
-        prefetch(&self.counts);
-        prefetch(&self.rest);
+        prefetch(&self.bytes);
     }
 
     /// The number of entries below each child.
     #[inline]
     pub(super) fn counts(&self) -> impl DoubleEndedIterator<Item = usize> + ExactSizeIterator {
-        self.counts[4..4 + 4 * self.len].as_chunks().0.iter().map(|count| u32::from_le_bytes(*count) as usize)
+        self.bytes[4..4 + 4 * self.len].as_chunks().0.iter().map(|count| u32::from_le_bytes(*count) as usize)
     }
 
     #[inline]
     pub(super) fn place(&self, index: usize) -> Result<usize, Damaged> {
         require(index < self.len)?;
-        u32_at(&self.rest, 4 * index)
+        u32_at(&self.bytes, COUNTS_BYTES + 4 * index)
     }
 
     /// The leads of the children behind the first one.
     #[inline]
     pub(super) fn leads(&self) -> &[[u8; 8]] {
-        self.rest.get(PLACES_BYTES + 8..PLACES_BYTES + 8 * self.len).unwrap_or_default().as_chunks().0
+        self.bytes.get(LEADS + 8..LEADS + 8 * self.len).unwrap_or_default().as_chunks().0
     }
 
     #[inline]
     pub(super) fn child(&self, index: usize) -> Result<Child, Damaged> {
-        let (place, lead) = (self.place(index)?, u64_at(&self.rest, PLACES_BYTES + 8 * index).unwrap_or(0));
-        Ok(Child { entries: u32_at(&self.counts, 4 + 4 * index)?, place, lead })
+        let (place, lead) = (self.place(index)?, u64_at(&self.bytes, LEADS + 8 * index).unwrap_or(0));
+        Ok(Child { entries: u32_at(&self.bytes, 4 + 4 * index)?, place, lead })
     }
 
     /// The children, which must have so many entries together, and at least one each. A walk that asks for them in this
@@ -92,11 +90,12 @@ impl<'a> Branch<'a> {
 #[inline]
 pub(super) fn add_entries(
     draft: &mut Draft<'_>,
+    order: Order,
     place: usize,
     index: usize,
     added: isize,
 ) -> Result<(), Damaged> {
-    let counts = draft.get_mut(place..place + COUNTS_BYTES).ok_or(Damaged)?;
+    let counts = draft.get_mut(place..place + branch_bytes(order)).ok_or(Damaged)?;
     let entries = u32_at(counts, 4 + 4 * index)?.checked_add_signed(added).ok_or(Damaged)?;
     set_u32(counts, 4 + 4 * index, entries);
     Ok(())

@@ -10,15 +10,16 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use crate::collection::bytes::{require, set_u32, u32_at};
+use crate::collection::bytes::{Chunk, chunk_mut, require, set_u32, u32_at};
 use crate::collection::head::LARGE_HEAD_BYTES;
 use crate::collection::{CollectionError, CollectionResult, Damaged};
 use annulus_core::patch::{Draft, View};
 
 const WORD_BYTES: usize = 4;
 const LISTS: usize = 57;
-const TABLE: std::ops::Range<usize> = LARGE_HEAD_BYTES..FIRST_BLOCK;
+const TABLE: Range<usize> = LARGE_HEAD_BYTES..FIRST_BLOCK;
 pub(super) const FIRST_BLOCK: usize = LARGE_HEAD_BYTES + WORD_BYTES * (1 + LISTS);
 const BLOCK_BYTES_MIN: usize = 4 * WORD_BYTES;
 
@@ -28,8 +29,11 @@ const FLAGS: usize = FREE | FOLLOWS_FREE;
 const NEXT: usize = WORD_BYTES;
 const PREVIOUS: usize = 2 * WORD_BYTES;
 
-/// So many blocks are tried in the list of the wanted size, whose blocks may be too small.
+/// So many blocks are tried in a list. They may be too small, or too near the end of the value.
 const TRIES: usize = 4;
+
+/// A compaction looks at so many of the largest free blocks.
+const LARGEST_BLOCKS: usize = 64;
 
 /// The list of the free blocks of a size. Each doubling has four lists from 64 bytes to 64 KiB, and one above.
 const fn list_of(size: usize) -> usize {
@@ -51,16 +55,22 @@ fn size_for(content_bytes: usize) -> usize {
 
 #[inline]
 fn word(view: View<'_>, offset: usize) -> Result<usize, Damaged> {
-    u32_at(&view.get(offset..offset + WORD_BYTES).ok_or(Damaged)?, 0)
+    Ok(u32::from_le_bytes(*Chunk::read(view, offset)?) as usize)
 }
 
+#[inline]
 fn set_word(draft: &mut Draft<'_>, offset: usize, word: usize) -> Result<(), Damaged> {
-    draft.get_mut(offset..offset + WORD_BYTES).map(|bytes| set_u32(bytes, 0, word)).ok_or(Damaged)
+    chunk_mut(draft, offset).map(|bytes| *bytes = (word as u32).to_le_bytes())
 }
 
 /// The size and the flags of a block.
+#[inline]
 fn size_and_flags(view: View<'_>, block: usize) -> Result<(usize, usize), Damaged> {
-    let word = word(view, block)?;
+    split_word(view, block, word(view, block)?)
+}
+
+#[inline]
+fn split_word(view: View<'_>, block: usize, word: usize) -> Result<(usize, usize), Damaged> {
     let size = word & !FLAGS;
     require(block >= FIRST_BLOCK && size >= BLOCK_BYTES_MIN && block + size <= view.len())?;
     Ok((size, word & FLAGS))
@@ -68,8 +78,75 @@ fn size_and_flags(view: View<'_>, block: usize) -> Result<(usize, usize), Damage
 
 /// The bytes in free blocks.
 #[inline]
-pub(in crate::collection) fn free_bytes(view: View<'_>) -> Result<usize, Damaged> {
+pub(super) fn free_bytes(view: View<'_>) -> Result<usize, Damaged> {
     word(view, TABLE.start)
+}
+
+/// The bytes that are not in free blocks.
+#[inline]
+pub(in crate::collection) fn used_bytes(view: View<'_>) -> Result<usize, Damaged> {
+    view.len().checked_sub(free_bytes(view)?).ok_or(Damaged)
+}
+
+/// The offset beyond which a compaction empties a value. It leaves a quarter of the free bytes, as room to move in.
+pub(super) const fn limit(value_bytes: usize, free_bytes: usize) -> usize {
+    value_bytes.saturating_sub(free_bytes - free_bytes / 4) & !FLAGS
+}
+
+/// Offers `accepts` the [largest](LARGEST_BLOCKS) free blocks, about in descending order, and returns the one it takes.
+fn find_largest(
+    view: View<'_>,
+    mut accepts: impl FnMut(&Range<usize>) -> bool,
+) -> Result<Option<Range<usize>>, Damaged> {
+    let (table, mut tries) = (view.get(TABLE).ok_or(Damaged)?, 0);
+    for list in (0..LISTS).rev() {
+        let mut block = u32_at(&table, list_offset(list))?;
+        while block != 0 && tries < LARGEST_BLOCKS {
+            let range = block..block + size_and_flags(view, block)?.0;
+            if accepts(&range) {
+                return Ok(Some(range));
+            }
+            (block, tries) = (word(view, block + NEXT)?, tries + 1);
+        }
+    }
+    Ok(None)
+}
+
+/// Whether most of the free bytes lie outside the largest free blocks. The lists then hide the low ones among others.
+pub(in crate::collection) fn is_scattered(view: View<'_>) -> Result<bool, Damaged> {
+    let mut missing_bytes = free_bytes(view)? / 2;
+    let last = find_largest(view, |block| {
+        missing_bytes = missing_bytes.saturating_sub(block.len());
+        missing_bytes == 0
+    })?;
+    Ok(last.is_none())
+}
+
+/// Takes a block for so many bytes below `limit`, if one is found, and returns its place. It comes from the top of a
+/// large free block, and new entries come from the bottom, so the two do not mix.
+pub(super) fn allocate_below(
+    draft: &mut Draft<'_>,
+    content_bytes: usize,
+    limit: usize,
+) -> Result<Option<usize>, Damaged> {
+    let size = size_for(content_bytes);
+    let Some(free) = find_largest(draft.view(), |free| free.start + size <= free.end.min(limit))? else {
+        return Ok(None);
+    };
+    let end = if free.end < limit + BLOCK_BYTES_MIN { free.end } else { limit };
+    let block = end - size;
+    if block < free.start + BLOCK_BYTES_MIN {
+        return take(draft, free.start, size).map(Some);
+    }
+    unlink(draft, free.start)?;
+    if end < free.end {
+        link(draft, end, free.end - end)?;
+    } else {
+        set_word(draft, end, word(draft.view(), end)? & !FOLLOWS_FREE)?;
+    }
+    link(draft, free.start, block - free.start)?;
+    set_word(draft, block, size | FOLLOWS_FREE)?;
+    Ok(Some(block + WORD_BYTES))
 }
 
 /// Takes a block for so many bytes, and returns its place. The content is whatever was there before.
@@ -83,6 +160,11 @@ pub(super) fn allocate(draft: &mut Draft<'_>, content_bytes: usize) -> Collectio
         set_word(draft, block, size)?;
         return Ok(block + WORD_BYTES);
     };
+    Ok(take(draft, block, size)?)
+}
+
+/// Takes a block of this size from the bottom of a free one, and returns its place.
+fn take(draft: &mut Draft<'_>, block: usize, size: usize) -> Result<usize, Damaged> {
     let found = unlink(draft, block)?;
     if found.checked_sub(size).ok_or(Damaged)? >= BLOCK_BYTES_MIN {
         set_word(draft, block, size)?;
@@ -94,23 +176,31 @@ pub(super) fn allocate(draft: &mut Draft<'_>, content_bytes: usize) -> Collectio
     Ok(block + WORD_BYTES)
 }
 
-/// A free block of at least this size.
+/// A free block of at least this size. One below the [`limit`] is preferred, so that the end of the value empties.
 fn find(view: View<'_>, size: usize) -> Result<Option<usize>, Damaged> {
-    let (table, list) = (view.get(TABLE).ok_or(Damaged)?, list_of(size));
-    if u32_at(&table, 0)? < size {
+    let table = view.get(TABLE).ok_or(Damaged)?;
+    let free_bytes = u32_at(&table, 0)?;
+    if free_bytes < size {
         return Ok(None);
     }
-    let mut block = u32_at(&table, list_offset(list))?;
-    for _ in 0..TRIES {
-        if block == 0 {
-            break;
-        } else if size_and_flags(view, block)?.0 >= size {
-            return Ok(Some(block));
+    let (limit, mut high) = (limit(view.len(), free_bytes), None);
+    let lists = table[list_offset(list_of(size))..].as_chunks().0;
+    for mut block in lists.iter().map(|block| u32::from_le_bytes(*block) as usize).filter(|block| *block != 0)
+    {
+        for _ in 0..TRIES {
+            if size_and_flags(view, block)?.0 >= size {
+                if block < limit {
+                    return Ok(Some(block));
+                }
+                high = high.or(Some(block));
+            }
+            block = word(view, block + NEXT)?;
+            if block == 0 {
+                break;
+            }
         }
-        block = word(view, block + NEXT)?;
     }
-    let larger = table[list_offset(list + 1)..].as_chunks().0;
-    Ok(larger.iter().map(|block| u32::from_le_bytes(*block) as usize).find(|block| *block != 0))
+    Ok(high)
 }
 
 /// Frees the block of a place and joins it with its free neighbours. At the end of the value it is cut off.
@@ -155,9 +245,10 @@ fn link(draft: &mut Draft<'_>, block: usize, size: usize) -> Result<(), Damaged>
 /// Takes a free block out of its list, and returns its size.
 fn unlink(draft: &mut Draft<'_>, block: usize) -> Result<usize, Damaged> {
     let view = draft.view();
-    let (size, flags) = size_and_flags(view, block)?;
+    let words = *Chunk::<{ PREVIOUS + WORD_BYTES }>::read(view, block)?;
+    let (size, flags) = split_word(view, block, u32_at(&words, 0)?)?;
     require(flags == FREE)?;
-    let (next, previous) = (word(view, block + NEXT)?, word(view, block + PREVIOUS)?);
+    let (next, previous) = (u32_at(&words, NEXT)?, u32_at(&words, PREVIOUS)?);
     let table = draft.get_mut(TABLE).ok_or(Damaged)?;
     set_u32(table, 0, u32_at(table, 0)?.checked_sub(size).ok_or(Damaged)?);
     if previous == 0 {

@@ -40,12 +40,32 @@ impl Writer<'_, '_> {
         // Keys that decide the order are scores and ids, which are seldom put again.
         let aim = if self.root.order == Order::Any { Aim::EntryOrPlace } else { Aim::Place };
         let (path, _, is_found) = self.tree().search(probe, aim)?;
-        if is_found {
-            self.replace(path, key, value)?;
-        } else {
-            self.insert(path, Target::NewKey(probe), key, value)?;
+        self.store(path, is_found, probe, value).map(|()| !is_found)
+    }
+
+    /// The tree must have entries.
+    #[inline]
+    pub(in crate::collection) fn update<V: AsRef<[u8]>>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(Option<&[u8]>) -> Option<V>,
+    ) -> CollectionResult<()> {
+        let (tree, probe) = (self.tree(), self.tree().probe(key));
+        let (path, leaf, is_found) = tree.search(probe, Aim::EntryOrPlace)?;
+        let value = change(
+            is_found.then(|| tree.entry(&leaf, path.index)).transpose()?.as_ref().map(|it| &*it.value),
+        );
+        drop(leaf);
+        value.map_or(Ok(()), |value| self.store(path, is_found, probe, value.as_ref()))
+    }
+
+    /// Stores a value at the end of the path that a search has found.
+    #[inline]
+    fn store(&mut self, path: Path, is_found: bool, probe: Probe<'_>, value: &[u8]) -> CollectionResult<()> {
+        match is_found {
+            true => self.replace(path, probe.key, value),
+            false => self.insert(path, Target::NewKey(probe), probe.key, value),
         }
-        Ok(!is_found)
     }
 
     pub(in crate::collection) fn insert_at(&mut self, position: usize, value: &[u8]) -> CollectionResult<()> {
@@ -122,7 +142,9 @@ impl Writer<'_, '_> {
     pub(super) fn add_entries(&mut self, steps: &[Step], added: isize) -> Result<(), Damaged> {
         let entries = (self.root.entries as usize).checked_add_signed(added).ok_or(Damaged)?;
         self.root.entries = u32::try_from(entries).map_err(|_| Damaged)?;
-        steps.iter().try_for_each(|step| branch::add_entries(self.draft, step.place(), step.index(), added))
+        steps.iter().try_for_each(|step| {
+            branch::add_entries(self.draft, self.root.order, step.place(), step.index(), added)
+        })
     }
 
     /// Stores a record for which the leaf at the end of the path has no room.

@@ -9,12 +9,11 @@
 //! A slot has the offset of its record in the low ten bits, and its length in the high six. The length 63 says that the
 //! record begins with a tag, which has the length in its low seven bits, and the highest bit set for a stub.
 
-use std::borrow::Cow;
 use std::ops::Range;
 
 use super::heap;
 use super::record::{BODY_BYTES_MAX, Record};
-use crate::collection::bytes::{require, set_u16, u16_at};
+use crate::collection::bytes::{Chunk, chunk_mut, require, set_u16, u16_at, u64_at};
 use crate::collection::{CollectionResult, Damaged};
 use annulus_core::patch::{Draft, View};
 
@@ -45,10 +44,17 @@ const fn slot_offset(index: usize) -> usize {
     HEAD_BYTES + SLOT_BYTES * index
 }
 
+/// The offset of a record behind its tag.
+#[inline]
+const fn body_offset(slot: [u8; SLOT_BYTES]) -> usize {
+    let slot = u16::from_le_bytes(slot) as usize;
+    slot % (1 << OFFSET_BITS) + (slot >= TAGGED << OFFSET_BITS) as usize
+}
+
 /// A leaf whose head is plausible.
 pub(super) struct Leaf<B>(pub(super) B);
 
-pub(super) type LeafView<'a> = Leaf<Cow<'a, [u8]>>;
+pub(super) type LeafView<'a> = Leaf<Chunk<'a, LEAF_BYTES>>;
 
 /// A leaf that does not borrow the collection, and so can be read while another one is changed.
 pub(super) type LeafCopy = Leaf<[u8; LEAF_BYTES]>;
@@ -56,7 +62,7 @@ pub(super) type LeafCopy = Leaf<[u8; LEAF_BYTES]>;
 impl<'a> LeafView<'a> {
     #[inline]
     pub(super) fn read(view: View<'a>, place: usize) -> Result<Self, Damaged> {
-        Self(view.get(place..place + LEAF_BYTES).ok_or(Damaged)?).checked()
+        Self(Chunk::read(view, place)?).checked()
     }
 }
 
@@ -128,54 +134,64 @@ impl<B: AsRef<[u8]>> Leaf<B> {
         Leaf(bytes)
     }
 
-    /// Where each record begins, with its tag, and the length that its slot gives.
     #[inline]
-    fn slots(&self) -> impl Iterator<Item = (usize, usize)> {
-        let slots = self.0.as_ref().get(HEAD_BYTES..slot_offset(self.len())).unwrap_or_default();
-        let slots = slots.as_chunks().0.iter().map(|slot| usize::from(u16::from_le_bytes(*slot)));
-        slots.map(|slot| (slot % (1 << OFFSET_BITS), slot >> OFFSET_BITS))
+    fn slots(&self) -> &[[u8; SLOT_BYTES]] {
+        self.0.as_ref().get(HEAD_BYTES..slot_offset(self.len())).unwrap_or_default().as_chunks().0
     }
 
-    /// Looks at each record for a key: that is quicker than a binary search, which hashes keys and guesses wrongly at
-    /// every other step. Returns the index of the record, if any; `None` if this search is not possible.
+    /// The key of a record that has one and is no stub.
     #[inline]
-    pub(super) fn look_for(&self, key: &[u8]) -> Option<Option<usize>> {
+    pub(super) fn short_key(&self, index: usize) -> Result<&[u8], Damaged> {
+        let start = body_offset(*self.slots().get(index).ok_or(Damaged)?);
+        let (length, rest) = self.0.as_ref().get(start..).and_then(<[u8]>::split_first).ok_or(Damaged)?;
+        rest.get(..usize::from(*length)).ok_or(Damaged)
+    }
+
+    /// Looks at each record for a key, from the index `first` on and then at the others: that is quicker than a binary
+    /// search, which hashes keys and guesses wrongly at every other step. Returns the index of the record, if any;
+    /// `None` if this search is not possible.
+    #[inline]
+    pub(super) fn look_for(&self, key: &[u8], first: usize) -> Option<Option<usize>> {
         // Keys often share a prefix, so their last bytes are compared first.
         let (last, bytes) = (key.last_chunk::<4>().filter(|_| !self.has_stubs())?, self.0.as_ref());
-        Some(self.slots().position(|(offset, length)| {
-            let start = offset + usize::from(length == TAGGED);
+        let has_key = |slot: &[u8; SLOT_BYTES]| {
+            let start = body_offset(*slot);
             bytes.get(start..=start + key.len()).is_some_and(|found| {
                 found.last_chunk() == Some(last) && usize::from(found[0]) == key.len() && found[1..] == *key
             })
-        }))
+        };
+        let (before, behind) = self.slots().split_at_checked(first)?;
+        Some(
+            behind
+                .iter()
+                .position(has_key)
+                .map(|index| first + index)
+                .or_else(|| before.iter().rposition(has_key)),
+        )
     }
 
-    /// The offset of a gap of so many bytes above the floor.
+    /// The offset of the lowest gap of so many bytes above the floor.
     fn find_gap(&self, bytes: usize) -> Option<usize> {
-        // A bit for each offset, also for those that wrong bytes can give.
-        let (mut starts, mut ends) = ([0_u64; 20], [0_u64; 20]);
-        let mut mark = |start: usize, end: usize| {
-            starts[start / 64] |= 1 << (start % 64);
-            ends[end / 64] |= 1 << (end % 64);
-        };
-        mark(LEAF_BYTES, self.field(FLOOR));
-        for (offset, length) in self.slots() {
-            let tagged_length = || self.0.as_ref().get(offset).map_or(0, |tag| 1 + (tag & !STUB_TAG));
-            mark(offset, offset + if length == TAGGED { tagged_length().into() } else { length });
+        // The length of the record that begins at each offset, and a word more for the reads below.
+        let mut lengths = [0; (1 << OFFSET_BITS) + 8];
+        for slot in self.slots().iter().map(|slot| usize::from(u16::from_le_bytes(*slot))) {
+            lengths[slot % (1 << OFFSET_BITS)] = (slot >> OFFSET_BITS) as u8;
         }
-        let is_gap = |offset: usize| {
-            let [first, second, third] = [0, 1, 2].map(|word| u128::from(starts[offset / 64 + word]));
-            let ahead = (first | second << 64) >> (offset % 64) | third << 64 << (64 - offset % 64);
-            offset >= self.field(FLOOR)
-                && offset + bytes <= LEAF_BYTES
-                && ahead.trailing_zeros() as usize >= bytes
-        };
-        (0..LEAF_BYTES.div_ceil(64)).find_map(|word| {
-            let unfollowed = Some(ends[word] & !starts[word]).filter(|bits| *bits != 0);
-            std::iter::successors(unfollowed, |bits| Some(bits & (bits - 1)).filter(|rest| *rest != 0))
-                .map(|bits| 64 * word + bits.trailing_zeros() as usize)
-                .find(|offset| is_gap(*offset))
-        })
+        let (mut gap, mut offset) = (self.field(FLOOR), self.field(FLOOR));
+        while offset < LEAF_BYTES && offset < gap + bytes {
+            match usize::from(lengths[offset]) {
+                0 => offset += u64_at(&lengths, offset).ok()?.trailing_zeros() as usize / 8,
+                length => {
+                    offset += if length == TAGGED {
+                        1 + usize::from(self.0.as_ref()[offset] & !STUB_TAG)
+                    } else {
+                        length
+                    };
+                    gap = offset;
+                }
+            }
+        }
+        Some(gap).filter(|gap| gap + bytes <= LEAF_BYTES)
     }
 
     /// Checks that the head agrees with the records, and that they do not overlap.
@@ -193,16 +209,16 @@ impl<B: AsRef<[u8]>> Leaf<B> {
     }
 }
 
-impl<'d> Leaf<&'d mut [u8]> {
+impl<'d> Leaf<&'d mut [u8; LEAF_BYTES]> {
     #[inline]
     pub(super) fn edit(draft: &'d mut Draft<'_>, place: usize) -> Result<Self, Damaged> {
-        Self(draft.get_mut(place..place + LEAF_BYTES).ok_or(Damaged)?).checked()
+        Self(chunk_mut(draft, place)?).checked()
     }
 
     /// A new leaf without records, and its place.
     pub(super) fn create(draft: &'d mut Draft<'_>) -> CollectionResult<(Self, usize)> {
         let place = heap::allocate(draft, LEAF_BYTES)?;
-        let mut leaf = Self(draft.get_mut(place..place + LEAF_BYTES).ok_or(Damaged)?);
+        let mut leaf = Self(chunk_mut(draft, place)?);
         leaf.clear();
         Ok((leaf, place))
     }

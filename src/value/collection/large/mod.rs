@@ -11,6 +11,7 @@ mod insert;
 mod leaf;
 mod record;
 mod remove;
+mod sweep;
 mod tree;
 
 use super::head::{Head, Root};
@@ -18,7 +19,8 @@ use annulus_core::patch::{Draft, Edits};
 
 pub(super) use check::check;
 pub(super) use compact::compacted;
-pub(super) use heap::free_bytes;
+pub(super) use heap::{is_scattered, used_bytes};
+pub(super) use sweep::{Stretch, sweep};
 pub(super) use tree::{Run, Tree};
 
 /// One sequence of a large collection, for changing. Its owner writes the root back to the head.

@@ -27,6 +27,11 @@ const STUB_KEY_BYTES_MAX: usize = 80;
 /// Hashes have so many bits, because they serve as cursors, which some clients keep in floating-point numbers.
 const HASH_BITS: u32 = 52;
 
+/// The highest lead of an order.
+pub(super) const fn lead_max(order: Order) -> u64 {
+    if matches!(order, Order::Any) { u64::MAX >> (u64::BITS - HASH_BITS) } else { u64::MAX }
+}
+
 /// The number by which a key is ordered first. Keys with the same lead are compared byte by byte.
 #[inline]
 pub(super) fn lead_of(order: Order, key: &[u8]) -> u64 {

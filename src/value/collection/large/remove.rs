@@ -52,10 +52,16 @@ impl Writer<'_, '_> {
     /// Removes so many records from the end of a path on. Their leaf keeps others.
     fn remove_records(&mut self, path: &Path, records: usize) -> Result<(), Damaged> {
         let indexes = path.index..path.index + records;
-        self.free_blocks(path.leaf, indexes.clone())?;
+        if records > 1 {
+            self.free_blocks(path.leaf, indexes.start..indexes.end - 1)?;
+        }
         let mut leaf = Leaf::edit(self.draft, path.leaf)?;
+        let last_block = leaf.record(indexes.end - 1)?.place()?;
         leaf.remove(indexes)?;
         let is_small = leaf.used_bytes() < CAPACITY_BYTES / 2;
+        if let Some(place) = last_block {
+            heap::free(self.draft, place)?;
+        }
         self.add_entries(path.steps(), -(records as isize))?;
         if is_small { self.merge_upwards(path.steps()) } else { Ok(()) }
     }

@@ -9,8 +9,8 @@ use std::ops::Range;
 
 use super::branch::Branch;
 use super::leaf::{Leaf, LeafView};
-use super::record::{Record, lead_of};
-use crate::collection::bytes::{part, partition, prefetch, require};
+use super::record::{Record, lead_max, lead_of};
+use crate::collection::bytes::{Chunk, partition, prefetch, require};
 use crate::collection::head::{HEIGHT_MAX, Root};
 use crate::collection::{Damaged, Entry};
 use annulus_core::patch::View;
@@ -111,7 +111,7 @@ impl<'a> Tree<'a> {
     }
 
     /// Reads a branch for a search. Its children have this height.
-    #[inline]
+    #[inline(always)]
     fn fetch_branch(&self, place: usize, height: u8) -> Result<Branch<'a>, Damaged> {
         let branch = self.branch(place)?;
         if height == 0 && self.view.len() > CACHED_BYTES_MAX {
@@ -124,7 +124,7 @@ impl<'a> Tree<'a> {
     #[inline]
     fn fetch_leaf(&self, place: usize) -> Result<LeafView<'a>, Damaged> {
         let leaf = Leaf::read(self.view, place)?;
-        prefetch(&leaf.0);
+        prefetch(&*leaf.0);
         Ok(leaf)
     }
 
@@ -152,6 +152,7 @@ impl<'a> Tree<'a> {
     #[inline]
     pub(super) fn search(&self, probe: Probe<'_>, aim: Aim) -> Result<(Path, LeafView<'a>, bool), Damaged> {
         let mut path = Path { leaf: self.root.place as usize, ..Path::default() };
+        let (mut low, mut high) = (0, lead_max(self.root.order));
         for height in (0..self.root.height).rev() {
             let branch = self.fetch_branch(path.leaf, height)?;
             let leads = branch.leads();
@@ -159,16 +160,25 @@ impl<'a> Tree<'a> {
             if index > 0 && u64::from_le_bytes(leads[index - 1]) == probe.lead {
                 index = self.break_tie(&branch, height, index, probe)?;
             }
+            let lead_at = |index: usize| leads.get(index).copied().map(u64::from_le_bytes);
+            (low, high) = (lead_at(index.wrapping_sub(1)).unwrap_or(low), lead_at(index).unwrap_or(high));
             path.descend(&branch, index)?;
         }
         let (leaf, mut is_found) = (self.fetch_leaf(path.leaf)?, false);
-        match if aim == Aim::Place { None } else { leaf.look_for(probe.key) } {
+        match if aim == Aim::Place {
+            None
+        } else {
+            leaf.look_for(probe.key, guess(probe.lead, low..high, leaf.len()))
+        } {
             Some(Some(index)) => return Ok((Path { index, ..path }, leaf, true)),
             Some(None) if aim == Aim::Entry => return Ok((path, leaf, false)),
             _ => {}
         }
         path.index = partition(0..leaf.len(), |index| {
-            let ordering = self.compare(leaf.record(index)?, probe)?;
+            let ordering = match leaf.has_stubs() {
+                true => self.compare(leaf.record(index)?, probe)?,
+                false => self.compare_key(leaf.short_key(index)?, probe),
+            };
             is_found |= ordering.is_eq();
             Ok(ordering.is_lt())
         })?;
@@ -202,16 +212,18 @@ impl<'a> Tree<'a> {
     fn compare(&self, record: Record<'_>, probe: Probe<'_>) -> Result<Ordering, Damaged> {
         let parts = record.parts(self.root.order)?;
         match parts.long_lead {
-            None => {
-                let key = &record.body[parts.key];
-                Ok(lead_of(self.root.order, key).cmp(&probe.lead).then_with(|| key.cmp(probe.key)))
-            }
+            None => Ok(self.compare_key(&record.body[parts.key], probe)),
             Some(lead) if lead != probe.lead => Ok(lead.cmp(&probe.lead)),
             Some(_) => {
                 let deciding = parts.key.start..parts.key.end.min(parts.key.start + probe.key.len() + 1);
                 Ok((*self.view.get(deciding).ok_or(Damaged)?).cmp(probe.key))
             }
         }
+    }
+
+    #[inline(always)]
+    fn compare_key(&self, key: &[u8], probe: Probe<'_>) -> Ordering {
+        lead_of(self.root.order, key).cmp(&probe.lead).then_with(|| key.cmp(probe.key))
     }
 
     /// Number of entries before the end of a path.
@@ -228,7 +240,7 @@ impl<'a> Tree<'a> {
     pub(super) fn entry(&self, leaf: &LeafView<'a>, index: usize) -> Result<Entry<'a>, Damaged> {
         let (record, offset) = leaf.locate(index)?;
         let parts = record.parts(self.root.order)?;
-        if let (Cow::Borrowed(bytes), false) = (&leaf.0, record.is_stub) {
+        if let (Chunk::Borrowed(bytes), false) = (&leaf.0, record.is_stub) {
             let body = &bytes[offset..offset + record.body.len()];
             return Ok(Entry {
                 key: Cow::Borrowed(&body[parts.key]),
@@ -237,7 +249,7 @@ impl<'a> Tree<'a> {
         }
         let read = |range: Range<usize>, is_in_block: bool| match is_in_block {
             true => self.view.get(range).ok_or(Damaged),
-            false => part(&leaf.0, offset + range.start..offset + range.end),
+            false => leaf.0.part(offset + range.start..offset + range.end),
         };
         Ok(Entry {
             key: read(parts.key, parts.long_lead.is_some())?,
@@ -297,6 +309,14 @@ impl<'a> Tree<'a> {
         require(cursor < next && start < end)?;
         Ok((start..end, if end == self.len() { 0 } else { next }))
     }
+}
+
+/// An index a little below that of a lead, in a leaf with so many records whose `leads` are spread evenly.
+#[inline]
+fn guess(lead: u64, leads: Range<u64>, records: usize) -> usize {
+    let [part, all] = [lead, leads.end].map(|lead| (lead.wrapping_sub(leads.start) / 2) as i64 as f32);
+    let share = part / all - 0.1;
+    usize::from((share * f32::from(records as u16)) as u8).min(records)
 }
 
 /// The index of the child that has a position, the position within that child, and the number of its entries. The

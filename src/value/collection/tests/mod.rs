@@ -1,5 +1,6 @@
 //! Tests of collections through their interface, with the way of a change through a draft and a patch.
 
+mod compaction;
 mod costs;
 mod damage;
 mod model;
@@ -35,15 +36,24 @@ impl Stored {
         &mut self,
         change: impl FnOnce(&mut Editor<'_>) -> CollectionResult<()>,
     ) -> CollectionResult<usize> {
+        self.change_with(Compaction::USUAL, change).map(|(patch_bytes, _)| patch_bytes)
+    }
+
+    /// Also returns whether the value was replaced as a whole.
+    fn change_with(
+        &mut self,
+        compaction: Compaction,
+        change: impl FnOnce(&mut Editor<'_>) -> CollectionResult<()>,
+    ) -> CollectionResult<(usize, bool)> {
         let (mut edits, mut patch) = (Edits::default(), Vec::new());
         edits.reset(self.0.len());
         let mut editor = Editor::new(Draft::new(&self.0, &mut edits))?;
         change(&mut editor)?;
-        if editor.finish()? {
+        if editor.finish_with(compaction)? {
             edits.patch(&self.0, &mut patch);
             Patch::decode(&patch).unwrap().apply(&mut self.0);
         }
-        Ok(patch.len())
+        Ok((patch.len(), edits.whole().is_some()))
     }
 }
 
@@ -85,6 +95,7 @@ fn only_a_change_counts_as_one() {
         stored.change(|editor| (0..entries).try_for_each(|it| editor.put(ANY, &member(it), b"v").map(drop)));
         let patch_bytes = stored.change(|editor| {
             assert!(!editor.remove(ANY, b"absent")?);
+            editor.update(ANY, &member(0), |_| None::<&[u8]>)?;
             editor.set_at(ANY, entries, b"other")?;
             editor.remove_range(ANY, entries..usize::MAX)
         });

@@ -89,9 +89,18 @@ impl Model {
                 editor.insert_at(sequence, position, &value)?;
             }
             (true, _) => {
+                let before = found.ok().map(|index| entries[index].1.clone());
                 match found {
                     Ok(index) => entries[index].1.clone_from(&value),
                     Err(index) => entries.insert(index, (key.clone(), value.clone())),
+                }
+                if value.len().is_multiple_of(3) {
+                    let mut shown = None;
+                    editor.update(sequence, &key, |old| {
+                        shown = old.map(<[u8]>::to_vec);
+                        Some(&value)
+                    })?;
+                    return Ok(shown == before);
                 }
                 return Ok(editor.put(sequence, &key, &value)? == found.is_err());
             }

@@ -37,7 +37,7 @@ fn the_large_samples_are_read_and_changed() {
         let mut stored = Stored(bytes.to_vec());
         assert_eq!(stored.read().check(orders), Ok(()));
         assert!(stored.read().head.roots.iter().all(|root| root.height == 1));
-        assert!(large::free_bytes(stored.read().view).unwrap() > 0);
+        assert!(stored.read().used_bytes().unwrap() < bytes.len());
         for sequence in [sequence(0, orders[0]), sequence(1, orders[1])] {
             assert_eq!(stored.read().len(sequence), 160);
             for (position, number) in (40..200).enumerate() {
