@@ -3,9 +3,8 @@
 //! Invariant: all scores are parsed before the first member changes. Giving a member the score that it has is no
 //! change.
 
-use super::layout::{self, SortedSet, write_score};
+use super::layout::{self, write_score};
 use super::score;
-use crate::collections::algebra::Members;
 use crate::collections::{Call, refusal};
 use crate::error::CommandError;
 use annulus_core::message::notification::KeyEvent;
@@ -106,12 +105,14 @@ fn add(call: &mut Call<'_>, mut options: Options) -> Result<(), CommandError> {
         for (given, member) in
             std::iter::once(first_score).chain(other_scores).zip(arguments.iter_from(first + 1, 2))
         {
-            let before = SortedSet(set.read()).score(member)?;
-            last_score = options.new_score(before, given)?;
-            if let Some(score) = last_score.filter(|score| before != Some(*score)) {
-                layout::put(set, member, before, score, wants_index)?;
+            let mut chosen = Ok(None);
+            layout::update(set, member, wants_index, |before| {
+                chosen = options.new_score(before, given);
+                let score = (*chosen.as_ref().ok()?).filter(|score| before != Some(*score))?;
                 count += usize::from(before.is_none() || options.counts_changed);
-            }
+                Some(score)
+            })?;
+            last_score = chosen?;
         }
         if options.increments {
             write_score(last_score, &mut call.out);

@@ -257,13 +257,43 @@ pub(super) fn put(
     if has_index && !had_index {
         build_index(set)?;
     }
-    let is_negative_zero = has_index && score == 0.0 && score.is_sign_negative();
-    let value = if is_negative_zero { NEGATIVE_ZERO } else { &[] };
-    require(set.put(RANKED, Key::of(score, member).bytes(), value)?)?;
+    put_ranked(set, member, score, has_index)?;
     if has_index {
         set.put(INDEX, member, Stored::of(score).bytes())?;
     }
     Ok(())
+}
+
+fn put_ranked(set: &mut Editor<'_>, member: &[u8], score: f64, has_index: bool) -> CollectionResult<()> {
+    let is_negative_zero = has_index && score == 0.0 && score.is_sign_negative();
+    let value = if is_negative_zero { NEGATIVE_ZERO } else { &[] };
+    Ok(require(set.put(RANKED, Key::of(score, member).bytes(), value)?)?)
+}
+
+/// Shows `change` the score of a member, and gives the member the score that it returns, if any. For `wants_index` see
+/// [`put`].
+#[inline]
+pub(super) fn update(
+    set: &mut Editor<'_>,
+    member: &[u8],
+    wants_index: bool,
+    change: impl FnOnce(Option<f64>) -> Option<f64>,
+) -> CollectionResult<()> {
+    if !SortedSet(set.read()).has_index() {
+        let before = SortedSet(set.read()).score(member)?;
+        return change(before).map_or(Ok(()), |score| put(set, member, before, score, wants_index));
+    }
+    let (mut before, mut new) = (Ok(None), None);
+    set.update(INDEX, member, |stored| {
+        before = stored.map(|stored| score::split(stored).map(|(score, _)| score)).transpose();
+        new = before.ok().and_then(change);
+        new.map(Stored::of)
+    })?;
+    let (before, Some(score)) = (before?, new) else { return Ok(()) };
+    if let Some(before) = before {
+        require(set.remove(RANKED, Key::of(before, member).bytes())?)?;
+    }
+    put_ranked(set, member, score, true)
 }
 
 /// Adds a member with a score that is not NaN, unless it is there. Returns whether it is new.

@@ -57,6 +57,12 @@ pub(super) struct Stored {
     length: usize,
 }
 
+impl AsRef<[u8]> for Stored {
+    fn as_ref(&self) -> &[u8] {
+        self.bytes()
+    }
+}
+
 impl Stored {
     pub(super) fn of(score: f64) -> Self {
         let bits = score.abs().to_bits();
