@@ -9,11 +9,25 @@ use annulus_value::mutation::{Current, Mutation};
 /// The cells of a program. Nothing else changes them during the evaluation. A change that fails has exceeded a limit,
 /// which ends the program without any effect, so no command has to undo its earlier changes.
 pub trait Cells {
-    /// Passes the live cell of a key to `read`.
-    fn read<R>(&mut self, key: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R;
-
-    /// Like [`read`](Self::read), with a view that has all edits of a long collection.
+    /// Passes the live cell of a key and its value to `read`. If the value has edits, the cell has only their base.
     fn read_view<R>(&mut self, key: &[u8], read: impl FnOnce(Option<(Current<'_>, View<'_>)>) -> R) -> R;
+
+    /// Passes the live cell of a key to `read`. A string with edits is copied for that. A collection lacks its edits.
+    fn read<R>(&mut self, key: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R {
+        self.read_view(key, |found| match found {
+            Some((cell, view)) if !cell.value_type.is_collection() => {
+                read(Some(Current { value: &view.whole(), ..cell }))
+            }
+            found => read(found.map(|(cell, _)| cell)),
+        })
+    }
+
+    /// The length of a key's string, which is 0 if the key is absent; `None` for a collection.
+    fn string_bytes(&mut self, key: &[u8]) -> Option<usize> {
+        self.read_view(key, |found| {
+            found.map_or(Some(0), |(cell, view)| (!cell.value_type.is_collection()).then(|| view.len()))
+        })
+    }
 
     /// The version of a key, if it exists.
     fn version(&mut self, key: &[u8]) -> Option<Version>;

@@ -7,14 +7,11 @@
 //! be evaluated again on another value. If an update is refused, the value stays and the reply has the reason. A long
 //! value is shared, not copied, and a change of a part of a large one is kept as edits beside it.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 
 use crate::codec::{ChangeReply, encode, encode_reply, replies, updates};
 use crate::owned::OwnedCommand;
 use crate::parse::Bounds;
-use crate::string::bits;
 use crate::{Command, CommandError, Computed, Dialect, Reply, Update};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::change::{CellAction, ChangeInput, Evaluated};
@@ -150,27 +147,11 @@ impl<S: Fn(&[u8]) -> Bytes> Overlay<'_, S> {
         value_bytes_max: usize,
         keep: impl FnOnce(Reply<'_>) -> R,
     ) -> Result<R, Rejection> {
-        let (mut computed, mut byte, present) = (Computed::default(), [0], self.present());
+        let (mut computed, present) = (Computed::default(), self.present());
         let string = present.filter(|(current, _)| !current.value_type.is_collection());
         let has_read_all =
             !update.profile().is_short && string.is_some_and(|(_, view)| view.len() >= LONG_VALUE_BYTES_MIN);
-        let edited = string.filter(|(_, view)| view.parts().1.is_some());
-        let (mutation, kept) = if let Some((current, view)) = edited
-            && let Some((offset, part, reply)) = overwritten(update, view, &mut byte)
-        {
-            let mutation = Mutation::string(NewValue::Spliced { offset, part }, current.expires_at);
-            if !part.is_empty() && offset.checked_add(part.len()).is_none_or(|end| end > value_bytes_max) {
-                return Err(Rejection::ValueTooLarge);
-            }
-            (if part.is_empty() { Mutation::Keep } else { mutation }, keep(reply))
-        } else {
-            let whole: Option<Cow<'_, [u8]>> =
-                edited.filter(|_| reads_value(update)).map(|(_, view)| view.whole());
-            let current = present
-                .map(|(current, _)| Current { value: whole.as_deref().unwrap_or(current.value), ..current });
-            let (mutation, reply) = update.evaluate(current, now, value_bytes_max, &mut computed)?;
-            (mutation, keep(reply))
-        };
+        let (mutation, kept) = update.evaluate_view(present, now, value_bytes_max, &mut computed, keep)?;
         if self.evaluated.announces {
             let events = update.events(present, &mutation);
             self.evaluated.events.extend(events.into_iter().flatten());
@@ -203,36 +184,6 @@ impl<S: Fn(&[u8]) -> Bytes> Overlay<'_, S> {
         }
         *action = CellAction::Store(kind);
     }
-}
-
-/// Whether an update looks at the bytes of a string, or at its length.
-fn reads_value(update: &Update<'_>) -> bool {
-    let is_about_key = matches!(update, Update::Set { .. } | Update::Expire { .. } | Update::Remove { .. });
-    !is_about_key || !update.profile().is_short
-}
-
-/// If an update overwrites a part of a string: the offset, the new bytes and the reply. They are found without
-/// assembling the string from its edits. `byte` is a buffer.
-fn overwritten<'v>(
-    update: &Update<'v>,
-    string: View<'_>,
-    byte: &'v mut [u8; 1],
-) -> Option<(usize, &'v [u8], Reply<'static>)> {
-    let index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
-    let (offset, part) = match *update {
-        Update::Append { suffix } => (string.len(), suffix),
-        Update::SetRange { offset, part } => (index(offset), part),
-        Update::SetBit { offset, on } => {
-            let at = index(offset / 8);
-            let before = string.get(at..at.saturating_add(1)).and_then(|it| it.first().copied()).unwrap_or(0);
-            let was = bits::bit(&[before], offset % 8);
-            *byte = [before ^ u8::from(was != on) << (7 - offset % 8)];
-            return Some((at, byte, Reply::Integer(was.into())));
-        }
-        _ => return None,
-    };
-    let end = if part.is_empty() { 0 } else { offset.saturating_add(part.len()) };
-    Some((offset, part, Reply::Length(string.len().max(end))))
 }
 
 /// The cell as a command sees it.

@@ -25,12 +25,13 @@ impl Update<'_> {
         keep: impl FnOnce(Reply<'_>) -> R,
     ) -> Result<R, CommandError> {
         let (mut computed, mut events) = (Computed::default(), cells.events().are_on().then_some([None; 4]));
-        let (mutation, kept) = cells.read(key, |current| {
-            let evaluated = self.evaluate(current, bounds.now, bounds.value_bytes_max, &mut computed);
+        let (mutation, kept) = cells.read_view(key, |found| {
+            let evaluated =
+                self.evaluate_view(found, bounds.now, bounds.value_bytes_max, &mut computed, keep);
             if let (Some(events), Ok((mutation, _))) = (&mut events, &evaluated) {
-                *events = self.events(current.map(|cell| (cell, cell.value.into())), mutation);
+                *events = self.events(found, mutation);
             }
-            evaluated.map(|(mutation, reply)| (mutation, keep(reply)))
+            evaluated
         })?;
         cells.put(key, mutation)?;
         if let Some(events) = events {
@@ -47,9 +48,10 @@ impl Command<'_> {
         let own = |reply: Reply<'_>| reply.detached().unwrap_or_else(Reply::text);
         match *self {
             _ if self.tells_version() => Err(StringError::VersionInProgram.into()),
-            Self::Read { key, read } => {
-                Ok(cells.read(key, |current| own(read.evaluate(current, bounds.now))))
-            }
+            Self::Read { key, read } => Ok(cells.read_view(key, |found| {
+                let (current, value) = found.unzip();
+                own(read.evaluate_view(current, value.unwrap_or_default(), bounds.now))
+            })),
             Self::Update { key, update: update @ Update::Remove { .. } } => {
                 update.apply(key, cells, bounds, |reply| versions::delv_reply(&reply))
             }

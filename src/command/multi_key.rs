@@ -163,12 +163,13 @@ impl PutAll {
         now: WallTime,
     ) -> Result<Reply<'static>, CommandError> {
         // No key is skipped after a failed condition, so that cells that fetch their keys learn of all at once.
-        if pairs().filter(|(key, _)| !cells.read(key, |it| keyspace::holds(self.condition, it))).count() > 0 {
+        let mut holds = |key| cells.read_view(key, |it| keyspace::holds(self.condition, it.map(|it| it.0)));
+        if pairs().filter(|(key, _)| !holds(key)).count() > 0 {
             return Ok(Reply::Integer(0));
         }
         for (key, value) in pairs() {
             cells.spend(2 * value.len() / BYTES_PER_STEP)?;
-            let before = cells.read(key, |it| Some(it?.expires_at));
+            let before = cells.read_view(key, |it| Some(it?.0.expires_at));
             let expires_at = keyspace::expiry(self.expiry, before.flatten(), now);
             let mutation = store_unless_expired(NewValue::Bytes(value), expires_at, now);
             cells.put(key, mutation)?;

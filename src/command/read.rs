@@ -5,12 +5,15 @@
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
+use std::borrow::Cow;
+
 use crate::encoding::of_collection;
 use crate::error::{DAMAGED, WRONG_TYPE};
 use crate::reply::Reply;
 use crate::string::bits::{self, Unit};
 use crate::string::{self, comparison, versions};
 use annulus_core::cell_size::{SLOT_BYTES, cell_bytes};
+use annulus_core::patch::View;
 use annulus_core::types::WallTime;
 use annulus_value::mutation::Current;
 
@@ -96,16 +99,28 @@ impl Read {
     }
 
     fn evaluate_other<'c>(self, current: Option<Current<'c>>, now: WallTime) -> Reply<'c> {
-        let value = current.map_or(&[][..], |current| current.value);
+        self.evaluate_view(current, current.map_or(&[][..], |current| current.value).into(), now)
+    }
+
+    /// The same for a `value` that may have edits. It reads only the bytes that the command asks for.
+    #[inline(always)]
+    pub(crate) fn evaluate_view<'c>(
+        self,
+        current: Option<Current<'_>>,
+        value: View<'c>,
+        now: WallTime,
+    ) -> Reply<'c> {
         let is_collection = Current::check_string(current).is_err();
         match (self, current) {
             _ if is_collection && self.is_for_strings() => Reply::Error(WRONG_TYPE),
-            (Self::ValueOrNil, _) => Reply::Nil,
+            (Self::ValueOrNil, _) if is_collection => Reply::Nil,
             (Self::Encoding, Some(current)) if is_collection => {
-                let encoding = of_collection(current.value_type, current.value);
+                let encoding = of_collection(current.value_type, value);
                 encoding.map_or(Reply::Error(DAMAGED), |encoding| Reply::Value(encoding.as_bytes()))
             }
-            (Self::Range { start, end }, _) => Reply::Value(string::range(value, start, end)),
+            (Self::Range { start, end }, _) => {
+                of_bytes(value.get(string::offsets(value.len(), start, end)).unwrap_or_default())
+            }
             (Self::Length, _) => Reply::Integer(value.len() as i64),
             (Self::Exists, _) => Reply::Integer(i64::from(current.is_some())),
             (Self::Type, _) => Reply::Status(current.map_or("none", |current| current.value_type.name())),
@@ -122,13 +137,15 @@ impl Read {
             (Self::Expiry { unit_ms, remaining }, Some(current)) => Reply::Integer(
                 current.expires_at.map_or(-1, |at| expiry(at.unheld(), now, unit_ms, remaining)),
             ),
-            (Self::Value | Self::Encoding | Self::References | Self::Frequency, None) => Reply::Nil,
-            (Self::IdleTime | Self::MemoryUsage { .. } | Self::Digest | Self::Versioned, None) => Reply::Nil,
-            (Self::Digest, _) => Reply::text(comparison::digest(value)),
-            (Self::Versioned, Some(current)) => {
-                Reply::array([Reply::text(value), Reply::text(versions::text(current.version))])
+            (Self::Value | Self::ValueOrNil | Self::Encoding | Self::References | Self::Frequency, None) => {
+                Reply::Nil
             }
-            (Self::Value, _) => Reply::Value(value),
+            (Self::IdleTime | Self::MemoryUsage { .. } | Self::Digest | Self::Versioned, None) => Reply::Nil,
+            (Self::Digest, _) => Reply::text(comparison::digest(&value.whole())),
+            (Self::Versioned, Some(current)) => {
+                Reply::array([Reply::text(value.whole()), Reply::text(versions::text(current.version))])
+            }
+            (Self::Value | Self::ValueOrNil, _) => of_bytes(value.whole()),
             (Self::Encoding, _) => Reply::Value(encoding(value).as_bytes()),
             (Self::References, _) => Reply::Integer(1),
             (Self::IdleTime, Some(current)) => {
@@ -146,8 +163,17 @@ impl Read {
     }
 }
 
+/// The reply with bytes of a value, which are not copied again.
+#[inline]
+fn of_bytes(bytes: Cow<'_, [u8]>) -> Reply<'_> {
+    match bytes {
+        Cow::Borrowed(bytes) => Reply::Value(bytes),
+        Cow::Owned(bytes) => Reply::Text(bytes.into_iter().collect()),
+    }
+}
+
 /// The position of the first bit with the value `on`, or -1.
-fn bit_position(value: &[u8], on: bool, start: i64, end: Option<i64>, unit: Unit) -> i64 {
+fn bit_position(value: View<'_>, on: bool, start: i64, end: Option<i64>, unit: Unit) -> i64 {
     let zeros_follow = !on && end.is_none() && !bits::is_empty_from(value, start, unit);
     match bits::position(value, on, start, end.unwrap_or(-1), unit) {
         Some(position) => position as i64,
@@ -163,9 +189,9 @@ fn expiry(at: WallTime, now: WallTime, unit_ms: u32, remaining: bool) -> i64 {
     i64::try_from(ms.saturating_add(unit_ms / 2) / unit_ms).unwrap_or(i64::MAX)
 }
 
-fn encoding(value: &[u8]) -> &'static str {
+fn encoding(value: View<'_>) -> &'static str {
     match value.len() {
-        _ if string::parse_integer(value).is_some() => "int",
+        0..=EMBEDDED_BYTES_MAX if string::parse_integer(&value.whole()).is_some() => "int",
         0..=EMBEDDED_BYTES_MAX => "embstr",
         _ => "raw",
     }

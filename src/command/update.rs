@@ -12,10 +12,11 @@ use crate::codec::{whole, whole_or_none};
 use crate::keyspace;
 use crate::reply::Reply;
 use crate::string::comparison::Comparison;
-use crate::string::{self, bits};
+use crate::string::{self, bits, float};
 use annulus_core::message::{Condition, ExpiryChange};
+use annulus_core::patch::View;
 use annulus_core::types::WallTime;
-use annulus_value::mutation::{Current, Mutation, Rejection};
+use annulus_value::mutation::{Current, Mutation, NewValue, Rejection};
 
 /// A change of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -237,6 +238,86 @@ impl<'a> Update<'a> {
             }),
             Self::RemoveIfEqual { value } => Ok(remove_if(current.is_some_and(|it| it.value == value))),
             Self::RemoveIf { comparison } => Ok(remove_if(current.is_some() && comparison.holds(current))),
+        }
+    }
+
+    /// The same for a value that may have edits. It reads only the bytes that the update needs. `keep` gets the reply,
+    /// which may borrow them.
+    #[inline]
+    pub(crate) fn evaluate_view<'v, R>(
+        &self,
+        found: Option<(Current<'_>, View<'_>)>,
+        now: WallTime,
+        value_bytes_max: usize,
+        computed: &'v mut Computed,
+        keep: impl FnOnce(Reply<'_>) -> R,
+    ) -> Result<(Mutation<'v>, R), Rejection>
+    where
+        'a: 'v,
+    {
+        let mut current = found.map(|(cell, _)| cell);
+        let front;
+        if let Some((cell, string)) = found
+            && string.parts().1.is_some()
+            && !cell.value_type.is_collection()
+        {
+            if matches!(self, Self::Append { .. } | Self::SetRange { .. } | Self::SetBit { .. }) {
+                let (part, reply) = self.overwrite(string, value_bytes_max, &mut computed.byte)?;
+                let mutation = part.map_or(Mutation::Keep, |part| Mutation::string(part, cell.expires_at));
+                return Ok((mutation, keep(reply)));
+            }
+            front = string.get(0..string.len().min(self.deciding_bytes()));
+            current = Some(Current { value: front.as_deref().unwrap_or_default(), ..cell });
+        }
+        let (mutation, reply) = self.evaluate(current, now, value_bytes_max, computed)?;
+        Ok((mutation, keep(reply)))
+    }
+
+    /// What APPEND, SETRANGE or SETBIT makes of a string that exists, and the reply. `byte` is a buffer.
+    fn overwrite<'v>(
+        &self,
+        string: View<'_>,
+        value_bytes_max: usize,
+        byte: &'v mut [u8; 1],
+    ) -> Result<(Option<NewValue<'v>>, Reply<'static>), Rejection>
+    where
+        'a: 'v,
+    {
+        let index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
+        let (offset, part, previous_bit) = if let Self::SetBit { offset, on } = *self {
+            let (after, was) = bits::with_bit(bits::byte(string, index(offset / 8)), offset, on);
+            *byte = [after];
+            (index(offset / 8), &byte[..], Some(was))
+        } else if let Self::SetRange { offset, part } = *self {
+            (if part.is_empty() { 0 } else { index(offset) }, part, None)
+        } else if let Self::Append { suffix } = *self {
+            (string.len(), suffix, None)
+        } else {
+            return Err(Rejection::Unsupported);
+        };
+        let end = offset.checked_add(part.len()).filter(|end| *end <= value_bytes_max);
+        let length = string.len().max(end.ok_or(Rejection::ValueTooLarge)?);
+        let reply = previous_bit.map_or(Reply::Length(length), |was| Reply::Integer(was.into()));
+        Ok(((!part.is_empty()).then_some(NewValue::Spliced { offset, part }), reply))
+    }
+
+    /// So many bytes at the beginning of a string lead to the same effect and reply as the whole string. One byte more
+    /// than an operand or a number can have shows that the string is something else.
+    const fn deciding_bytes(&self) -> usize {
+        match *self {
+            Self::Set { reply: SetReply::Previous, .. } | Self::SetIf { reply: SetReply::Previous, .. } => {
+                usize::MAX
+            }
+            Self::Set { equal_to: None, .. } | Self::Expire { .. } | Self::Remove { .. } => 0,
+            Self::Set { equal_to: Some(value), .. }
+            | Self::RemoveIfEqual { value }
+            | Self::SetIf { comparison: Comparison::ValueIsNot(value), .. }
+            | Self::RemoveIf { comparison: Comparison::ValueIsNot(value) } => value.len() + 1,
+            Self::Add { .. } | Self::AddFloat { .. } => float::TEXT_BYTES_MAX + 1,
+            Self::SetIf { .. } | Self::RemoveIf { .. } | Self::GetAndExpire { .. } | Self::GetAndRemove => {
+                usize::MAX
+            }
+            Self::Append { .. } | Self::SetRange { .. } | Self::SetBit { .. } => usize::MAX,
         }
     }
 

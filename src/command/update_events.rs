@@ -58,6 +58,5 @@ impl Update<'_> {
 
 /// A bit of a string; `None` beyond its end.
 fn bit_of(value: View<'_>, offset: u64) -> Option<bool> {
-    let at = usize::try_from(offset / 8).ok().filter(|at| *at < value.len())?;
-    Some(bits::bit(&value.get(at..at + 1)?, offset % 8))
+    (offset / 8 < value.len() as u64).then(|| bits::bit(value, offset))
 }

@@ -3,8 +3,6 @@
 //! Invariant: nothing below the overlay changes. A write is kept as edits of the value below, so a small change of a
 //! long value is small. The keys and bytes in the overlay are bounded, and its buffers serve the next program too.
 
-use std::borrow::Cow;
-
 use hashbrown::HashTable;
 
 use crate::estimates::Estimates;
@@ -16,13 +14,13 @@ use annulus_command::events::Events;
 use annulus_command::program_error::ProgramError;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::program::{
-    ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, WRITTEN_BYTES_BOUND,
+    ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, STRING_BYTES_PER_PART_MIN, WRITTEN_BYTES_BOUND,
 };
 use annulus_core::patch::{Draft, View};
 use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
 use annulus_value::collection::{Compaction, Meter};
 use annulus_value::demand::{Demand, Portion, Purpose};
-use annulus_value::mutation::{Current, Edited, Mutation};
+use annulus_value::mutation::{Current, Edited, Mutation, NewValue};
 
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;
@@ -40,6 +38,8 @@ pub struct Written {
     exists: bool,
     /// Whether the key existed before the program.
     pub existed: bool,
+    /// How often the program has overwritten a part of its string.
+    splices: u32,
 }
 
 impl Written {
@@ -52,6 +52,11 @@ impl Written {
     #[inline]
     pub fn new_value(&self) -> Option<&Edited> {
         self.exists.then_some(&self.new)
+    }
+
+    /// Whether it has edits of a base of its own, so that the commit must copy that.
+    fn edits_copy(&self) -> bool {
+        self.new.base.is_some() && self.new.shared_value().is_none()
     }
 
     /// The value below it, if its edits need that as their base.
@@ -94,14 +99,15 @@ impl Writes {
         self.bytes
     }
 
-    /// Makes the whole new value of each key that has many edits its base, so that storing it copies nothing.
+    /// Makes the whole new value of a key its base, so that storing it copies nothing. It does that only where the copy
+    /// costs no more than the edits, or where the commit would have to make it.
     pub fn assemble(&mut self, source: &dyn Source) {
         for written in self.entries[..self.count].iter_mut().filter(|written| written.exists) {
+            let edits_copy = written.edits_copy();
             let (below, new) = (written.below(source), &mut written.new);
             let (bytes, edited_bytes) = (new.edits.value_bytes(), new.edits.held_bytes());
-            let edits_copy =
-                new.base.is_some() && new.shared_value().is_none() && bytes >= ASSEMBLED_BYTES_MIN;
-            if edits_copy || edited_bytes.min(bytes) >= ASSEMBLED_BYTES_MIN.max(bytes / ASSEMBLED_SHARE) {
+            let copied_bytes = if edits_copy { bytes } else { edited_bytes.min(bytes) };
+            if copied_bytes >= ASSEMBLED_BYTES_MIN.max(bytes / ASSEMBLED_SHARE) {
                 let base = new.base.as_deref().unwrap_or(below);
                 let mut value = std::mem::take(Draft::new(base, &mut new.edits).whole_mut());
                 value.shrink_to_fit();
@@ -135,6 +141,7 @@ impl Writes {
         }
         let written = &mut self.entries[self.count];
         key.clone_into(&mut written.key);
+        written.splices = 0;
         written.new.edits.start_from(found.map(Found::view).unwrap_or_default());
         written.new.expires_at = found.and_then(|found| found.cell.expires_at);
         written.new.value_type = found.map(|found| found.cell.value_type).unwrap_or_default();
@@ -253,6 +260,7 @@ impl Overlay<'_> {
             }
         };
         let (counted_bytes, existed) = (writes.counted_bytes(place), writes.entries[place].exists);
+        let edited_copy = writes.entries[place].edits_copy();
         let is_changed = write(&mut writes.entries[place], base);
         // A buffer that once held a long value would be neither counted nor freed.
         writes.entries[place].new.edits.shrink_to(if place == 0 {
@@ -275,10 +283,9 @@ impl Overlay<'_> {
         {
             *bytes_max = WRITTEN_BYTES_BOUND;
         }
-        let new = &writes.entries[place].new;
-        if new.base.is_some() && new.shared_value().is_none() {
+        if !edited_copy && writes.entries[place].edits_copy() {
             // The commit will copy it. A spent meter ends the program after this command.
-            let _ = self.meter.charge_copy(0, new.edits.value_bytes());
+            let _ = self.meter.charge_copy(0, writes.entries[place].new.edits.value_bytes());
         }
         if !writes.entries[place].exists {
             self.source.forget(hash, key);
@@ -288,54 +295,42 @@ impl Overlay<'_> {
         self.charge(bytes);
         self.exceeded.clone().map_or(Ok(()), |error| Err(error.into()))
     }
+
+    /// The value of a key for another key, if it exists. A long value without edits is shared, if the source can.
+    pub(crate) fn duplicate(&mut self, key: &[u8]) -> Result<Option<Edited>, CommandError> {
+        let (meter, hash) = (self.meter, KeyHash::of(key, self.hash_seed));
+        let Some(found) = self.found(key) else { return Ok(None) };
+        let (Current { expires_at, value_type, value, .. }, bytes) = (found.cell, found.view().len());
+        let is_base = bytes == value.len() && found.edits.is_none_or(|edits| edits.held_bytes() == 0);
+        let shared = match self.written(key).and_then(|written| written.new.base.as_ref()) {
+            _ if bytes < LONG_VALUE_BYTES_MIN || !is_base => None,
+            Some(base) => Some(base.clone()),
+            None => self.source.share(hash, key),
+        };
+        let mut duplicate = Edited { expires_at, value_type, ..Edited::default() };
+        if let Some(value) = shared {
+            duplicate.share(value);
+        } else {
+            // The copy is copied again when it is stored.
+            meter.charge_copy(0, 2 * bytes)?;
+            let copy = self.found(key).map(|found| found.view().whole().into_owned());
+            *duplicate.edits.replace() = copy.unwrap_or_default();
+        }
+        Ok(Some(duplicate))
+    }
+
+    /// Gives a key the [duplicate](Self::duplicate) of a value.
+    pub(crate) fn put_duplicate(&mut self, key: &[u8], duplicate: Edited) -> Result<(), CommandError> {
+        self.write(key, |written, _| {
+            (written.new, written.exists) = (duplicate, true);
+            Ok(true)
+        })
+    }
 }
 
 impl Cells for Overlay<'_> {
-    /// Of a long collection with edits, `read` gets the bytes without them: only its own commands need those.
-    fn read<R>(&mut self, key: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R {
-        let Some(found) = self.found(key) else { return read(None) };
-        let (cell, view) = (found.cell, found.view());
-        let is_long = cell.value_type.is_collection() && cell.value.len() >= LONG_VALUE_BYTES_MIN;
-        if found.edits.is_none_or(|edits| is_long && edits.whole().is_none()) {
-            return read(Some(cell));
-        }
-        let value = view.whole();
-        let result = read(Some(Current { value: &value, ..cell }));
-        // The next command need not assemble the value again.
-        if let Cow::Owned(value) = value
-            && let Some(place) = self.writes.place(KeyHash::of(key, self.hash_seed), key)
-        {
-            let (edits, bytes) = (&mut self.writes.entries[place].new.edits, value.len());
-            self.writes.bytes = self.writes.bytes.saturating_sub(edits.held_bytes());
-            *edits.replace() = value;
-            self.charge(bytes);
-        }
-        result
-    }
-
     fn copy(&mut self, from: &[u8], to: &[u8]) -> Result<(), CommandError> {
-        let (meter, hash) = (self.meter, KeyHash::of(from, self.hash_seed));
-        let Some(found) = self.found(from) else { return Ok(()) };
-        let (Current { expires_at, value_type, .. }, bytes) = (found.cell, found.view().len());
-        let shared = match self.written(from) {
-            _ if bytes < LONG_VALUE_BYTES_MIN => None,
-            Some(written) => written.new.shared_value().cloned(),
-            None => self.source.share(hash, from),
-        };
-        let mut copy = Vec::new();
-        if shared.is_none() {
-            // The copy is copied again when it is stored.
-            meter.charge_copy(0, 2 * bytes)?;
-            copy = self.found(from).map(|found| found.view().whole().into_owned()).unwrap_or_default();
-        }
-        self.write(to, |Written { new, exists, .. }, _| {
-            match shared {
-                Some(value) => new.share(value),
-                None => *new.edits.replace() = copy,
-            }
-            (*exists, new.expires_at, new.value_type) = (true, expires_at, value_type);
-            Ok(true)
-        })
+        self.duplicate(from)?.map_or(Ok(()), |duplicate| self.put_duplicate(to, duplicate))
     }
 
     fn read_view<R>(&mut self, key: &[u8], read: impl FnOnce(Option<(Current<'_>, View<'_>)>) -> R) -> R {
@@ -367,7 +362,16 @@ impl Cells for Overlay<'_> {
             Mutation::Keep => Ok(()),
             Mutation::Remove => self.remove(key),
             Mutation::Store { value, expires_at, value_type } => self.write(key, |written, base| {
-                value.apply_to_draft(&mut Draft::new(base, &mut written.new.edits));
+                let mut draft = Draft::new(base, &mut written.new.edits);
+                if let NewValue::Spliced { offset, .. } = value
+                    && offset < base.len()
+                {
+                    written.splices = written.splices.saturating_add(1);
+                    if written.splices as usize > base.len() / STRING_BYTES_PER_PART_MIN {
+                        draft.whole_mut();
+                    }
+                }
+                value.apply_to_draft(&mut draft);
                 (written.exists, written.new.expires_at, written.new.value_type) =
                     (true, expires_at, value_type);
                 Ok(true)

@@ -15,7 +15,7 @@ use annulus_core::config::work::{KEYS_PER_STEP, STEPS_PER_KEY};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
-use annulus_value::mutation::{Mutation, NewValue};
+use annulus_value::mutation::Mutation;
 
 impl Run<'_> {
     #[inline(never)]
@@ -62,18 +62,12 @@ impl Run<'_> {
 
     /// Exchanges a key that exists with one that may.
     fn exchange(&mut self, from: &[u8], to: &[u8]) -> Result<(), CommandError> {
-        let bytes = self.cells.read_view(to, |found| found.map_or(0, |(_, view)| view.len()));
-        self.cells.meter.charge_copy(4 * STEPS_PER_KEY, 2 * bytes)?;
-        let displaced = self.cells.read_view(to, |found| {
-            found.map(|(cell, view)| (view.whole().into_owned(), cell.expires_at, cell.value_type))
-        });
+        self.cells.meter.charge(4 * STEPS_PER_KEY)?;
+        let displaced = self.cells.duplicate(to)?;
         self.cells.copy(from, to)?;
-        let mutation =
-            displaced.as_ref().map_or(Mutation::Remove, |(value, expires_at, value_type)| Mutation::Store {
-                value: NewValue::Bytes(value),
-                expires_at: *expires_at,
-                value_type: *value_type,
-            });
-        self.cells.put(from, mutation)
+        match displaced {
+            Some(displaced) => self.cells.put_duplicate(from, displaced),
+            None => self.cells.put(from, Mutation::Remove),
+        }
     }
 }

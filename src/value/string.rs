@@ -3,6 +3,8 @@
 //! Invariant: a function sees one key and the given time `now`, so a store, a proposer and a repeated evaluation
 //! compute the same.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::keyspace::{expiry, holds, store_unless_expired};
@@ -96,16 +98,23 @@ pub fn set_range<'v>(
 /// The part of `value` from `start` to `end`, both inclusive; negative numbers count from the end.
 #[must_use]
 pub fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
-    let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
+    &value[offsets(value.len(), start, end)]
+}
+
+/// The offsets of that part in a value of so many `bytes`.
+#[must_use]
+#[inline]
+pub fn offsets(bytes: usize, start: i64, end: i64) -> Range<usize> {
+    let length = i64::try_from(bytes).unwrap_or(i64::MAX);
     let from_end = |index: i64| if index < 0 { index.saturating_add(length).max(0) } else { index };
     // Without this, reversed positions before the start would both become 0, and select the first byte.
     let backwards = start < 0 && end < 0 && start > end;
     let (first, last) = (from_end(start), from_end(end).min(length - 1));
     if backwards || first > last {
-        return &[];
+        return 0..0;
     }
     // Both are within 0..length, so they fit an index.
-    &value[first as usize..=last as usize]
+    first as usize..last as usize + 1
 }
 
 /// Parses a 64-bit signed decimal number in canonical form: no spaces, no `+`, no leading zeros.

@@ -85,7 +85,7 @@ impl<'a> Restoring<'a> {
         bounds: &Bounds,
     ) -> Result<Reply<'static>, CommandError> {
         let parts = arguments.iter_from(KEY_OF_PARTS + 1, 1);
-        let bytes = parts.map(|part| cells.read(part, |it| it.map_or(0, |it| it.value.len()))).sum();
+        let bytes = parts.map(|part| cells.string_bytes(part).unwrap_or(0)).sum();
         cells.spend(bytes)?;
         let (mut payload, bytes_max) = (Vec::new(), VALUE_BYTES_MAX_BOUND + TRAILER_BYTES);
         let mut append = |part| {

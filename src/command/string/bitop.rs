@@ -9,7 +9,7 @@ use annulus_core::config::work::BYTES_PER_STEP;
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_value::mutation::{Current, Mutation, NewValue};
+use annulus_value::mutation::{Mutation, NewValue, Rejection};
 
 /// Combines the values of the keys after the second argument, and stores the result at the second argument.
 ///
@@ -25,8 +25,7 @@ pub(crate) fn evaluate(
     }
     let (target, sources, mut longest) = (&arguments[2], || arguments.iter_from(3, 1), 0);
     for key in sources() {
-        let length = |current: Option<Current<'_>>| current.map_or(0, |current| current.value.len());
-        longest = longest.max(cells.read(key, |it| Current::check_string(it).map(|_| length(it)))?);
+        longest = longest.max(cells.string_bytes(key).ok_or(Rejection::WrongType)?);
     }
     // The result is copied twice.
     cells.spend(longest / BYTES_PER_STEP * (sources().count() + 2))?;

@@ -2,10 +2,17 @@
 //!
 //! Invariant: bits beyond the end of a value are 0, and reading never extends a value.
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::string::set_range;
+use annulus_core::patch::View;
 use annulus_value::mutation::{Current, Mutation, Rejection};
+
+/// A range is read in pieces of this length, so that an edit in it causes no copy of more than a piece.
+const PIECE_BYTES: usize = if cfg!(test) { 24 } else { 4 << 10 };
 
 /// The unit of a range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,11 +23,21 @@ pub enum Unit {
     Bit,
 }
 
+/// The byte at `index`, or 0 beyond the end.
+#[inline]
+pub(crate) fn byte(value: View<'_>, index: usize) -> u8 {
+    value.get(index..index.saturating_add(1)).and_then(|byte| byte.first().copied()).unwrap_or(0)
+}
+
 /// The bit at `offset`.
 #[must_use]
-pub fn bit(value: &[u8], offset: u64) -> bool {
-    let byte = usize::try_from(offset / 8).ok().and_then(|index| value.get(index));
-    byte.is_some_and(|byte| byte & mask(offset) != 0)
+pub fn bit(value: View<'_>, offset: u64) -> bool {
+    usize::try_from(offset / 8).is_ok_and(|index| byte(value, index) & mask(offset) != 0)
+}
+
+/// What setting the bit at `offset` makes of the `byte` that has it, and the previous bit.
+pub(crate) const fn with_bit(byte: u8, offset: u64, on: bool) -> (u8, bool) {
+    (if on { byte | mask(offset) } else { byte & !mask(offset) }, byte & mask(offset) != 0)
 }
 
 /// Sets the bit at `offset` and extends the value with zeros if needed; returns the previous bit. The expiry time
@@ -42,10 +59,9 @@ pub fn set_bit<'v>(
     if index >= value_bytes_max {
         return Err(Rejection::ValueTooLarge);
     }
-    let before = current.map_or(&[][..], |current| current.value);
-    let was = bit(before, offset);
-    let byte = before.get(index).copied().unwrap_or(0);
-    *changed = [if on { byte | mask(offset) } else { byte & !mask(offset) }];
+    let before = current.and_then(|current| current.value.get(index).copied());
+    let (byte, was) = with_bit(before.unwrap_or(0), offset, on);
+    *changed = [byte];
     let (mutation, _) = set_range(current, index, changed, value_bytes_max, made)?;
     Ok((mutation, was))
 }
@@ -53,16 +69,22 @@ pub fn set_bit<'v>(
 /// Counts the 1 bits from `start` to `end`, both inclusive; negative numbers count from the end. If both are negative
 /// and `start` is greater, the result is 0, as in Redis.
 #[must_use]
-pub fn count(value: &[u8], start: i64, end: i64, unit: Unit) -> u64 {
+pub fn count(value: View<'_>, start: i64, end: i64, unit: Unit) -> u64 {
     if start < 0 && end < 0 && start > end {
         return 0;
     }
     let Some((first, last)) = bit_range(value, start, end, unit) else { return 0 };
     let (head, tail) = ((first / 8) as usize, (last / 8) as usize);
-    let whole = count_ones(&value[head..=tail]);
-    let before = value[head] & !(0xFF >> (first % 8));
-    let behind = value[tail] & (0x7F_u8 >> (last % 8));
+    let whole = pieces(value, head..tail + 1).map(|(_, piece)| count_ones(&piece)).sum::<u64>();
+    let before = byte(value, head) & !(0xFF >> (first % 8));
+    let behind = byte(value, tail) & (0x7F_u8 >> (last % 8));
     whole - u64::from(before.count_ones()) - u64::from(behind.count_ones())
+}
+
+/// The pieces of a range within the value, each with its offset.
+fn pieces(value: View<'_>, range: Range<usize>) -> impl Iterator<Item = (usize, Cow<'_, [u8]>)> {
+    let (end, bytes) = (range.end, if value.parts().1.is_some() { PIECE_BYTES } else { usize::MAX });
+    range.step_by(bytes).filter_map(move |at| Some((at, value.get(at..end.min(at.saturating_add(bytes)))?)))
 }
 
 /// Counts the 1 bits of `bytes` by whole words, which the compiler vectorizes.
@@ -74,14 +96,14 @@ fn count_ones(bytes: &[u8]) -> u64 {
 
 /// Whether `start` is at or beyond the end of `value`.
 #[must_use]
-pub fn is_empty_from(value: &[u8], start: i64, unit: Unit) -> bool {
+pub fn is_empty_from(value: View<'_>, start: i64, unit: Unit) -> bool {
     bit_range(value, start, -1, unit).is_none()
 }
 
 /// The position of the first bit with the value `on` from `start` to `end`, both inclusive; negative numbers count from
 /// the end.
 #[must_use]
-pub fn position(value: &[u8], on: bool, start: i64, end: i64, unit: Unit) -> Option<u64> {
+pub fn position(value: View<'_>, on: bool, start: i64, end: i64, unit: Unit) -> Option<u64> {
     let (first, last) = bit_range(value, start, end, unit)?;
     let (head, tail) = ((first / 8) as usize, (last / 8) as usize);
     // Inverts the byte if a 0 is searched, so that the search is always for a 1.
@@ -90,17 +112,18 @@ pub fn position(value: &[u8], on: bool, start: i64, end: i64, unit: Unit) -> Opt
         let at = 8 * index as u64 + u64::from(byte.leading_zeros());
         (byte != 0 && at <= last).then_some(at)
     };
-    let in_head = turned(value[head]) & (0xFF >> (first % 8));
+    let in_head = turned(byte(value, head)) & (0xFF >> (first % 8));
     if in_head != 0 {
         return found(head, in_head);
     }
-    let rest = &value[head + 1..=tail];
     let uninteresting = if on { 0 } else { u64::MAX };
-    let (words, _) = rest.as_chunks::<8>();
-    let boring = words.iter().take_while(|word| u64::from_ne_bytes(**word) == uninteresting).count();
-    let from = head + 1 + 8 * boring;
-    let index = (from..=tail).find(|&index| turned(value[index]) != 0)?;
-    found(index, turned(value[index]))
+    let (index, byte) = pieces(value, head + 1..tail + 1).find_map(|(offset, piece)| {
+        let (words, _) = piece.as_chunks::<8>();
+        let boring = words.iter().take_while(|word| u64::from_ne_bytes(**word) == uninteresting).count();
+        let index = (8 * boring..piece.len()).find(|&index| turned(piece[index]) != 0)?;
+        Some((offset + index, turned(piece[index])))
+    })?;
+    found(index, byte)
 }
 
 /// The bitwise combinations.
@@ -143,7 +166,7 @@ pub fn combine(combination: Combination, combined: &mut [u8], value: &[u8]) {
 }
 
 /// The first and last bit of a range; `None` if it is empty.
-fn bit_range(value: &[u8], start: i64, end: i64, unit: Unit) -> Option<(u64, u64)> {
+fn bit_range(value: View<'_>, start: i64, end: i64, unit: Unit) -> Option<(u64, u64)> {
     let per_unit = if unit == Unit::Bit { 1 } else { 8 };
     let total = i64::try_from(value.len()).ok()?.checked_mul(8 / per_unit)?;
     let from_end = |index: i64| if index < 0 { index.saturating_add(total).max(0) } else { index };
@@ -152,13 +175,14 @@ fn bit_range(value: &[u8], start: i64, end: i64, unit: Unit) -> Option<(u64, u64
     if first > last { None } else { Some((in_bits(first)?, in_bits(last)? + per_unit as u64 - 1)) }
 }
 
-fn mask(offset: u64) -> u8 {
+const fn mask(offset: u64) -> u8 {
     0x80 >> (offset % 8)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use annulus_core::patch::{Draft, Edits};
     use annulus_value::mutation::NewValue;
 
     /// The bits of a range.
@@ -168,7 +192,7 @@ mod tests {
         let units = index(start)..=index(end).min(total - 1);
         let width = if unit == Unit::Bit { 1 } else { 8 };
         let bits = units.flat_map(|unit| unit * width..(unit + 1) * width);
-        bits.map(|at| (at as u64, bit(value, at as u64))).collect()
+        bits.map(|at| (at as u64, bit(value.into(), at as u64))).collect()
     }
 
     #[test]
@@ -180,11 +204,15 @@ mod tests {
                     let reversed = start < 0 && end < 0 && start > end;
                     let set = bits.iter().filter(|(_, on)| *on).count() as u64;
                     let set = if reversed { 0 } else { set };
-                    assert_eq!(count(value, start, end, unit), set, "{value:?} {start} {end} {unit:?}");
+                    assert_eq!(
+                        count(value.into(), start, end, unit),
+                        set,
+                        "{value:?} {start} {end} {unit:?}"
+                    );
                     for on in [false, true] {
                         let first = bits.iter().find(|(_, bit)| *bit == on).map(|(at, _)| *at);
                         assert_eq!(
-                            position(value, on, start, end, unit),
+                            position(value.into(), on, start, end, unit),
                             first,
                             "{value:?} {start} {end} {unit:?}"
                         );
@@ -200,23 +228,29 @@ mod tests {
         for _ in 0..2_000 {
             let filler = [0x00, 0xFF, 0xA5][random.usize(..3)];
             let mut value = vec![filler; random.usize(..70)];
+            let (base, mut edits) = (value.clone(), Edits::default());
+            edits.reset(base.len());
             for _ in 0..random.usize(..3) {
                 let at = random.usize(..=value.len());
-                value.get_mut(at).into_iter().for_each(|byte| *byte ^= 1 << random.u8(..8));
+                if let Some(byte) = value.get_mut(at) {
+                    *byte ^= 1 << random.u8(..8);
+                    Draft::new(&base, &mut edits).write(at, &[*byte]);
+                }
             }
+            let view = if random.bool() { View::new(&base, Some(&edits)) } else { value[..].into() };
             let unit = if random.bool() { Unit::Bit } else { Unit::Byte };
             let (start, end) = (random.i64(-600..600), random.i64(-600..600));
             let bits = listed(&value, start, end, unit);
             if start >= 0 || end >= 0 || start <= end {
                 let set = bits.iter().filter(|(_, on)| *on).count() as u64;
-                assert_eq!(count(&value, start, end, unit), set, "{value:?} {start} {end} {unit:?}");
+                assert_eq!(count(view, start, end, unit), set, "{value:?} {start} {end} {unit:?}");
             }
             for on in [false, true] {
                 let first = bits.iter().find(|(_, bit)| *bit == on).map(|(at, _)| *at);
-                assert_eq!(position(&value, on, start, end, unit), first, "{value:?} {start} {end} {unit:?}");
+                assert_eq!(position(view, on, start, end, unit), first, "{value:?} {start} {end} {unit:?}");
             }
             let from = listed(&value, start, -1, unit);
-            assert_eq!(is_empty_from(&value, start, unit), from.is_empty(), "{value:?} {start} {unit:?}");
+            assert_eq!(is_empty_from(view, start, unit), from.is_empty(), "{value:?} {start} {unit:?}");
         }
     }
 

@@ -1,23 +1,21 @@
 //! BITFIELD and BITFIELD_RO: integers of 1 to 64 bits at any bit offset of a value.
 //!
-//! Invariant: all fields of a command take effect in one mutation, or none does. Only the bytes from the first written
-//! field to the last one are copied.
+//! Invariant: all fields of a command take effect together, or none does. Only the bytes of the written fields are
+//! copied, and only those that differ in the end are changed.
 
 use std::ops::Range;
-
-use bytes::Bytes;
 
 use crate::cells::Cells;
 use crate::error::{CommandError, capitals};
 use crate::parse::{Bounds, Parsed, integer, multi_key, word};
 use crate::string::error::StringError;
-use crate::string::{parse_integer, set_range};
+use crate::string::{bits, parse_integer};
 use crate::{MultiKey, Reply};
 use annulus_core::config::work::BIT_FIELDS_MAX;
 use annulus_core::message::notification::KeyEvent;
+use annulus_core::patch::View;
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_value::mutation::Current;
-use annulus_value::mutation::Mutation;
+use annulus_value::mutation::{Current, Mutation, NewValue};
 
 /// What is stored if a number does not fit its field.
 #[derive(Clone, Copy)]
@@ -89,8 +87,13 @@ impl Field {
     }
 
     /// Reads or changes it, and returns its element of the reply.
-    fn apply(&self, edit: &mut Edit<'_>) -> Option<i64> {
-        let word = self.bytes().fold(0, |word, index| word << 8 | i128::from(edit.byte(index)));
+    fn apply(&self, value: View<'_>, written: &mut Written) -> Option<i64> {
+        let place = written.place(self.bytes());
+        let append = |word, byte| word << 8 | i128::from(byte);
+        let word = match place.clone() {
+            Some(place) => written.bytes[place].iter().copied().fold(0, append),
+            None => self.bytes().map(|index| written.byte(value, index)).fold(0, append),
+        };
         let shift = 8 * self.bytes().end as u64 - self.offset_bits - u64::from(self.bits);
         let before = self.wrapped(word >> shift);
         let after = match self.action {
@@ -102,23 +105,55 @@ impl Field {
         };
         let mask = ((1 << self.bits) - 1) << shift;
         let word = (word & !mask | i128::from(after) << shift & mask).to_be_bytes();
-        let (first, length) = (self.bytes().start - edit.offset, self.bytes().len());
-        edit.part[first..first + length].copy_from_slice(&word[word.len() - length..]);
+        let place = place.expect("a run has each written field");
+        written.bytes[place].copy_from_slice(&word[word.len() - self.bytes().len()..]);
         Some(if let Action::Set(..) = self.action { before } else { after })
     }
 }
 
-/// A value under a copy of the part that is written.
-struct Edit<'a> {
-    value: &'a [u8],
-    offset: usize,
-    part: &'a mut [u8],
+/// A copy of the bytes that hold the written fields.
+struct Written {
+    /// The runs of adjacent bytes in ascending order, each with the place of its first one among the `bytes`.
+    runs: Vec<(Range<usize>, usize)>,
+    bytes: Vec<u8>,
 }
 
-impl Edit<'_> {
-    fn byte(&self, index: usize) -> u8 {
-        let written = index.checked_sub(self.offset).and_then(|index| self.part.get(index));
-        written.or(self.value.get(index)).copied().unwrap_or(0)
+impl Written {
+    fn of(fields: &[Field], value: View<'_>) -> Self {
+        let mut runs: Vec<_> = fields.iter().filter(|it| it.writes()).map(|it| (it.bytes(), 0)).collect();
+        runs.sort_unstable_by_key(|(run, _)| run.start);
+        runs.dedup_by(|(next, _), (run, _)| {
+            let joins = next.start <= run.end;
+            if joins {
+                run.end = run.end.max(next.end);
+            }
+            joins
+        });
+        let mut bytes = Vec::new();
+        for (run, first) in &mut runs {
+            *first = bytes.len();
+            bytes.extend_from_slice(&value.get(run.start..run.end.min(value.len())).unwrap_or_default());
+            bytes.resize(*first + run.len(), 0);
+        }
+        Self { runs, bytes }
+    }
+
+    /// The place of a range among the `bytes`, if one run has all of it.
+    fn place(&self, range: Range<usize>) -> Option<Range<usize>> {
+        let (run, first) = self.runs.get(self.runs.partition_point(|(run, _)| run.end < range.end))?;
+        let start = first + range.start.checked_sub(run.start)?;
+        Some(start..start + range.len())
+    }
+
+    /// A byte of the value as the fields have left it so far.
+    fn byte(&self, value: View<'_>, index: usize) -> u8 {
+        self.place(index..index + 1).map_or_else(|| bits::byte(value, index), |it| self.bytes[it.start])
+    }
+
+    /// Drops the runs that the value has already.
+    fn drop_unchanged(&mut self, value: View<'_>) {
+        let Self { runs, bytes } = self;
+        runs.retain(|(run, first)| value.get(run.clone()).as_deref() != Some(&bytes[*first..][..run.len()]));
     }
 }
 
@@ -189,29 +224,24 @@ pub(crate) fn evaluate(
     value_bytes_max: usize,
 ) -> Result<Reply<'static>, CommandError> {
     let (key, fields) = (&arguments[1], parse(arguments, value_bytes_max)?);
-    let written = fields.iter().filter(|field| field.writes()).map(Field::bytes);
-    let written = written.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end)).unwrap_or(0..0);
-    if written.end > value_bytes_max {
+    if fields.iter().any(|field| field.writes() && field.bytes().end > value_bytes_max) {
         return Err(CommandError::ValueTooLarge);
     }
-    let (offset, mut part, mut made) = (written.start, vec![0; written.len()], Bytes::new());
-    let (part, made) = (part.as_mut_slice(), &mut made);
-    let (mutation, reply) = cells.read(key, move |current| {
-        Current::check_string(current)?;
-        let value = current.map_or(&[][..], |current| current.value);
-        let before = &value[offset.min(value.len())..written.end.min(value.len())];
-        part[..before.len()].copy_from_slice(before);
-        let mut edit = Edit { value, offset, part: &mut *part };
-        let reply =
-            Reply::array(fields.iter().map(|it| it.apply(&mut edit).map_or(Reply::Nil, Reply::Integer)));
-        if before == part {
-            return Ok((Mutation::Keep, reply));
-        }
-        let (part, made) = (part, made);
-        set_range(current, offset, part, value_bytes_max, made).map(|(mutation, _)| (mutation, reply))
+    let (written, expires_at, reply) = cells.read_view(key, |found| {
+        let (current, value) = (found.map(|it| it.0), found.map(|it| it.1).unwrap_or_default());
+        Current::check_string(current).map(|()| {
+            let mut written = Written::of(&fields, value);
+            let numbers = fields.iter().map(|field| field.apply(value, &mut written));
+            let reply = Reply::array(numbers.map(|number| number.map_or(Reply::Nil, Reply::Integer)));
+            written.drop_unchanged(value);
+            (written, current.and_then(|current| current.expires_at), reply)
+        })
     })?;
-    if mutation != Mutation::Keep {
-        cells.put(key, mutation)?;
+    for (run, first) in &written.runs {
+        let value = NewValue::Spliced { offset: run.start, part: &written.bytes[*first..][..run.len()] };
+        cells.put(key, Mutation::string(value, expires_at))?;
+    }
+    if !written.runs.is_empty() {
         cells.events().add_if_changed(key, KeyEvent::Setbit);
     }
     Ok(reply)

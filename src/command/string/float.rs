@@ -10,7 +10,7 @@ use rustc_apfloat::{Float, Status};
 use annulus_value::mutation::{Current, Mutation, NewValue, Rejection};
 
 /// Maximum length of a number, as in redis-server: enough for every number of the format.
-const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
+pub(crate) const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 
 /// Maximum number of decimal places.
 const PLACES: u32 = 17;

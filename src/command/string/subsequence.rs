@@ -15,7 +15,6 @@ use crate::reply::Reply;
 use crate::string::error::StringError;
 use annulus_core::config::work::LCS_PRODUCT_MAX;
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_value::mutation::Current;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
@@ -48,10 +47,10 @@ pub(crate) fn table_bits([one, other]: [usize; 2]) -> usize {
 /// They are too long.
 pub(crate) fn values(arguments: &Arguments<'_>, cells: &mut impl Cells) -> Result<[Bytes; 2], CommandError> {
     let keys = [&arguments[1], &arguments[2]];
-    if keys.map(|key| cells.read(key, |current| Current::check_string(current).is_err())).contains(&true) {
+    let [Some(one), Some(other)] = keys.map(|key| cells.string_bytes(key)) else {
         return Err(refusal("ERR The specified keys must contain string values"));
-    }
-    let lengths = keys.map(|key| cells.read(key, |current| current.map_or(0, |current| current.value.len())));
+    };
+    let lengths = [one, other];
     match table_bits(lengths) {
         0 => Ok(Default::default()),
         bits @ 1..=LCS_PRODUCT_MAX => {

@@ -58,10 +58,14 @@ pub const PAGE_GROWTH: usize = 4;
 pub const EVALUATIONS_ASIDE_MAX: u32 = 3;
 
 /// If a large program has edited so many bytes of a value, and at least this share of it, the helper of a standalone
-/// node assembles the new value. The worker applies smaller edits itself.
+/// node assembles the new value. Smaller edits are stored, logged and mirrored as a patch.
 pub const ASSEMBLED_BYTES_MIN: usize = 512 << 10;
 /// See [`ASSEMBLED_BYTES_MIN`].
-pub const ASSEMBLED_SHARE: usize = 32;
+pub const ASSEMBLED_SHARE: usize = 2;
+
+/// A program copies a string once it has overwritten one part for every so many bytes of it. The index of the parts
+/// would otherwise outgrow the string.
+pub const STRING_BYTES_PER_PART_MIN: usize = 64;
 
 /// How often a program in a cluster may ask for keys or listings that earlier passes of its evaluation did not know of.
 pub const PASSES_MAX: usize = 256;
