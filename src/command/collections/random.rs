@@ -1,7 +1,7 @@
 //! Random elements, for HRANDFIELD, SRANDMEMBER, ZRANDMEMBER and SPOP.
 //!
-//! Invariant: every position is equally likely, and the choice depends only on the generator and on the length of the
-//! collection. Each type writes its elements itself.
+//! Invariant: every position is equally likely, and the choice depends only on the generator and on the positions that
+//! may be chosen. Each type writes its elements itself.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -80,6 +80,52 @@ impl Sample {
             }
         }
         Ok(())
+    }
+
+    /// Draws its positions below `length`, and rejects all but the `eligible` ones, which `is_eligible` tells. `None`
+    /// if that is likely to take more than `draws_max` draws, or has done so. Giving up favors no eligible position.
+    pub(crate) fn draw(
+        self,
+        length: usize,
+        eligible: usize,
+        draws_max: usize,
+        is_eligible: impl Fn(usize) -> CollectionResult<bool>,
+        random: &mut Rng,
+    ) -> CollectionResult<Option<Vec<usize>>> {
+        let count = self.count.unwrap_or(1);
+        let wanted = count.unsigned_abs() as usize;
+        // A position takes `length / eligible` draws on average. The factor leaves room for bad luck and repetitions.
+        if wanted.saturating_mul(4).saturating_mul(length) >= draws_max.saturating_mul(eligible) {
+            return Ok(None);
+        }
+        let (mut drawn, mut seen) = (Vec::new(), BTreeSet::new());
+        for _ in 0..draws_max {
+            if drawn.len() == wanted {
+                return Ok(Some(drawn));
+            }
+            let position = random.usize(..length);
+            if is_eligible(position)? && (count < 0 || seen.insert(position)) {
+                drawn.push(position);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Writes the reply with the positions that it has [drawn](Self::draw).
+    pub(crate) fn write_drawn(
+        self,
+        drawn: &[usize],
+        elements: Elements<'_>,
+        out: &mut Replies<'_>,
+    ) -> Result<(), CommandError> {
+        let shape = Shape::chosen(self.with_values, out);
+        if self.count.is_some() {
+            shape.begin_list(drawn.len(), out);
+        }
+        drawn.iter().try_for_each(|position| {
+            elements(only(*position), shape, out)?;
+            out.check_length()
+        })
     }
 }
 

@@ -33,47 +33,85 @@ pub(super) fn has_expired(hash: Collection<'_>, field: &[u8], now: WallTime) -> 
     Ok(times::has_any(hash) && times::of(hash, field)?.is_some_and(|at| at <= now))
 }
 
+/// Number of fields that have expired.
+#[inline]
+pub(super) fn count_expired(hash: Collection<'_>, now: WallTime) -> CollectionResult<usize> {
+    if times::has_any(hash) { times::count_expired(hash, now) } else { Ok(0) }
+}
+
 /// Number of fields that have not expired.
 #[inline]
 pub(super) fn length(hash: Collection<'_>, now: WallTime) -> CollectionResult<usize> {
-    Ok(hash.len(FIELDS) - if times::has_any(hash) { times::count_expired(hash, now)? } else { 0 })
+    Ok(hash.len(FIELDS) - count_expired(hash, now)?)
 }
 
 /// The positions of the fields that have not expired.
 pub(super) struct Positions {
     pub(super) count: usize,
+    known: Known,
+}
+
+/// Each field that is listed here costs a search, so the shorter list is made. Only fields with an expiry time can be
+/// listed without reading all.
+enum Known {
     /// For each expired field in its order, the number of live ones before it.
-    gaps: Vec<usize>,
+    Gaps(Vec<usize>),
+    /// The position of each live field.
+    Live(Vec<usize>),
 }
 
 impl Positions {
     #[inline]
     pub(super) fn of(hash: Collection<'_>, now: WallTime) -> CollectionResult<Self> {
-        let gaps = if times::has_any(hash) { gaps(hash, now)? } else { Vec::new() };
-        Ok(Self { count: hash.len(FIELDS) - gaps.len(), gaps })
+        let (all, expired) = (hash.len(FIELDS), count_expired(hash, now)?);
+        let known = if expired == 0 {
+            Known::Gaps(Vec::new())
+        } else if Self::searches(hash, expired) < expired {
+            Known::Live(positions(hash, expired..all)?)
+        } else {
+            let mut gaps = positions(hash, 0..expired)?;
+            gaps.iter_mut().enumerate().for_each(|(earlier, position)| *position -= earlier);
+            Known::Gaps(gaps)
+        };
+        Ok(Self { count: all - expired, known })
+    }
+
+    /// How many fields it must search for, if so many have `expired`.
+    #[inline]
+    pub(super) fn searches(hash: Collection<'_>, expired: usize) -> usize {
+        let all = hash.len(FIELDS);
+        if times::count(hash) == all { expired.min(all - expired) } else { expired }
+    }
+
+    /// The positions of all fields, also of those that have expired.
+    pub(super) fn all(hash: Collection<'_>) -> Self {
+        Self { count: hash.len(FIELDS), known: Known::Gaps(Vec::new()) }
     }
 
     /// Turns positions among the live fields into runs of positions among all.
     pub(super) fn runs(&self, mut wanted: Range<usize>) -> impl Iterator<Item = Range<usize>> {
-        std::iter::from_fn(move || {
-            let start = Some(wanted.start).filter(|start| *start < wanted.end)?;
-            let skipped = self.gaps.partition_point(|gap| *gap <= start);
-            wanted.start = self.gaps.get(skipped).map_or(wanted.end, |gap| wanted.end.min(*gap));
-            Some(start + skipped..wanted.start + skipped)
+        std::iter::from_fn(move || match &self.known {
+            Known::Live(positions) => positions.get(wanted.next()?).map(|position| *position..position + 1),
+            Known::Gaps(gaps) => {
+                let start = Some(wanted.start).filter(|start| *start < wanted.end)?;
+                let skipped = gaps.partition_point(|gap| *gap <= start);
+                wanted.start = gaps.get(skipped).map_or(wanted.end, |gap| wanted.end.min(*gap));
+                Some(start + skipped..wanted.start + skipped)
+            }
         })
     }
 }
 
-fn gaps(hash: Collection<'_>, now: WallTime) -> CollectionResult<Vec<usize>> {
-    let mut positions = Vec::new();
-    times::visit_soonest(hash, times::count_expired(hash, now)?, |field, _| {
+/// The ascending positions of the fields that have these places in the order of expiry.
+fn positions(hash: Collection<'_>, places: Range<usize>) -> CollectionResult<Vec<usize>> {
+    let (mut positions, count) = (Vec::new(), places.len());
+    times::visit_range(hash, places, |field, _| {
         positions.push(hash.rank(FIELDS, field)?);
         Ok(())
     })?;
     positions.sort_unstable();
-    let are_there = positions.last().is_none_or(|last| *last < hash.len(FIELDS));
+    let are_there = positions.len() == count && positions.last().is_none_or(|last| *last < hash.len(FIELDS));
     require(are_there && positions.is_sorted_by(|one, next| one < next))?;
-    positions.iter_mut().enumerate().for_each(|(earlier, position)| *position -= earlier);
     Ok(positions)
 }
 

@@ -9,7 +9,7 @@ use crate::collections::shape::Shape;
 use crate::collections::{Call, Replies};
 use crate::error::CommandError;
 use annulus_core::types::ValueType::Hash;
-use annulus_value::collection::{Collection, CollectionResult};
+use annulus_value::collection::{Collection, CollectionResult, Damaged};
 use annulus_value::hash::FIELDS;
 
 /// HGET key field
@@ -84,7 +84,17 @@ pub(crate) fn hrandfield(call: &mut Call<'_>) -> Result<(), CommandError> {
     let sample = Sample::parse(&call.arguments, Some("WITHVALUES"))?;
     let meter = call.keys.meter();
     let hash = call.keys.read(&call.arguments[1], Hash)?;
-    let live = Positions::of(hash, call.now)?;
+    let (now, expired) = (call.now, live::count_expired(hash, call.now)?);
+    let is_live =
+        |position| Ok(!live::has_expired(hash, &hash.at(FIELDS, position)?.ok_or(Damaged)?.key, now)?);
+    let (length, searches) = (hash.len(FIELDS), Positions::searches(hash, expired));
+    if let Some(drawn) = sample.draw(length, length - expired, searches, is_live, call.random)? {
+        let all = Positions::all(hash);
+        let fields =
+            |positions, shape, out: &mut Replies<'_>| write_fields(hash, &all, positions, shape, out);
+        return sample.write_drawn(&drawn, &fields, &mut call.out);
+    }
+    let live = Positions::of(hash, now)?;
     let fields = |positions, shape, out: &mut Replies<'_>| write_fields(hash, &live, positions, shape, out);
     sample.write(live.count, &fields, call.random, meter, &mut call.out)
 }

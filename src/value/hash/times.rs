@@ -10,6 +10,8 @@
 //!
 //! Invariant: the two entries of a field exist together, and only while the field does.
 
+use std::ops::Range;
+
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{FIELDS, ORDERS, TIMES};
@@ -59,6 +61,12 @@ pub fn has_any(hash: Collection<'_>) -> bool {
     hash.len(TIMES) > 0
 }
 
+/// Number of fields that have an expiry time.
+#[inline]
+pub fn count(hash: Collection<'_>) -> usize {
+    hash.len(TIMES) / 2
+}
+
 /// The expiry time of a field, if it has one.
 pub fn of(hash: Collection<'_>, field: &[u8]) -> CollectionResult<Option<WallTime>> {
     if !has_any(hash) {
@@ -88,7 +96,7 @@ pub fn replace(
 
 /// The expiry time at this position among all, from the soonest on.
 fn at(hash: Collection<'_>, position: usize) -> CollectionResult<Option<WallTime>> {
-    if position >= hash.len(TIMES) / 2 {
+    if position >= count(hash) {
         return Ok(None);
     }
     Ok(Some(split(&hash.at(TIMES, position)?.ok_or(Damaged)?.key)?.0))
@@ -108,9 +116,18 @@ pub fn count_expired(hash: Collection<'_>, now: WallTime) -> CollectionResult<us
 pub fn visit_soonest(
     hash: Collection<'_>,
     count: usize,
+    visit: impl FnMut(&[u8], WallTime) -> CollectionResult<()>,
+) -> CollectionResult<()> {
+    visit_range(hash, 0..count, visit)
+}
+
+/// The same for the fields at these positions among those that expire, from the soonest on.
+pub fn visit_range(
+    hash: Collection<'_>,
+    positions: Range<usize>,
     mut visit: impl FnMut(&[u8], WallTime) -> CollectionResult<()>,
 ) -> CollectionResult<()> {
-    hash.range(TIMES, 0..count.min(hash.len(TIMES) / 2)).try_for_each(|entry| {
+    hash.range(TIMES, positions.start..positions.end.min(count(hash))).try_for_each(|entry| {
         let entry = entry?;
         let (at, field) = split(&entry.key)?;
         visit(field, at)
