@@ -4,6 +4,7 @@
 //! counted beside the calling thread's is the workers'.
 
 mod coordinator;
+mod costs;
 mod counting_allocator;
 mod sockets;
 
@@ -15,6 +16,7 @@ static ALLOCATOR: Counting = Counting;
 #[test]
 fn serving_allocates_no_more_than_promised() {
     counting_allocator::exempt_this_thread();
+    costs::a_command_costs_what_it_reads_and_changes();
     coordinator::serving_requests_allocates_nothing();
     coordinator::declared_counts_allocate_nothing();
     coordinator::a_declared_length_is_not_allocated_by_the_client();
@@ -24,4 +26,6 @@ fn serving_allocates_no_more_than_promised() {
             sockets::workers_allocate_only_tables(workers, dialect);
         }
     }
+    // This comes last, because the harness allocates a message once a test has run for a minute.
+    costs::a_command_costs_what_it_reads_and_changes();
 }
