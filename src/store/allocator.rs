@@ -1,15 +1,16 @@
-//! The process's allocator: the store's hash tables are allocated from the slabs of its cells, everything else by
-//! mimalloc.
+//! The process's allocator: the store's hash tables are allocated from the slabs of its cells, large blocks in
+//! [mappings](crate::mappings) of their own, and everything else by mimalloc.
 //!
-//! Invariant: the layout alone determines which of the two has an allocation. Growing tables leave holes, which cells
+//! Invariant: the layout alone determines which of the three has an allocation. Growing tables leave holes, which cells
 //! fill, so that all memory of the store can be backed by huge pages.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::ptr::NonNull;
+use std::ptr::{NonNull, null_mut};
 
 use mimalloc::MiMalloc;
 
+use crate::mappings::{GRAIN_BYTES, MAPPINGS, Mappings};
 use crate::slabs;
 use annulus_core::cell_size::{SLAB_BLOCK_BYTES_MAX, size_class_bytes};
 
@@ -21,6 +22,13 @@ const TABLE_ALIGNMENT: usize = 16;
 /// The tables of 32 slots and more.
 const TABLE_BYTES_MIN: usize = 288;
 const WORD_BYTES: usize = size_of::<usize>();
+/// The smallest size of a page, to which mappings are aligned.
+const MAPPING_ALIGNMENT: usize = 4096;
+
+#[inline]
+const fn is_mapped(layout: Layout) -> bool {
+    layout.size() >= GRAIN_BYTES && layout.align() <= MAPPING_ALIGNMENT
+}
 
 #[inline]
 const fn is_table(layout: Layout) -> bool {
@@ -35,13 +43,16 @@ const fn block_bytes(layout: Layout) -> usize {
     size_class_bytes(layout.size().next_multiple_of(TABLE_ALIGNMENT))
 }
 
-// SAFETY: both allocators keep the promises, and what one has allocated is given back to it, because the layout is the
+// SAFETY: all three allocators keep the promises, and what one has allocated is given back to it, because the layout is the
 // same then. A reallocation that changes sides copies.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if is_table(layout) {
             return slabs::allocate(block_bytes(layout)).as_ptr();
+        }
+        if is_mapped(layout) {
+            return MAPPINGS.allocate(layout.size()).map_or(null_mut(), NonNull::as_ptr);
         }
         if layout.align() <= WORD_BYTES {
             // SAFETY: any size may be asked for. Each block of mimalloc is aligned to a word, and is freed alike.
@@ -58,6 +69,9 @@ unsafe impl GlobalAlloc for Allocator {
         {
             // SAFETY: `alloc` took it from there for this layout.
             unsafe { slabs::free(block, block_bytes(layout)) }
+        } else if is_mapped(layout) {
+            // SAFETY: as above.
+            unsafe { MAPPINGS.free(pointer, layout.size()) }
         } else {
             // SAFETY: the caller's promises are passed on.
             unsafe { MiMalloc.dealloc(pointer, layout) }
@@ -66,6 +80,9 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        if is_mapped(layout) {
+            return Mappings::allocate_zeroed(layout.size()).map_or(null_mut(), NonNull::as_ptr);
+        }
         // SAFETY: the caller's promises are passed on, and a table's block is as long as its layout says.
         unsafe {
             if !is_table(layout) {
@@ -81,7 +98,12 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         // SAFETY: the caller promises that a layout of the new size is one.
         let new_layout = unsafe { Layout::from_size_align_unchecked(new_size, layout.align()) };
-        if !is_table(layout) && !is_table(new_layout) {
+        if is_mapped(layout) && is_mapped(new_layout) {
+            // SAFETY: `alloc` took it from there for this layout. After a failure it is unchanged, and is copied.
+            if let Some(resized) = unsafe { MAPPINGS.resize(pointer, layout.size(), new_size) } {
+                return resized.as_ptr();
+            }
+        } else if !(is_table(layout) || is_table(new_layout) || is_mapped(layout) || is_mapped(new_layout)) {
             // SAFETY: the caller's promises are passed on.
             return unsafe { MiMalloc.realloc(pointer, layout, new_size) };
         }
@@ -127,7 +149,9 @@ mod tests {
             unsafe {
                 let mut block = Allocator.alloc_zeroed(layout(bytes));
                 block.add(bytes - 1).write(7);
-                for new in [1024, 4624, 2000, SLAB_BLOCK_BYTES_MAX, 20_000, 1500, 20_000, 700] {
+                let mapped =
+                    [GRAIN_BYTES, 5 * GRAIN_BYTES + 1, GRAIN_BYTES + 1, GRAIN_BYTES - 1, GRAIN_BYTES, 700];
+                for new in [1024, 4624, 2000, 8192, 20_000, 1500, 20_000, 700].into_iter().chain(mapped) {
                     block.add(699).write(7);
                     block = Allocator.realloc(block, layout(bytes), new);
                     bytes = new;
@@ -137,5 +161,22 @@ mod tests {
                 Allocator.dealloc(block, layout(bytes));
             }
         }
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "Miri calls no functions of mimalloc")]
+    fn a_zeroed_block_holds_nothing_of_a_retired_one() {
+        let layout = Layout::from_size_align(2 * GRAIN_BYTES, 1).expect("a layout");
+        MAPPINGS.begin_retiring(|| ());
+        // SAFETY: each block is used within its length, and given back once, with its layout.
+        unsafe {
+            let used = Allocator.alloc(layout);
+            used.write_bytes(7, layout.size());
+            Allocator.dealloc(used, layout);
+            let zeroed = Allocator.alloc_zeroed(layout);
+            assert!(std::slice::from_raw_parts(zeroed, layout.size()) == vec![0; layout.size()]);
+            Allocator.dealloc(zeroed, layout);
+        }
+        MAPPINGS.end_retiring();
     }
 }

@@ -2,6 +2,7 @@
 
 mod all_or_none;
 mod cache;
+mod resident;
 
 use annulus::client::{Client as NativeClient, Error, Operations};
 use annulus::config::{Password, StoreConfig, WorkerCount};

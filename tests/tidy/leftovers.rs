@@ -16,12 +16,13 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 11] = [
+const UNSAFE_FILES: [&str; 12] = [
     "src/program/script/state.rs",
     "src/store/allocator.rs",
     "src/store/cell.rs",
     "src/store/cell/in_place.rs",
     "src/store/entry.rs",
+    "src/store/mappings.rs",
     "src/store/slabs.rs",
     "src/store/table.rs",
     "src/store/table/locks.rs",

@@ -137,6 +137,13 @@ pub mod purge {
     pub const STEP_PAUSE: Duration = Duration::from_millis(10);
     /// … at most this often.
     pub const STEP_PAUSES_MAX: u32 = 50;
+    /// Number of freed mappings that wait to be reused or released. If there are more, the thread that frees one
+    /// releases the shortest.
+    pub const RETIRED_MAX: usize = 64;
+    /// So many bytes of them are kept for reuse, …
+    pub const RETIRED_BYTES_KEPT: usize = 48 << 20;
+    /// … each for this long.
+    pub const RETIRED_FOR: Duration = Duration::from_millis(500);
 }
 
 /// When memory is backed by huge pages.

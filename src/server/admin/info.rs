@@ -235,6 +235,7 @@ fn memory(text: &mut String, node: &Facts<'_>) {
     line(text, "used_memory_rss", resident);
     line(text, "used_memory_values", used.saturating_sub(tables));
     line(text, "used_memory_tables", tables);
+    line(text, "unused_memory_mappings", annulus_store::MAPPINGS.retired_bytes());
     line(text, "maxmemory", store.memory_bytes_max().unwrap_or(0));
     line(text, "maxmemory_policy", node.shared.kept_settings.eviction_name(store.evictor().policy()));
     // Dead cells have a separate limit, and are not part of `used_memory`.

@@ -2,7 +2,8 @@
 //!
 //! Invariant: each worker collects what it has allocated and any thread has freed, because the allocator lets no other
 //! thread do it. While memory is freed it does so in short, frequent steps. Segments that are completely free are
-//! returned by a separate thread. Memory that is not returned serves later allocations.
+//! returned by a separate thread, and so are the mappings of large blocks. Memory that is not returned serves later
+//! allocations.
 #![allow(unsafe_code)]
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use annulus_core::config::purge::{
     MEASURING_PAUSE_NEAR_LIMIT, PAUSE_MAX, PAUSE_MIN, SEGMENT_DELAY_MS, TIME_SHARE,
 };
 use annulus_core::types::Timestamp;
+use annulus_store::MAPPINGS;
 
 /// `mi_option_purge_delay`, which the bindings lack.
 const PURGE_DELAY: mi_option_t = mi_option_eager_commit_delay + 1;
@@ -29,14 +31,26 @@ pub(crate) fn begin(unused_of: impl Fn(u64) -> Option<(u64, bool)> + Send + 'sta
     // SAFETY: an option is one atomic number; any thread may set it at any time.
     unsafe { mi_option_set(PURGE_DELAY, SEGMENT_DELAY_MS) };
     let thread = thread::Builder::new().name("purge".into());
-    thread.spawn(move || give_back(at_start_bytes, unused_of)).map(drop)
+    let run = move || {
+        let own = thread::current();
+        MAPPINGS.begin_retiring(move || own.unpark());
+        give_back(at_start_bytes, unused_of);
+        MAPPINGS.end_retiring();
+    };
+    thread.spawn(run).map(drop)
 }
 
 fn give_back(at_start_bytes: u64, unused_of: impl Fn(u64) -> Option<(u64, bool)>) {
     let (mut measured, mut pause) = ((at_start_bytes, 0), MEASURING_PAUSE_MIN);
+    let time = Clock::start();
     loop {
         thread::park_timeout(pause);
-        let Some(resident_bytes) = resident_bytes() else { return };
+        MAPPINGS.release_due(time.now());
+        // Retired mappings serve the next large values, so they must not lower the limit.
+        let retired_bytes = MAPPINGS.retired_bytes();
+        // Measuring fails while the process has no free file descriptor.
+        let Some(resident_bytes) = resident_bytes() else { continue };
+        let resident_bytes = resident_bytes.saturating_sub(retired_bytes.max(MAPPINGS.retired_bytes()));
         let Some((unused_bytes, is_near_limit)) = unused_of(resident_bytes.saturating_sub(at_start_bytes))
         else {
             return;
