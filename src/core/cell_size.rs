@@ -21,17 +21,18 @@ pub const EXPIRY_BYTES: usize = 8;
 /// Bytes of a key's slot in the hash table.
 pub const SLOT_BYTES: usize = 9;
 
-/// Blocks of up to this many bytes come from slabs. Size classes are 1/64 of the next power of two apart, or
-/// `FINE_STEP_BYTES` if that is more.
-pub const SLAB_BLOCK_BYTES_MAX: usize = 8 << 10;
+/// Cells of up to this many bytes come from slabs. It is the size class of the longest value that a cell contains.
+pub const SLAB_BLOCK_BYTES_MAX: usize = 80 << 10;
+/// Up to this many bytes, size classes are 1/64 of the next power of two apart, or `FINE_STEP_BYTES` if that is more.
+pub const SMALL_BLOCK_BYTES_MAX: usize = 8 << 10;
 const FINE_BYTES_MAX: usize = 512;
 const FINE_STEP_BYTES: usize = 8;
 const SLAB_STEPS_LOG: u32 = 5;
 
-/// Number of the slabs' size classes, including that of size 0.
+/// Number of the slabs' size classes, including that of size 0, and the unused ones between the coarser classes.
 pub const SIZE_CLASSES: usize = size_class(SLAB_BLOCK_BYTES_MAX) + 1;
 
-/// Above the slabs, the sizes at which mimalloc's size classes become coarser.
+/// Above the small blocks, the size classes are those of mimalloc, which become coarser at these sizes.
 const MEDIUM_BYTES_MAX: usize = 128 << 10;
 const LARGE_STEP_BYTES: usize = 64 << 10;
 
@@ -55,7 +56,7 @@ pub const fn cell_bytes(key_bytes: usize, value_bytes: usize, expires: bool) -> 
 pub const fn size_class_bytes(bytes: usize) -> usize {
     let step = if bytes <= FINE_BYTES_MAX {
         FINE_STEP_BYTES
-    } else if bytes <= SLAB_BLOCK_BYTES_MAX {
+    } else if bytes <= SMALL_BLOCK_BYTES_MAX {
         bytes.next_power_of_two() >> (SLAB_STEPS_LOG + 1)
     } else if bytes <= MEDIUM_BYTES_MAX {
         bytes.next_power_of_two() / 8
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_exact_to_a_32nd_where_slabs_are() {
+    fn sizes_are_exact_to_a_32nd_for_small_blocks() {
         let classes = [
             (1, 8),
             (40, 40),
@@ -106,6 +107,8 @@ mod tests {
         let mut sizes: Vec<usize> = (1..=SLAB_BLOCK_BYTES_MAX).map(size_class_bytes).collect();
         sizes.dedup();
         let numbers: Vec<usize> = sizes.iter().map(|bytes| size_class(*bytes)).collect();
-        assert_eq!(numbers, (1..SIZE_CLASSES).collect::<Vec<_>>());
+        let small = size_class(SMALL_BLOCK_BYTES_MAX);
+        assert_eq!(numbers[..small], (1..=small).collect::<Vec<_>>());
+        assert!(numbers.is_sorted_by(|a, b| a < b) && numbers.last() == Some(&(SIZE_CLASSES - 1)));
     }
 }

@@ -57,7 +57,8 @@ pub use gossip::MembershipConfig;
 pub use memory::{
     AMPLE_BYTES, CRAMPED_FOR, DEAD_BYTES_MAX_LEAST, DEAD_SHARE_DEFAULT, Eviction, HugePages,
     MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT, RESERVE_BYTES_MAX, RESERVE_ON_FULL_DISK_BYTES_MAX,
-    RESERVE_SHARE, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig, buffers, huge_pages, purge,
+    RESERVE_SHARE, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig, buffers, defragmentation,
+    huge_pages, purge,
 };
 pub use settings::{BUFFERED_SHARE, KEY_BYTES_MAX, Limits};
 pub use values::{LogLevel, parse_duration, parse_size};
@@ -422,8 +423,8 @@ pub mod store {
     /// To evict more bytes than this can take longer than a millisecond.
     pub const EVICTED_ON_WORKER_BYTES_MAX: usize = 256 << 10;
 
-    /// Number of empty slabs that are kept for reuse: 4 MiB.
-    pub const IDLE_SLABS_MAX: usize = 64;
+    /// Bytes of the empty slabs of each size that are kept for reuse.
+    pub const IDLE_SLAB_BYTES_MAX: usize = 4 << 20;
 
     /// Amount by which a domain adjusts the shared memory account.
     pub const LUMP_BYTES: i64 = 64 << 10;

@@ -95,6 +95,7 @@ use shared::Shared;
 use shared::aside::Helpers;
 use shared::background::BackgroundBudget;
 use shared::cluster::{ClusterHandle, ClusterSnapshot};
+use shared::defragmentation::PassPlanner;
 use shared::freeing::Freeing;
 use shared::holds::Holds;
 use shared::messages::ToWorker;
@@ -260,8 +261,12 @@ impl RunningNode {
         if !config.owns_process {
             return Ok(());
         }
-        let shared = Arc::clone(&self.shared);
-        purge::begin(move |grown_bytes| shared.note_memory(grown_bytes))?;
+        let (shared, mut planner) = (Arc::clone(&self.shared), PassPlanner::default());
+        purge::begin(move |grown_bytes, now| {
+            let (unused_bytes, is_near_limit) = shared.note_memory(grown_bytes)?;
+            shared.freeing.defragmentation.plan(&mut planner, unused_bytes, now);
+            Some((unused_bytes, is_near_limit))
+        })?;
         if config.huge_pages == HugePages::Later {
             let shared = Arc::clone(&self.shared);
             huge_pages::begin(move || shared.run.stopping.load(Ordering::Relaxed))?;

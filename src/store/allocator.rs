@@ -8,11 +8,12 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::ptr::{NonNull, null_mut};
 
+use hashbrown::raw::RawTable;
 use mimalloc::MiMalloc;
 
 use crate::mappings::{GRAIN_BYTES, MAPPINGS, Mappings};
-use crate::slabs;
-use annulus_core::cell_size::{SLAB_BLOCK_BYTES_MAX, size_class_bytes};
+use crate::slabs::{self, InUse};
+use annulus_core::cell_size::{SMALL_BLOCK_BYTES_MAX, size_class_bytes};
 
 /// The global allocator of a node's process.
 pub struct Allocator;
@@ -34,7 +35,7 @@ const fn is_mapped(layout: Layout) -> bool {
 const fn is_table(layout: Layout) -> bool {
     layout.align() == TABLE_ALIGNMENT
         && layout.size() >= TABLE_BYTES_MIN
-        && layout.size() <= SLAB_BLOCK_BYTES_MAX
+        && layout.size() <= SMALL_BLOCK_BYTES_MAX
 }
 
 /// The size class of a table. It is a multiple of the alignment, so all its blocks are aligned.
@@ -43,8 +44,18 @@ const fn block_bytes(layout: Layout) -> usize {
     size_class_bytes(layout.size().next_multiple_of(TABLE_ALIGNMENT))
 }
 
-// SAFETY: all three allocators keep the promises, and what one has allocated is given back to it, because the layout is the
-// same then. A reallocation that changes sides copies.
+/// The [destination](slabs::destination) of a hash table. In a process with another allocator no table has one.
+pub(crate) fn table_destination<T>(table: &RawTable<T>) -> Result<Option<usize>, InUse> {
+    let (start, layout) = table.allocation_info();
+    if !is_table(layout) || !slabs::contain_small(start) {
+        return Ok(None);
+    }
+    // SAFETY: `alloc` took it from there for this layout, and the table is borrowed.
+    unsafe { slabs::destination(start, block_bytes(layout)) }
+}
+
+// SAFETY: all three allocators keep the promises, and what one has allocated is given back to it, because the layout is
+// the same then. A reallocation that changes sides copies.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -127,7 +138,7 @@ mod tests {
     #[cfg_attr(miri, ignore = "Miri calls no functions of mimalloc")]
     fn blocks_of_every_size_are_aligned_beside_each_other() {
         for (bytes, align) in
-            (1..=SLAB_BLOCK_BYTES_MAX + 8).flat_map(|bytes| [(bytes, 8), (bytes, TABLE_ALIGNMENT)])
+            (1..=SMALL_BLOCK_BYTES_MAX + 8).flat_map(|bytes| [(bytes, 8), (bytes, TABLE_ALIGNMENT)])
         {
             let layout = Layout::from_size_align(bytes, align).expect("a layout");
             // SAFETY: each block is given back once, with its layout.

@@ -13,6 +13,7 @@
 #![allow(unsafe_code)]
 
 mod in_place;
+pub(crate) mod relocating;
 mod shape;
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};

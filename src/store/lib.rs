@@ -86,9 +86,11 @@ pub use mappings::{MAPPINGS, Mappings};
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage, Scanner};
 pub use sharing::{Shareable, is_long};
+pub use slabs::SlabUsage;
 pub use space_counts::CellCounts;
 pub use sweep::{Garbage, Sweeper};
 pub use table::{Access, Patience, RecentShards, ShardTaken};
+pub use table::defragmenting::{Defragmented, Defragmenter};
 
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
@@ -460,6 +462,11 @@ impl Store {
     /// allocator holds unused. If they are too many, the limit of values is lowered for the time being.
     pub fn note_resident_bytes(&self, bytes: u64, is_replica: bool) -> u64 {
         self.memory.note_resident_bytes(bytes, is_replica && self.evictor.policy() != Eviction::Never)
+    }
+
+    /// Takes the next step of a pass that empties sparse slabs. It never waits for a shard.
+    pub fn defragment(&self, pass: &mut Defragmenter) -> Defragmented {
+        self.table.defragment(pass)
     }
 
     /// Bytes of values and tables.

@@ -491,6 +491,14 @@ pub(crate) fn own_domain() -> usize {
     if own < DOMAINS { own } else { assign() }
 }
 
+/// Runs `allocate` as a thread of another domain. The global allocator cannot be given a domain in any other way.
+pub(crate) fn in_domain<R>(domain: usize, allocate: impl FnOnce() -> R) -> R {
+    let own = OWN.replace(domain);
+    let allocated = allocate();
+    OWN.set(own);
+    allocated
+}
+
 #[cold]
 fn assign() -> usize {
     static THREADS: AtomicUsize = AtomicUsize::new(0);

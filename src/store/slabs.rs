@@ -1,52 +1,86 @@
-//! Allocates blocks of up to 8 KiB for cells, each of exactly its size class, from slabs of 64 KiB.
+//! Allocates blocks for cells, each of exactly its size class: small ones, of up to 8 KiB, from slabs of 64 KiB, and
+//! larger ones from slabs of 512 KiB.
 //!
 //! Invariant: a slab has blocks of one size class, for one domain, and only the thread that holds the lock of that
 //! class and domain changes it. If a lock is taken, a thread allocates from another domain, and defers a block that it
 //! frees; it waits only if all domains are busy. The memory of empty slabs is returned to the system, their address
 //! space is not. If the process uses the store's allocator, hash tables are allocated here too.
 //!
+//! Allocations fill the first open slab of their class until it is full. So a block that is allocated anew leaves a
+//! sparse slab for one that becomes dense, and [`destination`] says where that is worthwhile.
+//!
 //! ```text
-//! span, 2 MiB, so that it fits a huge page: | records of its 32 slabs | blocks of slab 0 | slab 1 | ... | slab 31 |
+//! span, 2 MiB, so that it fits a huge page: | records of its slabs | blocks of slab 0 | slab 1 | ... |
 //! ```
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System, handle_alloc_error};
 use std::cell::Cell;
 use std::ptr::{NonNull, null_mut};
-use std::sync::atomic::{AtomicPtr, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crossbeam::utils::CachePadded;
 
 use crate::memory::own_domain;
-use annulus_core::cell_size::{SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, size_class};
-use annulus_core::config::store::{DOMAINS, IDLE_SLABS_MAX};
+use annulus_core::cell_size::{SIZE_CLASSES, SLAB_BLOCK_BYTES_MAX, SMALL_BLOCK_BYTES_MAX, size_class};
+use annulus_core::config::defragmentation::SPARSE_SHARE;
+use annulus_core::config::store::{DOMAINS, IDLE_SLAB_BYTES_MAX};
 
-const SLAB_BYTES: usize = 64 << 10;
+const SMALL_SLAB_BYTES: usize = 64 << 10;
+const LARGE_SLAB_BYTES: usize = 512 << 10;
 const SPAN_BYTES: usize = 2 << 20;
-const SPAN_SLABS: usize = SPAN_BYTES / SLAB_BYTES;
 /// Address space that is requested from the system at once. Untouched pages take no memory.
 const REGION_BYTES: usize = if cfg!(miri) { SPAN_BYTES } else { 16 * SPAN_BYTES };
 /// Bytes of the slab records at the start of a span, in whole cache lines.
-const RECORDS_BYTES: usize = (SPAN_SLABS * size_of::<Slab>()).next_multiple_of(64);
+const RECORDS_BYTES: usize = (SPAN_BYTES / SMALL_SLAB_BYTES * size_of::<Slab>()).next_multiple_of(64);
 
 /// Marks the end of a list of free blocks.
 const NONE: u32 = u32::MAX;
 
-const _: () = assert!(SLAB_BLOCK_BYTES_MAX * 4 <= SLAB_BYTES - RECORDS_BYTES);
+/// How often [`destination`] tries the lock of a class, which is held only for a moment.
+const LOCK_TRIES: usize = 64;
+
+const _: () = assert!(SMALL_BLOCK_BYTES_MAX * 4 <= SMALL_SLAB_BYTES - RECORDS_BYTES);
+const _: () = assert!(SLAB_BLOCK_BYTES_MAX * 4 <= LARGE_SLAB_BYTES - RECORDS_BYTES);
 const _: () = assert!(DOMAINS <= u8::MAX as usize);
+
+/// The size of the slabs that have blocks of `bytes`.
+#[inline]
+const fn slab_bytes(bytes: usize) -> usize {
+    if bytes <= SMALL_BLOCK_BYTES_MAX { SMALL_SLAB_BYTES } else { LARGE_SLAB_BYTES }
+}
+
+/// A number that is changed under a lock, and that measurements read without it.
+#[derive(Default)]
+struct Gauge(AtomicU32);
+
+impl Gauge {
+    #[inline]
+    fn get(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    fn set(&self, number: u32) {
+        self.0.store(number, Ordering::Relaxed);
+    }
+}
 
 /// The record of a slab.
 struct Slab {
     blocks: NonNull<u8>,
+    /// Bytes that are available for blocks.
+    room: u32,
     domain: AtomicU8,
     next: Cell<Option<&'static Slab>>,
     previous: Cell<Option<&'static Slab>>,
     /// Offset of the first free block; it contains the offset of the next one.
     free: Cell<u32>,
     /// Offset of the first block that was never used.
-    fresh: Cell<u32>,
-    used: Cell<u32>,
+    fresh: Gauge,
+    /// Bytes of the blocks in use.
+    used: Gauge,
 }
 
 // SAFETY: the cells are read and written under one lock at a time, which orders them: that of the slab's class, or that
@@ -54,26 +88,26 @@ struct Slab {
 unsafe impl Sync for Slab {}
 
 impl Slab {
-    /// The slab that `block` lies in.
+    /// The slab of `slab_bytes` that `block` lies in.
     #[inline]
-    fn of(block: NonNull<u8>) -> &'static Self {
+    fn of(block: NonNull<u8>, slab_bytes: usize) -> &'static Self {
         let address = block.addr().get();
-        let (span, slab) = (address & !(SPAN_BYTES - 1), address % SPAN_BYTES / SLAB_BYTES);
+        let (span, slab) = (address & !(SPAN_BYTES - 1), address % SPAN_BYTES / slab_bytes);
         let record = block.as_ptr().with_addr(span + slab * size_of::<Self>()).cast::<Self>();
-        // SAFETY: callers pass blocks that `allocate` returned: they have the provenance of their whole region, and the
-        // record was written before the first block of the slab was taken. Regions are never freed.
+        // SAFETY: callers pass addresses in slabs of this size, with the provenance of their whole region. The record
+        // was written before the first block of the slab was taken. Regions are never freed.
         unsafe { &*record }
     }
 
-    /// Bytes of the slab that are available for blocks.
-    #[inline]
-    fn room(&self) -> usize {
-        SLAB_BYTES - self.blocks.addr().get() % SLAB_BYTES
+    /// Bytes of the blocks that were used and are free now. An empty slab has none, because it is in the pool.
+    fn hole_bytes(&self) -> u32 {
+        let used = self.used.get();
+        if used == 0 { 0 } else { self.fresh.get().saturating_sub(used) }
     }
 
     #[inline]
     fn is_full(&self, bytes: usize) -> bool {
-        self.free.get() == NONE && self.fresh.get() as usize + bytes > self.room()
+        self.free.get() == NONE && self.fresh.get() + bytes as u32 > self.room
     }
 
     /// Returns the memory of an unused slab to the system.
@@ -82,7 +116,7 @@ impl Slab {
         {
             let start = self.blocks.addr().get();
             let first = start.next_multiple_of(rustix::param::page_size());
-            let end = start + self.room();
+            let end = start + self.room as usize;
             // SAFETY: no block is in use, and the pages hold nothing but blocks. A failure leaves the memory as it is.
             _ = unsafe {
                 let from = self.blocks.as_ptr().with_addr(first).cast();
@@ -122,17 +156,19 @@ impl Open {
     fn allocate(&mut self, domain: usize, bytes: usize) -> NonNull<u8> {
         let slab = match self.0 {
             Some(slab) => slab,
-            None => self.open(domain),
+            None => self.open(domain, bytes),
         };
         let free = slab.free.get();
-        let offset = if free == NONE { slab.fresh.replace(slab.fresh.get() + bytes as u32) } else { free };
+        let offset = if free == NONE { slab.fresh.get() } else { free };
         // SAFETY: the slab is open, so that the offset is one of a block within it.
         let block = unsafe { slab.blocks.add(offset as usize) };
-        if free != NONE {
+        if free == NONE {
+            slab.fresh.set(offset + bytes as u32);
+        } else {
             // SAFETY: the block is free: `release` wrote the offset of the next there.
             slab.free.set(unsafe { block.cast::<u32>().read() });
         }
-        slab.used.set(slab.used.get() + 1);
+        slab.used.set(slab.used.get() + bytes as u32);
         if slab.is_full(bytes) {
             self.unlink(slab);
         }
@@ -140,26 +176,26 @@ impl Open {
     }
 
     #[cold]
-    fn open(&mut self, domain: usize) -> &'static Slab {
-        let slab = lock(&POOL).take();
+    fn open(&mut self, domain: usize, bytes: usize) -> &'static Slab {
+        let slab = lock(pool_of(bytes)).take();
         slab.domain.store(domain as u8, Ordering::Relaxed);
         self.link(slab);
         slab
     }
 
     #[inline]
-    fn release(&mut self, block: NonNull<u8>, bytes: usize) {
-        let slab = Slab::of(block);
+    fn release(&mut self, slab: &'static Slab, block: NonNull<u8>, bytes: usize) {
         if slab.is_full(bytes) {
             self.link(slab);
         }
         // SAFETY: the caller gives the block up; it is aligned to 8 bytes and longer than the offset.
         unsafe { block.cast::<u32>().write(slab.free.get()) };
         slab.free.set((block.addr().get() - slab.blocks.addr().get()) as u32);
-        slab.used.set(slab.used.get() - 1);
-        if slab.used.get() == 0 {
+        let used = slab.used.get() - bytes as u32;
+        slab.used.set(used);
+        if used == 0 {
             self.unlink(slab);
-            close(slab);
+            close(slab, bytes);
         }
     }
 }
@@ -188,7 +224,7 @@ impl Class {
         while let Some(block) = NonNull::new(first) {
             // SAFETY: `defer` wrote the address of the next block there; this thread took the list and owns its blocks.
             first = unsafe { block.cast::<*mut u8>().read() };
-            open.release(block, bytes);
+            open.release(Slab::of(block, slab_bytes(bytes)), block, bytes);
         }
     }
 
@@ -219,8 +255,11 @@ static CLASSES: [CachePadded<[Class; SIZE_CLASSES]>; DOMAINS] = [const {
     )
 }; DOMAINS];
 
-/// Empty slabs.
+/// All slabs of one size that were ever made, and the empty ones among them.
 struct Pool {
+    slab_bytes: usize,
+    /// The first slab of each region.
+    regions: Vec<&'static Slab>,
     /// Slabs that still have memory, and their number.
     idle: Option<&'static Slab>,
     idle_count: usize,
@@ -234,10 +273,28 @@ struct Pool {
 // SAFETY: the region is the pool's own.
 unsafe impl Send for Pool {}
 
-static POOL: Mutex<Pool> =
-    Mutex::new(Pool { idle: None, idle_count: 0, purged: None, region: null_mut(), region_bytes: 0 });
+static SMALL_POOL: Mutex<Pool> = Mutex::new(Pool::new(SMALL_SLAB_BYTES));
+static LARGE_POOL: Mutex<Pool> = Mutex::new(Pool::new(LARGE_SLAB_BYTES));
+
+/// The pool of the slabs that have blocks of `bytes`.
+fn pool_of(bytes: usize) -> &'static Mutex<Pool> {
+    if bytes <= SMALL_BLOCK_BYTES_MAX { &SMALL_POOL } else { &LARGE_POOL }
+}
 
 impl Pool {
+    const fn new(slab_bytes: usize) -> Self {
+        let regions = Vec::new();
+        Self {
+            slab_bytes,
+            regions,
+            idle: None,
+            idle_count: 0,
+            purged: None,
+            region: null_mut(),
+            region_bytes: 0,
+        }
+    }
+
     fn take(&mut self) -> &'static Slab {
         let slab = if let Some(slab) = self.idle {
             (self.idle, self.idle_count) = (slab.next.get(), self.idle_count - 1);
@@ -255,7 +312,8 @@ impl Pool {
 
     /// Creates a slab from unused address space.
     fn carve(&mut self) -> &'static Slab {
-        if self.region_bytes == 0 {
+        let begins_region = self.region_bytes == 0;
+        if begins_region {
             let layout =
                 Layout::from_size_align(REGION_BYTES, SPAN_BYTES).expect("a power of two, and small");
             // SAFETY: the layout is not empty.
@@ -268,39 +326,45 @@ impl Pool {
         let start = self.region;
         let is_first = start.addr().is_multiple_of(SPAN_BYTES);
         let span = start.map_addr(|address| address & !(SPAN_BYTES - 1));
-        let index = (start.addr() - span.addr()) / SLAB_BYTES;
-        self.region = start.wrapping_add(SLAB_BYTES);
-        self.region_bytes -= SLAB_BYTES;
-        let blocks = start.wrapping_add(if is_first { RECORDS_BYTES } else { 0 });
+        let index = (start.addr() - span.addr()) / self.slab_bytes;
+        self.region = start.wrapping_add(self.slab_bytes);
+        self.region_bytes -= self.slab_bytes;
+        let records_bytes = if is_first { RECORDS_BYTES } else { 0 };
         let record = span.cast::<Slab>().wrapping_add(index);
         // SAFETY: slab and record lie within the region, the record where blocks never are; nothing refers to them.
-        unsafe {
+        let slab = unsafe {
             record.write(Slab {
-                blocks: NonNull::new_unchecked(blocks),
+                blocks: NonNull::new_unchecked(start.add(records_bytes)),
+                room: (self.slab_bytes - records_bytes) as u32,
                 domain: AtomicU8::new(0),
                 next: Cell::new(None),
                 previous: Cell::new(None),
                 free: Cell::new(NONE),
-                fresh: Cell::new(0),
-                used: Cell::new(0),
+                fresh: Gauge::default(),
+                used: Gauge::default(),
             });
             &*record
+        };
+        if begins_region {
+            // The list does not have the alignment of a hash table, so its memory does not come from this pool.
+            self.regions.push(slab);
         }
+        slab
     }
 }
 
-/// Returns an empty slab to the pool.
+/// Returns an empty slab, which had blocks of `bytes`, to the pool.
 #[cold]
-fn close(slab: &'static Slab) {
-    let mut pool = lock(&POOL);
-    if pool.idle_count < IDLE_SLABS_MAX {
+fn close(slab: &'static Slab, bytes: usize) {
+    let mut pool = lock(pool_of(bytes));
+    if pool.idle_count * pool.slab_bytes < IDLE_SLAB_BYTES_MAX {
         slab.next.set(pool.idle);
         (pool.idle, pool.idle_count) = (Some(slab), pool.idle_count + 1);
         return;
     }
     drop(pool);
     slab.purge();
-    let mut pool = lock(&POOL);
+    let mut pool = lock(pool_of(bytes));
     slab.next.set(pool.purged);
     pool.purged = Some(slab);
 }
@@ -335,10 +399,86 @@ fn allocate_elsewhere(own: usize, class: usize, bytes: usize) -> NonNull<u8> {
 /// `allocate` returned it for as many bytes, and nothing uses it any more.
 #[inline]
 pub(crate) unsafe fn free(block: NonNull<u8>, bytes: usize) {
-    let class = &CLASSES[usize::from(Slab::of(block).domain.load(Ordering::Relaxed))][size_class(bytes)];
+    // Two calls, so that each divides by a constant.
+    let slab = match bytes <= SMALL_BLOCK_BYTES_MAX {
+        true => Slab::of(block, SMALL_SLAB_BYTES),
+        false => Slab::of(block, LARGE_SLAB_BYTES),
+    };
+    let class = &CLASSES[usize::from(slab.domain.load(Ordering::Relaxed))][size_class(bytes)];
     match class.try_lock(bytes) {
-        Some(mut open) => open.release(block, bytes),
+        Some(mut open) => open.release(slab, block, bytes),
         None => class.defer(block),
+    }
+}
+
+/// Whether `address` lies in a slab of small blocks.
+pub(crate) fn contain_small(address: NonNull<u8>) -> bool {
+    let offset = |first: &Slab| address.addr().get().wrapping_sub(first.blocks.addr().get());
+    lock(&SMALL_POOL).regions.iter().any(|first| offset(first) < REGION_BYTES - RECORDS_BYTES)
+}
+
+/// Another thread holds a lock that a move needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct InUse;
+
+/// The domain in which a block in a sparse slab should be allocated anew; `None` if it should stay. It is a domain that
+/// has an open slab, so that moving takes no more memory.
+///
+/// # Safety
+/// `allocate` returned the block for as many bytes, and it is in use.
+pub(crate) unsafe fn destination(block: NonNull<u8>, bytes: usize) -> Result<Option<usize>, InUse> {
+    let slab = Slab::of(block, slab_bytes(bytes));
+    if slab.hole_bytes() * SPARSE_SHARE < slab.fresh.get() {
+        return Ok(None);
+    }
+    let (own, class) = (usize::from(slab.domain.load(Ordering::Relaxed)), size_class(bytes));
+    let open = (0..LOCK_TRIES).find_map(|_| {
+        CLASSES[own][class].try_lock(bytes).or_else(|| {
+            std::hint::spin_loop();
+            None
+        })
+    });
+    let open = open.ok_or(InUse)?;
+    let Some(first) = open.0.filter(|_| !slab.is_full(bytes)) else { return Ok(None) };
+    if !std::ptr::eq(first, slab) {
+        return Ok(Some(own));
+    }
+    if slab.next.get().is_some() {
+        return Ok(None);
+    }
+    drop(open);
+    // The last open slabs of the domains are merged too: downwards, so that no block moves back and forth.
+    Ok((0..own).find(|domain| CLASSES[*domain][class].try_lock(bytes).is_some_and(|open| open.0.is_some())))
+}
+
+/// What the slabs of the process hold.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct SlabUsage {
+    /// Bytes of the blocks in use.
+    pub used_bytes: u64,
+    /// Bytes of the freed blocks between them, which only blocks of the same size can reuse.
+    pub hole_bytes: u64,
+}
+
+impl SlabUsage {
+    /// Reads the record of every slab, while other threads go on: about 16,000 records for each GiB.
+    #[must_use]
+    pub fn measure() -> Self {
+        let mut usage = Self::default();
+        for pool in [&SMALL_POOL, &LARGE_POOL] {
+            let pool = lock(pool);
+            let (regions, slab_bytes) = (pool.regions.clone(), pool.slab_bytes);
+            let carved_bytes = regions.len() * REGION_BYTES - pool.region_bytes;
+            drop(pool);
+            for offset in (0..carved_bytes).step_by(slab_bytes) {
+                // SAFETY: the address lies in a slab of this region, which was carved before the lock was released.
+                let block = unsafe { regions[offset / REGION_BYTES].blocks.add(offset % REGION_BYTES) };
+                let slab = Slab::of(block, slab_bytes);
+                usage.used_bytes += u64::from(slab.used.get());
+                usage.hole_bytes += u64::from(slab.hole_bytes());
+            }
+        }
+        usage
     }
 }
 
@@ -386,7 +526,11 @@ mod tests {
             let mut blocks: Vec<Filled> = Vec::new();
             for step in 0..BLOCKS {
                 // Few sizes, so that threads compete; sometimes any size.
-                let bytes = if step % 8 == 0 { random.usize(16..=SLAB_BLOCK_BYTES_MAX) } else { 4000 };
+                let bytes = match step % 64 {
+                    0 => random.usize(16..=SLAB_BLOCK_BYTES_MAX),
+                    1..8 => random.usize(16..=SMALL_BLOCK_BYTES_MAX),
+                    _ => 4000,
+                };
                 blocks.push(Filled::new(size_class_bytes(bytes), random.u8(..)));
                 if step % 3 > 0 {
                     blocks.swap_remove(random.usize(..blocks.len()));
@@ -408,7 +552,8 @@ mod tests {
         // No cell has this size, so that no other test allocates it.
         let bytes = 8;
         let blocks = [allocate(bytes), allocate(bytes), allocate(bytes)];
-        let domain = usize::from(Slab::of(blocks[0]).domain.load(Ordering::Relaxed));
+        let slab = Slab::of(blocks[0], SMALL_SLAB_BYTES);
+        let domain = usize::from(slab.domain.load(Ordering::Relaxed));
         let class = &CLASSES[domain][size_class(bytes)];
         let open = class.open.lock().unwrap();
         for block in &blocks[..2] {
@@ -416,10 +561,10 @@ mod tests {
             unsafe { free(*block, bytes) };
         }
         let elsewhere = allocate(bytes);
-        assert_ne!(usize::from(Slab::of(elsewhere).domain.load(Ordering::Relaxed)), domain);
-        assert_eq!(Slab::of(blocks[0]).used.get(), 3);
+        assert_ne!(usize::from(Slab::of(elsewhere, SMALL_SLAB_BYTES).domain.load(Ordering::Relaxed)), domain);
+        assert_eq!(slab.used.get(), 3 * 8);
         drop(open);
         assert!([blocks[0], blocks[1]].contains(&allocate(bytes)));
-        assert_eq!(Slab::of(blocks[0]).used.get(), 2);
+        assert_eq!(slab.used.get(), 2 * 8);
     }
 }

@@ -5,6 +5,7 @@
 //! guesses addresses, which are never dereferenced. This file does not know expiry, conditions or memory limits.
 #![allow(unsafe_code)]
 
+pub(crate) mod defragmenting;
 mod fields;
 mod locks;
 mod sampling;

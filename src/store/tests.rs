@@ -5,6 +5,7 @@
 mod cache;
 mod capture;
 mod dead;
+mod defragmenting;
 mod expiry;
 mod limit;
 mod locked_shards;

@@ -16,11 +16,12 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 12] = [
+const UNSAFE_FILES: [&str; 13] = [
     "src/program/script/state.rs",
     "src/store/allocator.rs",
     "src/store/cell.rs",
     "src/store/cell/in_place.rs",
+    "src/store/cell/relocating.rs",
     "src/store/entry.rs",
     "src/store/mappings.rs",
     "src/store/slabs.rs",

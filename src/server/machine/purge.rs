@@ -24,9 +24,11 @@ use annulus_store::MAPPINGS;
 const PURGE_DELAY: mi_option_t = mi_option_eager_commit_delay + 1;
 
 /// Starts the thread that measures the memory of the process and returns completely free segments. `unused_of` gets the
-/// number of resident bytes, and returns how many of them are unused, and whether they are near the limit; `None` ends
-/// the thread.
-pub(crate) fn begin(unused_of: impl Fn(u64) -> Option<(u64, bool)> + Send + 'static) -> io::Result<()> {
+/// number of resident bytes and the time, and returns how many of the bytes are unused, and whether they are near the
+/// limit; `None` ends the thread.
+pub(crate) fn begin(
+    unused_of: impl FnMut(u64, Timestamp) -> Option<(u64, bool)> + Send + 'static,
+) -> io::Result<()> {
     let Some(at_start_bytes) = resident_bytes() else { return Ok(()) };
     // SAFETY: an option is one atomic number; any thread may set it at any time.
     unsafe { mi_option_set(PURGE_DELAY, SEGMENT_DELAY_MS) };
@@ -40,7 +42,7 @@ pub(crate) fn begin(unused_of: impl Fn(u64) -> Option<(u64, bool)> + Send + 'sta
     thread.spawn(run).map(drop)
 }
 
-fn give_back(at_start_bytes: u64, unused_of: impl Fn(u64) -> Option<(u64, bool)>) {
+fn give_back(at_start_bytes: u64, mut unused_of: impl FnMut(u64, Timestamp) -> Option<(u64, bool)>) {
     let (mut measured, mut pause) = ((at_start_bytes, 0), MEASURING_PAUSE_MIN);
     let time = Clock::start();
     loop {
@@ -51,7 +53,8 @@ fn give_back(at_start_bytes: u64, unused_of: impl Fn(u64) -> Option<(u64, bool)>
         // Measuring fails while the process has no free file descriptor.
         let Some(resident_bytes) = resident_bytes() else { continue };
         let resident_bytes = resident_bytes.saturating_sub(retired_bytes.max(MAPPINGS.retired_bytes()));
-        let Some((unused_bytes, is_near_limit)) = unused_of(resident_bytes.saturating_sub(at_start_bytes))
+        let Some((unused_bytes, is_near_limit)) =
+            unused_of(resident_bytes.saturating_sub(at_start_bytes), time.now())
         else {
             return;
         };

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crate::machine::threads;
+use crate::shared::defragmentation::Defragmentation;
 use annulus_core::config::purge;
 use annulus_store::Garbage;
 
@@ -14,6 +15,7 @@ use annulus_store::Garbage;
 pub(crate) struct Freeing {
     /// Unused memory of the allocator at the last measurement, in bytes.
     pub(crate) unused_bytes: AtomicU64,
+    pub(crate) defragmentation: Defragmentation,
     taken: AtomicU32,
     /// The step after which each worker has last collected.
     followed: Box<[AtomicU32]>,

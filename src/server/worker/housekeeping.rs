@@ -1,5 +1,5 @@
-//! Periodic work: removes expired cells and fields and what exceeds the limit of a cache, closes connections at their
-//! timeouts, and logs warnings.
+//! Periodic work: removes expired cells and fields and what exceeds the limit of a cache, empties sparse slabs,
+//! closes connections at their timeouts, and logs warnings.
 //!
 //! Invariant: each round handles a bounded number of slots and connections; a timeout is noticed within about a second.
 
@@ -73,8 +73,9 @@ impl Housekeeping {
         if sweeps {
             engine.shared.freeing.step();
         }
+        let defragments = self.defragment(engine);
         let idle_until = engine.now.after(turn::HOUSEKEEPING_INTERVAL);
-        self.next_at = if sweeps || looks {
+        self.next_at = if sweeps || looks || defragments {
             // Writes wait for a crowded store, whatever the budget says.
             let budget = || engine.shared.background.next(self.job, engine.now);
             let next_at = if engine.shared.store.is_crowded() { engine.now } else { budget() };
@@ -86,6 +87,26 @@ impl Housekeeping {
         self.log_dead_cells(&engine.shared.store);
         self.meet_deadlines(engine, connections);
         self.look_at_shards(engine);
+    }
+
+    /// Continues a pass that empties sparse slabs; returns `true` while one runs.
+    fn defragment(&self, engine: &mut Engine) -> bool {
+        let defragmentation = &engine.shared.freeing.defragmentation;
+        if !defragmentation.is_running() {
+            return false;
+        }
+        // Rounds that other work brings forward do not exceed the budget.
+        if engine.shared.background.next(self.job, engine.now) > engine.now {
+            return true;
+        }
+        let begun = engine.time.now();
+        let deadline = begun.after(turn::SWEEP_TIME_MAX);
+        defragmentation.advance(&engine.shared.store, || engine.time.now() < deadline);
+        let now = engine.time.now();
+        let background_ns = now.nanos_since(begun);
+        engine.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+        engine.shared.background.spent(self.job, now, background_ns);
+        true
     }
 
     /// Logs a shard that is much larger than the others: clients choose keys with colliding hashes, or the hash is bad.

@@ -102,7 +102,8 @@ pub(super) fn memory(node: &Facts<'_>, Sizes { used, tables, resident, scripts }
         ("mem_fragmentation_bytes", (i128::from(resident) - i128::from(used)).to_string()),
         ("mem_clients_normal", shared.clients.buffers.total().to_string()),
         ("mem_cluster_links", links.to_string()),
-        ("active_defrag_running", "0".into()),
+        ("active_defrag_running", u8::from(shared.freeing.defragmentation.is_running()).to_string()),
+        ("active_defrag_hits", shared.freeing.defragmentation.moved().to_string()),
     ];
     if let Some(bytes) = machine_bytes() {
         fields.extend([
