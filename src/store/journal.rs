@@ -23,7 +23,8 @@ use crossbeam::utils::CachePadded;
 use crate::memory::{OutOfMemory, own_domain};
 use crate::observers::{ActiveObservers, Observers};
 use crate::sharing::{Shareable, is_long};
-use annulus_core::config::durability::{CROWDED_BYTES, KEY_BUCKETS, UNSAVED_BYTES_MAX};
+use crate::unsaved_keys::UnsavedKeys;
+use annulus_core::config::durability::{CROWDED_BYTES, UNSAVED_BYTES_MAX};
 use annulus_core::config::store::DOMAINS;
 use annulus_core::message::peer::{Cell, Content};
 use annulus_core::protocol::record::{Generation, Record};
@@ -216,8 +217,8 @@ pub struct Journal {
     /// Whether a domain has more than [`CROWDED_BYTES`].
     is_crowded: AtomicBool,
     domains: [CachePadded<Mutex<Domain>>; DOMAINS],
-    /// The last group with a change of any key in each bucket.
-    buckets: OnceLock<Box<[AtomicU64]>>,
+    /// The last group with a change of each key.
+    keys: OnceLock<UnsavedKeys>,
     /// Number of removals.
     removals: AtomicU64,
     /// The last group with any change.
@@ -234,9 +235,8 @@ pub struct Journal {
 impl Journal {
     /// Begins to record changes; `saved` is the number of the last group in the commit log.
     pub fn begin(&self, saved: u64) {
-        let buckets = self.buckets.get_or_init(|| (0..KEY_BUCKETS).map(|_| AtomicU64::new(0)).collect());
         // A member of a mirror that returns to its files counts from an earlier group again.
-        buckets.iter().for_each(|bucket| _ = bucket.fetch_min(saved, Ordering::Relaxed));
+        self.keys.get_or_init(UnsavedKeys::new).rewind(saved);
         for domain in &self.domains {
             lock(domain).group = saved + 1;
         }
@@ -360,9 +360,7 @@ impl Journal {
         let number = self.next_removal();
         self.record(KeyHash(0), number, &Record::Cleared { until, number, spaces }, Shareable(None));
         // Any key may be gone.
-        let last = self.last();
-        let buckets = self.buckets.get().into_iter().flatten();
-        buckets.for_each(|bucket| _ = bucket.fetch_max(last, Ordering::Release));
+        self.keys.get().into_iter().for_each(|keys| keys.note_all(self.last()));
     }
 
     /// The number of a removal. Shards' locks order it and the records of the same key.
@@ -403,17 +401,13 @@ impl Journal {
     }
 
     fn note_group(&self, hash: KeyHash, group: u64) {
-        if let Some(bucket) = self.bucket(hash) {
-            bucket.fetch_max(group, Ordering::Release);
+        if let Some(keys) = self.keys.get() {
+            keys.note(hash, group);
         }
         if self.last.load(Ordering::Relaxed) < group {
             self.last.fetch_max(group, Ordering::Release);
         }
         AWAITED.set(AWAITED.get().max(group));
-    }
-
-    fn bucket(&self, hash: KeyHash) -> Option<&AtomicU64> {
-        self.buckets.get().map(|buckets| &buckets[hash.0 as usize % KEY_BUCKETS])
     }
 
     /// Records that an operation of this thread has seen a key: its answer must wait until that is saved.
@@ -425,7 +419,7 @@ impl Journal {
     }
 
     fn wait_for_key(&self, hash: KeyHash) {
-        self.wait_for(self.bucket(hash).map_or(0, |bucket| bucket.load(Ordering::Acquire)));
+        self.wait_for(self.keys.get().map_or(0, |keys| keys.last_group(hash)));
     }
 
     /// The same for an operation that has seen many keys.

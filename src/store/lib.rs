@@ -59,6 +59,7 @@ mod table;
 mod timed_hashes;
 mod transactions;
 mod unresolved;
+mod unsaved_keys;
 mod uses;
 mod watch;
 

@@ -7,8 +7,8 @@ pub use crate::types::Durability;
 /// How often [`Durability::Interval`] syncs the commit log.
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Number of buckets of keys for which the last unsaved change is known. A read waits for the last change in its key's
-/// bucket.
+/// Number of buckets of keys for which the last unsaved change is known. A read waits for another key's change only if
+/// its bucket has two keys with such changes.
 pub const KEY_BUCKETS: usize = 1 << 15;
 
 /// While a thread has recorded more than this since the disk has taken a group, no value of a client is stored.
