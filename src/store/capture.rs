@@ -6,14 +6,14 @@
 //!
 //! A replica of a ring has no moment of its own, so its capture gives only the names of the keys that have changed.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use crate::cell::Cell;
-use crate::journal::Records;
-use crate::peer_cell::describe;
-use annulus_core::config::capture::NAME_BYTES;
+use crate::cell_page::{CellPage, RECORD_HEAD_BYTES_MAX};
+use crate::holdings::Account;
+use annulus_core::config::capture::{NAME_BYTES, SAVED_PAGE_BYTES};
 use annulus_core::protocol::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::Stamp;
@@ -29,7 +29,7 @@ pub enum CaptureKind {
     Names,
 }
 
-/// A capture was given up, because it held too much memory.
+/// A capture was given up, because the background work of its node held too much memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Overrun;
 
@@ -62,24 +62,34 @@ pub struct Capture {
     /// The bits of the databases that were flushed since the pass began. It owes none of their keys any more.
     pub(crate) flushed: AtomicU32,
     /// What writers have saved for the pass.
-    pub(crate) saved: Mutex<Records>,
-    /// The memory of names and of saved records, without long values, which are shared.
-    pub(crate) held_bytes: AtomicUsize,
+    pub(crate) saved: Mutex<VecDeque<CellPage>>,
+    /// The rest of a page that its reader has begun to send. It is kept here, so that an overrun frees it too.
+    pub(crate) unsent: Mutex<Option<CellPage>>,
+    /// The memory of its names and its pages.
+    pub(crate) account: Arc<Account>,
+    /// The bound for the whole node when it was made.
     pub(crate) held_bytes_max: usize,
     pub(crate) is_overrun: AtomicBool,
 }
 
 /// The captures of a store.
-pub(crate) type Captures = RwLock<Vec<Arc<Capture>>>;
+#[derive(Default)]
+pub(crate) struct Captures {
+    pub(crate) all: RwLock<Vec<Arc<Capture>>>,
+    /// The account of snapshots and copies, which share the bound with them.
+    pub(crate) of_others: Arc<Account>,
+    /// By how much the resident memory of the store exceeded the memory limit when it was last measured.
+    pub(crate) excess_bytes: AtomicUsize,
+}
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(crate) fn put(records: &mut Records, key: &[u8], cell: Option<&Cell>) {
+pub(crate) fn put(page: &mut CellPage, key: &[u8], cell: Option<&Cell>) {
     match cell {
-        Some(cell) => records.push_shared(&Record::Stored { key, cell: describe(cell) }, cell.shareable()),
-        None => records.push(&Record::Dropped { key, until: Stamp(0), number: 0 }),
+        Some(cell) => page.push_cell(cell),
+        None => page.push(&Record::Dropped { key, until: Stamp(0), number: 0 }),
     }
 }
 
@@ -96,30 +106,48 @@ impl Capture {
         self.kind
     }
 
-    pub(crate) fn charge(&self, bytes: usize) {
-        if self.held_bytes.fetch_add(bytes, Ordering::Relaxed) > self.held_bytes_max {
-            self.is_overrun.store(true, Ordering::SeqCst);
-        }
+    /// Takes the page that [`keep_unsent`](Self::keep_unsent) was given, unless that was empty.
+    ///
+    /// # Errors
+    /// [`Overrun`].
+    pub fn take_unsent(&self) -> Result<Option<CellPage>, Overrun> {
+        let unsent = lock(&self.unsent).take();
+        self.check().map(|()| unsent)
     }
 
-    pub(crate) fn release(&self, bytes: usize) {
-        self.held_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    /// Keeps the rest of a page until its reader asks for more.
+    pub fn keep_unsent(&self, page: CellPage) {
+        let mut unsent = lock(&self.unsent);
+        *unsent = Some(page).filter(|page| !page.is_empty() && self.check().is_ok());
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Overrun> {
+        if self.is_overrun.load(Ordering::SeqCst) { Err(Overrun) } else { Ok(()) }
+    }
+
+    /// Releases the charge for names that are about to be dropped.
+    pub(crate) fn release(&self, names: &Names) {
+        if !names.is_empty() {
+            self.account.release(names.iter().map(|name| NAME_BYTES + name.len()).sum());
+        }
     }
 
     /// Adds a name; returns whether it is new.
     fn add(&self, names: &mut Names, key: &[u8]) -> bool {
         let is_new = !names.contains(key) && names.insert(key.into());
         if is_new {
-            self.charge(NAME_BYTES + key.len());
+            self.account.charge(NAME_BYTES + key.len());
         }
         is_new
     }
 
     pub(crate) fn save(&self, key: &[u8], cell: Option<&Cell>) {
+        let bytes = RECORD_HEAD_BYTES_MAX + key.len() + cell.map_or(0, |cell| cell.value().len());
         let mut saved = lock(&self.saved);
-        let before = saved.copied_bytes();
-        put(&mut saved, key, cell);
-        self.charge(saved.copied_bytes() - before);
+        let with_room = saved.pop_back_if(|page| page.bytes() + bytes <= SAVED_PAGE_BYTES);
+        let mut page = with_room.unwrap_or_else(|| CellPage::new(&self.account));
+        put(&mut page, key, cell);
+        saved.push_back(page);
     }
 
     /// The databases of which the pass may still owe keys.
@@ -132,9 +160,13 @@ impl Capture {
         if self.kind == CaptureKind::Names || !self.unflushed().contains(Space::of(key).0) {
             return;
         }
-        let is_owed = match &mut lock(&self.shards[shard]).owed {
+        // It stays locked until the cell is saved, or the pass could end without the key.
+        let mut state = lock(&self.shards[shard]);
+        let is_owed = match &mut state.owed {
             Owed::AllBut(given) => self.add(given, key) && cell.is_some(),
-            Owed::Only(owed) => owed.take(key).map(|key| self.release(NAME_BYTES + key.len())).is_some(),
+            Owed::Only(owed) => {
+                owed.take(key).map(|key| self.account.release(NAME_BYTES + key.len())).is_some()
+            }
         };
         if is_owed {
             self.save(key, cell);

@@ -1,18 +1,20 @@
 //! How writers tell the [captures](Capture) of their changes, and how a reader gets its passes.
 //!
-//! Invariant: a shard is locked before the state that a capture has for it.
+//! Invariant: a shard is locked before the state that a capture has for it, and that before its saved pages. One
+//! bound applies to all that the captures, snapshots and copies of a node hold. Above it the largest capture is given
+//! up. Snapshots and copies go on, because each holds one page, and the node could not do without them.
 
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::capture::{Capture, CaptureKind, Names, Overrun, Owed, ShardState, lock, put};
+use crate::capture::{Capture, CaptureKind, Captures, Names, Overrun, Owed, ShardState, lock, put};
 use crate::cell::Cell;
 use crate::claims::{read, write};
 use crate::observers::Observers;
 use crate::table::{Patience, Shard, Table, cells_of};
-use crate::{Records, Store};
-use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST, HELD_SHARE, NAME_BYTES};
+use crate::{CellPage, Store};
+use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST, HELD_SHARE};
 use annulus_core::protocol::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp};
@@ -37,10 +39,34 @@ impl Owed {
     }
 }
 
+impl Captures {
+    /// Gives up the largest of `all` captures if the node holds too much.
+    fn keep_to_bound(&self, all: &[Arc<Capture>]) {
+        let bytes_max = all.last().map_or(usize::MAX, |newest| newest.held_bytes_max);
+        // What the allocator wastes takes the same room in a container. It may cost half of the bound.
+        let excess_bytes = self.excess_bytes.load(Ordering::Relaxed).min(bytes_max / 2);
+        let bytes_max = (bytes_max - excess_bytes).max(HELD_BYTES_LEAST);
+        if self.of_others.total_bytes() <= bytes_max {
+            return;
+        }
+        // Those that are overrun are about to be freed, and must not cost another one its life.
+        let mut bytes = self.of_others.bytes();
+        let largest = all.iter().filter(|it| it.check().is_ok()).max_by_key(|it| {
+            bytes += it.account.bytes();
+            it.account.bytes()
+        });
+        if let Some(largest) = largest.filter(|_| bytes > bytes_max) {
+            largest.is_overrun.store(true, Ordering::SeqCst);
+        }
+    }
+}
+
 impl Table {
     #[cold]
     fn each_capture(&self, each: impl FnMut(&Arc<Capture>)) {
-        read(&self.captures).iter().filter(|it| !it.is_overrun.load(Ordering::Relaxed)).for_each(each);
+        let all = read(&self.captures.all);
+        all.iter().filter(|it| it.check().is_ok()).for_each(each);
+        self.captures.keep_to_bound(&all);
     }
 
     /// Tells the captures that a key may change, while its shard is locked exclusively.
@@ -70,18 +96,20 @@ impl Table {
         shards: &(impl Iterator<Item = &'s Shard> + Clone),
         spaces: Spaces,
     ) {
-        self.each_capture(|capture| {
+        let all = read(&self.captures.all);
+        for capture in all.iter().filter(|it| it.check().is_ok()) {
             let owed = capture.unflushed().intersection(spaces);
             capture.flushed.fetch_or(owed.bits(), Ordering::SeqCst);
             for (index, shard) in shards.clone().enumerate().filter(|_| capture.kind != CaptureKind::Names) {
                 let state = lock(&capture.shards[index]);
                 let has_any =
                     matches!(state.owed, Owed::Only(_)) || self.counts_in(index, shard, owed).cells > 0;
-                if has_any && !capture.is_overrun.load(Ordering::Relaxed) {
+                if has_any && capture.check().is_ok() {
                     state.owed.each(self, shard, owed, |key, cell| capture.save(key, cell));
+                    self.captures.keep_to_bound(&all);
                 }
             }
-        });
+        }
     }
 }
 
@@ -97,11 +125,12 @@ impl Store {
             next_shard: self.table.shards().into(),
             flushed: AtomicU32::new(0),
             saved: Mutex::default(),
-            held_bytes: AtomicUsize::new(0),
+            unsent: Mutex::default(),
+            account: self.table.captures.of_others.sibling(),
             held_bytes_max: self.memory_bytes_max().map_or(usize::MAX, share),
             is_overrun: AtomicBool::new(false),
         });
-        let mut all = write(&self.table.captures);
+        let mut all = write(&self.table.captures.all);
         (all.len() < CAPTURES_MAX).then(|| {
             all.push(Arc::clone(&capture));
             self.journal().observers.set(Observers::CAPTURES, true);
@@ -113,17 +142,52 @@ impl Store {
     pub fn end_dropped_captures(&self) {
         let has_ended =
             |it: &Arc<Capture>| Arc::strong_count(it) == 1 || it.is_overrun.load(Ordering::SeqCst);
-        if !self.table.has(Observers::CAPTURES) || !read(&self.table.captures).iter().any(has_ended) {
+        let has_any_ended = || {
+            let all = read(&self.table.captures.all);
+            // A value may have been freed outside a write, as those of a flush are.
+            self.table.captures.keep_to_bound(&all);
+            all.iter().any(has_ended)
+        };
+        if !self.table.has(Observers::CAPTURES) || !has_any_ended() {
             return;
         }
-        let mut all = write(&self.table.captures);
+        let mut all = write(&self.table.captures.all);
         let ended: Vec<_> = all.extract_if(.., |it| has_ended(it)).collect();
         self.journal().observers.set(Observers::CAPTURES, !all.is_empty());
         drop(all);
         for capture in ended {
-            capture.shards.iter().for_each(|state| *lock(state) = ShardState::default());
-            *lock(&capture.saved) = Records::default();
+            for state in &capture.shards {
+                let ShardState { owed, changed } = mem::take(&mut *lock(state));
+                [owed.names(), &changed].into_iter().for_each(|names| capture.release(names));
+            }
+            lock(&capture.saved).clear();
+            *lock(&capture.unsent) = None;
         }
+    }
+
+    /// Bytes that captures, snapshots and copies hold beside the store: names, pages, old segments of long values, and
+    /// long values that the store has replaced or removed.
+    #[must_use]
+    pub fn background_bytes(&self) -> u64 {
+        self.table.captures.of_others.total_bytes() as u64
+    }
+
+    /// How many more they held lately, which the allocator may not have returned yet. Call it once for each measurement
+    /// of the resident memory.
+    #[must_use]
+    pub fn measure_freed_background_bytes(&self) -> u64 {
+        self.table.captures.of_others.measure_freed_bytes() as u64
+    }
+
+    /// Lowers their bound by what the store's `resident_bytes` exceed the memory limit.
+    pub fn adapt_background_bound(&self, resident_bytes: u64) {
+        let excess_bytes = self.memory_bytes_max().map_or(0, |max| resident_bytes.saturating_sub(max));
+        self.table.captures.excess_bytes.store(excess_bytes as usize, Ordering::Relaxed);
+    }
+
+    /// An empty page of a snapshot or a copy.
+    pub(crate) fn empty_page(&self) -> CellPage {
+        CellPage::new(&self.table.captures.of_others)
     }
 
     /// Begins a pass, after the last one has ended. `at_moment` runs while no key can change.
@@ -133,15 +197,16 @@ impl Store {
         let _locked = self.read_all_shards(Patience::Sleeps);
         let spaces = Spaces::from_bits(capture.flushed.swap(0, Ordering::SeqCst));
         if !is_first && !spaces.is_empty() {
-            let mut saved = lock(&capture.saved);
-            saved.push(&Record::Cleared { spaces, until: Stamp(0), number: 0 });
-            capture.charge(saved.copied_bytes());
+            let mut page = CellPage::new(&capture.account);
+            page.push(&Record::Cleared { spaces, until: Stamp(0), number: 0 });
+            lock(&capture.saved).push_back(page);
         }
         for state in &capture.shards {
             let mut state = lock(state);
             let changed = mem::take(&mut state.changed);
+            capture.release(state.owed.names());
             state.owed = if is_first && capture.kind != CaptureKind::Names {
-                capture.release(bytes_of(&changed));
+                capture.release(&changed);
                 Owed::AllBut(Names::new())
             } else {
                 Owed::Only(changed)
@@ -154,24 +219,22 @@ impl Store {
         at_moment()
     }
 
-    /// The next records of the pass, about `bytes_max` bytes or what writers have saved, and whether they are its last.
+    /// The next records of the pass, and whether they are its last: a page that writers have saved, and about
+    /// `bytes_max` bytes of the store.
     ///
     /// # Errors
     /// [`Overrun`].
-    pub fn captured_page(&self, capture: &Capture, bytes_max: usize) -> Result<(Records, bool), Overrun> {
-        let take_saved = || {
-            let saved = mem::take(&mut *lock(&capture.saved));
-            capture.release(saved.copied_bytes());
-            saved
-        };
-        let (mut page, mut index) = (take_saved(), capture.next_shard.load(Ordering::Relaxed));
+    pub fn captured_page(&self, capture: &Capture, bytes_max: usize) -> Result<(CellPage, bool), Overrun> {
+        let mut page = lock(&capture.saved).pop_front().unwrap_or_else(|| CellPage::new(&capture.account));
+        page.seal();
+        let mut index = capture.next_shard.load(Ordering::Relaxed);
         // Saved cells must not keep the pass from advancing.
         let (bytes_max, mut walked) = (page.bytes() + bytes_max, 0);
         while index < capture.shards.len() && page.bytes() + walked < bytes_max {
             if !matches!(&lock(&capture.shards[index]).owed, Owed::Only(owed) if owed.is_empty()) {
                 walked += self.table.with_shard(index, None, |shard| {
                     let owed = mem::take(&mut lock(&capture.shards[index]).owed);
-                    capture.release(bytes_of(owed.names()));
+                    capture.release(owed.names());
                     match capture.kind {
                         CaptureKind::Names => owed.names().iter().for_each(|key| put(&mut page, key, None)),
                         _ => owed.each(&self.table, shard, capture.unflushed(), |key, cell| {
@@ -184,14 +247,7 @@ impl Store {
             index += 1;
         }
         capture.next_shard.store(index, Ordering::Relaxed);
-        let is_last = index == capture.shards.len();
-        if is_last {
-            page = page.joined(&[take_saved()]);
-        }
-        if capture.is_overrun.load(Ordering::SeqCst) { Err(Overrun) } else { Ok((page, is_last)) }
+        let is_last = index == capture.shards.len() && lock(&capture.saved).is_empty();
+        capture.check().map(|()| (page, is_last))
     }
-}
-
-fn bytes_of(names: &Names) -> usize {
-    names.iter().map(|name| NAME_BYTES + name.len()).sum()
 }

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! header 16 | wide: references, lengths 16 | expires_at 8 | key | value
-//!             only if long                   only if set        or, if the value is outside the cell: padding | Bytes
+//!             only if long                   only if set        or, if the value is outside the cell: padding | handle
 //! ```
 //! A long value may stay in the buffer in which it was received, shared by the cell and the messages that contain it.
 //! This file does not know hashes, locks or memory accounting.
@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicU32, Ordering, fence};
 
 use bytes::Bytes;
 
+use crate::segments::HeldValue;
 use crate::sharing::Shareable;
 use crate::slabs;
 use annulus_core::cell_size::{
@@ -92,7 +93,7 @@ struct Wide {
 }
 
 const _: () = assert!(HEADER_BYTES == size_of::<Header>() && WIDE_BYTES == size_of::<Wide>());
-const _: () = assert!(EXPIRY_BYTES == size_of::<u64>() && align_of::<Bytes>() <= ALIGNMENT);
+const _: () = assert!(EXPIRY_BYTES == size_of::<u64>() && align_of::<HeldValue>() <= ALIGNMENT);
 const _: () = assert!(INLINE_VALUE_BYTES_MAX <= u16::MAX as usize);
 const _: () = assert!(LONG_VALUE_BYTES_MIN > INLINE_VALUE_BYTES_MAX);
 
@@ -136,9 +137,9 @@ pub(crate) struct Cell {
     tagged: NonNull<u8>,
 }
 
-// SAFETY: a cell owns its allocation; what is shared of it is either immutable or atomic.
+// SAFETY: a cell owns its allocation; what is shared of it is immutable, atomic or behind a lock.
 unsafe impl Send for Cell {}
-// SAFETY: as above; `&Cell` only reads, and writing needs `&mut Cell`.
+// SAFETY: as above; any other writing needs `&mut Cell`.
 unsafe impl Sync for Cell {}
 
 impl Cell {
@@ -188,8 +189,19 @@ impl Cell {
     /// Creates a cell with a shared value.
     #[cold]
     pub(crate) fn holding(version: Version, expires_at: Option<WallTime>, key: &[u8], value: Bytes) -> Self {
-        assert!(value.len() > INLINE_VALUE_BYTES_MAX, "only long values are held");
-        let shape = Shape { held: true, ..Shape::new(key.len(), value.len(), expires_at.is_some()) };
+        Self::taking_over(version, expires_at, key, value.into())
+    }
+
+    /// Creates a cell with a value that may have readers already.
+    pub(crate) fn taking_over(
+        version: Version,
+        expires_at: Option<WallTime>,
+        key: &[u8],
+        value: HeldValue,
+    ) -> Self {
+        let value_bytes = value.bytes().len();
+        assert!(value_bytes > INLINE_VALUE_BYTES_MAX, "only long values are held");
+        let shape = Shape { held: true, ..Shape::new(key.len(), value_bytes, expires_at.is_some()) };
         let base = allocate(shape.allocated_bytes());
         // SAFETY: the allocation holds the whole shape, is aligned for its parts (a long value is in a wide cell), and
         // is ours alone until it is returned; `shape` gives offsets within it.
@@ -211,7 +223,7 @@ impl Cell {
                 base.add(shape.expiry_offset()).cast::<u64>().write(at.0);
             }
             base.add(shape.key_offset()).copy_from_nonoverlapping(pointer_to(key), key.len());
-            base.add(shape.handle_offset()).cast::<Bytes>().write(value);
+            base.add(shape.handle_offset()).cast::<HeldValue>().write(value);
         }
         let tag = if shape.expires { EXPIRES_TAG } else { 0 };
         Self { tagged: base.map_addr(|address| address | tag | space_tag(key)) }
@@ -238,10 +250,15 @@ impl Cell {
     /// The shared bytes of the value, if it is outside the cell.
     #[inline]
     pub(crate) fn shareable(&self) -> Shareable<'_> {
+        Shareable(self.held_value().map(HeldValue::bytes))
+    }
+
+    /// The value, if it is outside the cell.
+    #[inline]
+    pub(crate) fn held_value(&self) -> Option<&HeldValue> {
         let shape = self.shape();
-        // SAFETY: the shape says that a handle was written there, and nothing writes it again before the cell is
-        // dropped.
-        Shareable(shape.held.then(|| unsafe { self.base().add(shape.handle_offset()).cast().as_ref() }))
+        // SAFETY: the shape says that a handle was written there, and only `&mut self` writes it again.
+        shape.held.then(|| unsafe { self.base().add(shape.handle_offset()).cast().as_ref() })
     }
 
     /// Creates a cell without a value.
@@ -457,7 +474,7 @@ impl Drop for Cell {
         }
         if shape.held {
             // SAFETY: the last owner; the shape says that a handle was written there, and it is not used again.
-            unsafe { self.base().add(shape.handle_offset()).cast::<Bytes>().drop_in_place() }
+            unsafe { self.base().add(shape.handle_offset()).cast::<HeldValue>().drop_in_place() }
         }
         // SAFETY: the last owner, and the size class is the one it was allocated with: the lengths of a wide cell
         // change only if its value lies elsewhere, those of a narrow one only within the same class.

@@ -1,13 +1,18 @@
 //! Changes a part of a stored value, at the cost of that part.
 //!
-//! Invariant: a value is changed in place unless a reply, a message or a snapshot shares it; then it is copied once.
-//! The journal gets the patch, unless the value is short.
+//! Invariant: a value is changed in place unless a reply or a message shares it; then it is copied once. For a
+//! snapshot, a capture or a copy only the [segments](crate::segments) that change are saved. The journal gets
+//! the patch, unless the value is short.
 
+use std::mem;
 use std::ops::DerefMut;
+
+use bytes::Bytes;
 
 use crate::cell::Cell;
 use crate::entry::Entry;
 use crate::memory::{Exchange, OutOfMemory};
+use crate::segments::HeldValue;
 use crate::table::Shard;
 use crate::{Store, is_long};
 use annulus_core::cell_size::cell_bytes;
@@ -60,23 +65,23 @@ impl Store {
     ) -> usize {
         entry.uncount();
         let cell = entry.cell_mut().expect("a patch has a base");
-        let (base, mut copied_bytes) = (cell.version(), 0);
-        if cell.patch_in_place(version, expires_at, patch) {
+        let base = cell.version();
+        if let Some(saved_bytes) = cell.patch_in_place(version, expires_at, patch) {
             entry.record_patch(base, patch);
-            return copied_bytes;
+            return saved_bytes;
         }
-        let mut value = cell.take_value().unwrap_or_else(|| {
+        let taken = cell.held_value_mut().and_then(|value| Some((value.patch(patch)?, mem::take(value))));
+        let (copied_bytes, value) = taken.unwrap_or_else(|| {
             let kept = &cell.value()[..cell.value().len().min(patch.new_bytes())];
-            copied_bytes += kept.len();
             let mut copy = Vec::with_capacity(patch.new_bytes());
             copy.extend_from_slice(kept);
-            copy
+            Cell::resize(&mut copy, patch.new_bytes());
+            patch.overwrite(&mut copy);
+            (kept.len(), HeldValue::from(Bytes::from(copy)))
         });
-        Cell::resize(&mut value, patch.new_bytes());
-        patch.overwrite(&mut value);
-        let new = match is_long(&value) {
-            true => Cell::holding(version, expires_at, cell.key(), value.into()),
-            false => Cell::new(version, expires_at, cell.key(), &[], &value),
+        let new = match is_long(value.bytes()) {
+            true => Cell::taking_over(version, expires_at, cell.key(), value),
+            false => Cell::new(version, expires_at, cell.key(), &[], value.bytes()),
         };
         let new = new.of_type(cell.value_type());
         drop(entry.put_patched(new, base, patch));

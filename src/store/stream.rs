@@ -8,12 +8,11 @@ use crate::cell::Cell;
 use crate::compare::hash_of;
 use crate::memory::hollow_bytes;
 use crate::peer_cell::describe;
-use crate::{Records, Store};
+use crate::{CellPage, Store};
 use annulus_core::config::recovery::PAGE_BYTES;
 use annulus_core::config::store::SHARDS_PER_PAGE;
 use annulus_core::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
 use annulus_core::message::peer::{Cell as PeerCell, HeldSpan};
-use annulus_core::protocol::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, ValueType, Version};
@@ -100,21 +99,16 @@ impl Store {
         self.stream_missing(from, &[], wants, visit)
     }
 
-    /// Adds the cells of `span` to `records` as [`Self::stream`] visits them, until these have `bytes_max` bytes; long
-    /// values are shared. Also returns the number of cells.
-    pub(crate) fn record_page(
-        &self,
-        span: TokenSpan,
-        bytes_max: usize,
-        records: &mut Records,
-    ) -> (Option<Token>, u64) {
-        let (wants, mut cells) = (|token| token <= span.last, 0);
+    /// A page of about `bytes_max` bytes with the cells of `span` as [`Self::stream`] visits them. Also returns the
+    /// token to continue from, and the number of cells.
+    pub(crate) fn record_page(&self, span: TokenSpan, bytes_max: usize) -> (CellPage, Option<Token>, u64) {
+        let (wants, mut page, mut cells) = (|token| token <= span.last, self.empty_page(), 0);
         let last = self.in_order((span.first, LAST), PAGE_CELLS_MAX, wants, |_, cell| {
-            records.push_shared(&Record::Stored { key: cell.key(), cell: describe(cell) }, cell.shareable());
+            page.push_cell(cell);
             cells += 1;
-            records.bytes() < bytes_max
+            page.bytes() < bytes_max
         });
-        (last.0.checked_add(1).map(Token), cells)
+        (page, last.0.checked_add(1).map(Token), cells)
     }
 
     /// Streams cells without the spans in `held` that have the same cells here. It ends with the last of them.

@@ -9,6 +9,7 @@ mod defragmenting;
 mod expiry;
 mod limit;
 mod locked_shards;
+pub(crate) mod long_values;
 mod model;
 mod replica;
 mod scan;

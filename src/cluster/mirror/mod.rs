@@ -21,7 +21,7 @@ pub use health::{FollowerNews, PrimaryHealth};
 pub use heartbeats::Heartbeats;
 pub use lease::{Grants, Lease};
 pub use pacing::Pacing;
-pub use pieces::{ArrivingPage, LeavingPage};
+pub use pieces::ArrivingPage;
 pub use run::GroupRun;
 pub use tally::Tally;
 

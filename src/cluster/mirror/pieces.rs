@@ -3,35 +3,9 @@
 //! Invariant: a page is of one moment, and takes its place among the groups with its first piece. The follower keeps
 //! what the passing groups say about the keys of the page, and applies that after the last piece.
 
-use std::collections::VecDeque;
-
-use bytes::Bytes;
-
 use annulus_core::protocol::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Token, TokenSpan};
-
-/// The bytes of a page that the primary has not sent yet.
-#[derive(PartialEq, Eq, Debug)]
-pub struct LeavingPage {
-    /// These bytes. No part is empty.
-    pub parts: VecDeque<Bytes>,
-    /// The first token after the page; `None` for the last page.
-    pub next: Option<Token>,
-}
-
-impl LeavingPage {
-    /// Takes the next piece, without copying it.
-    pub fn take_piece(&mut self, bytes_max: usize) -> Vec<Bytes> {
-        let (mut piece, mut room) = (Vec::new(), bytes_max);
-        while let Some(part) = self.parts.pop_front_if(|part| part.len() <= room) {
-            room -= part.len();
-            piece.push(part);
-        }
-        piece.extend(self.parts.front_mut().filter(|_| room > 0).map(|part| part.split_to(room)));
-        piece
-    }
-}
 
 /// A page of which the follower has some pieces.
 pub struct ArrivingPage {
@@ -83,13 +57,6 @@ impl ArrivingPage {
 mod tests {
     use super::*;
     use annulus_core::types::Stamp;
-
-    #[test]
-    fn pieces_are_bounded_and_add_up_to_the_page() {
-        let mut page = LeavingPage { parts: ["ab", "cdefgh", "i"].map(Bytes::from).into(), next: None };
-        assert_eq!([(); 3].map(|()| page.take_piece(4)), [vec!["ab", "cd"], vec!["efgh"], vec!["i"]]);
-        assert!(page.parts.is_empty());
-    }
 
     #[test]
     fn only_the_changes_of_its_own_keys_wait_for_a_page() {

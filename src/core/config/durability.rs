@@ -27,6 +27,9 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// Size of a page of a backup, approximately.
 pub const PAGE_BYTES: usize = 256 << 10;
 
+/// A longer page of a snapshot is written in pieces of this size.
+pub const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
+
 /// Size of a page of a snapshot, approximately. A client may wait for a core while one is written …
 pub const SNAPSHOT_PAGE_BYTES_MIN: usize = 64 << 10;
 

@@ -27,12 +27,11 @@ use annulus_command::users::error::{Forbidden, UserError};
 use annulus_command::{CommandError, Reply};
 use annulus_core::config::capture::{HOLD, PAGE_BYTES, REPLY_BYTES_MAX};
 use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::record::Record;
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::WallTime;
-use annulus_store::CaptureKind;
+use annulus_store::{CaptureKind, Overrun};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {
@@ -129,9 +128,9 @@ fn begin(
     moment()?;
     let capture = shared.store.capture(kind).ok_or(SavingError::ManyCaptures)?;
     let moment = shared.store.begin_pass(&capture, true, moment)?;
-    let (unsent, is_read) = (Default::default(), kind == CaptureKind::Names);
+    let is_read = kind == CaptureKind::Names;
     context.session.capture.current =
-        Some(Box::new(Capturing { capture, moment, unsent, is_read, holds_until: None }));
+        Some(Box::new(Capturing { capture, moment, is_read, holds_until: None }));
     reply::integer(context.out.bytes(), moment.0 as i64);
     Ok(())
 }
@@ -139,29 +138,26 @@ fn begin(
 /// Replies with the moment of the pass, whether this is its end, and its next bytes. Then the next pass begins.
 fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut capturing = context.session.capture.current.take().ok_or(SavingError::NoCapture)?;
-    let (store, Capturing { capture, moment, unsent, is_read, .. }) =
-        (&context.engine.shared.store, &mut *capturing);
-    if unsent.is_empty() {
+    let (store, Capturing { capture, moment, is_read, .. }) = (&context.engine.shared.store, &mut *capturing);
+    let overrun = |Overrun| SavingError::CaptureOverrun;
+    let mut page = if let Some(unsent) = capture.take_unsent().map_err(overrun)? {
+        unsent
+    } else {
         if *is_read {
             *moment = store.begin_pass(capture, false, || now(context));
         }
         let page;
-        (page, *is_read) =
-            store.captured_page(capture, PAGE_BYTES).map_err(|_| SavingError::CaptureOverrun)?;
-        unsent.extend(page.into_parts());
-        check_page(context.session, unsent.make_contiguous())?;
-    }
-    let (mut parts, mut bytes) = (Vec::new(), 0);
-    while let Some(first) = unsent.front_mut().filter(|_| bytes < REPLY_BYTES_MAX) {
-        parts.push(first.split_to(first.len().min(REPLY_BYTES_MAX - bytes)));
-        bytes += parts.last().map_or(0, Bytes::len);
-        unsent.pop_front_if(|first| first.is_empty());
-    }
-    let (out, is_end) = (context.out.bytes(), *is_read && unsent.is_empty());
+        (page, *is_read) = store.captured_page(capture, PAGE_BYTES).map_err(overrun)?;
+        check_page(context.session, page.spaces())?;
+        page
+    };
+    let parts = page.take_piece(REPLY_BYTES_MAX);
+    let (out, is_end) = (context.out.bytes(), *is_read && page.is_empty());
+    capture.keep_unsent(page);
     reply::array_head(out, 3);
     reply::integer(out, moment.0 as i64);
     reply::integer(out, is_end.into());
-    reply::bulk_head(out, bytes);
+    reply::bulk_head(out, parts.iter().map(Bytes::len).sum());
     parts.iter().map(|part| &part[..]).chain([reply::END]).for_each(|part| out.extend_from_slice(part));
     context.session.capture.current =
         Some(capturing).filter(|it| !is_end || it.capture.kind() != CaptureKind::Once);
@@ -254,19 +250,6 @@ pub(crate) fn check_reads_all(session: &Session) -> Result<(), CommandError> {
 /// Refuses a page of a capture that has a key of a database which the user cannot select. So a user without SELECT
 /// still gets a backup while only database 0 is in use.
 /// The subcommands of CAPTURE are checked before, by [`User::check_capture`].
-fn check_page(session: &Session, parts: &[Bytes]) -> Result<(), CommandError> {
-    check(session, |user| {
-        if Spaces::DATABASES.iter().all(|space| user.check_selects(space).is_ok()) {
-            return Ok(());
-        }
-        let page = parts.concat();
-        let mut rest = &page[..];
-        while let Some((record, others)) = Record::decode(rest) {
-            if let Record::Stored { key, .. } | Record::Dropped { key, .. } = record {
-                user.check_selects(Space::of(key).0)?;
-            }
-            rest = others;
-        }
-        Ok(())
-    })
+fn check_page(session: &Session, spaces: Spaces) -> Result<(), CommandError> {
+    check(session, |user| spaces.iter().try_for_each(|space| user.check_selects(space)))
 }

@@ -52,7 +52,7 @@ impl RdbCopy {
         self.libraries.drain(..).for_each(|source| file.add_library(&source));
         let page = store.captured_page(&self.capture, REPLY_BYTES_MAX);
         let (page, is_last) = page.map_err(|_| "it was read too slowly for the writes")?;
-        for record in Record::all(&page.into_parts().collect::<Vec<_>>().concat()).flatten() {
+        for record in Record::all(&page.into_vec()).flatten() {
             if let Record::Stored { key, cell: Cell { content, .. } } = record
                 && let Content::Value { value, value_type, expires_at } = content
             {

@@ -2,10 +2,7 @@
 //!
 //! Invariant: the capture ends with the session, so a client that vanishes leaves nothing behind.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-
-use bytes::Bytes;
 
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_store::Capture;
@@ -23,8 +20,6 @@ pub(crate) struct Capturing {
     pub(crate) capture: Arc<Capture>,
     /// The moment of the present pass.
     pub(crate) moment: WallTime,
-    /// Records that were read from the store and not sent yet.
-    pub(crate) unsent: VecDeque<Bytes>,
     /// Whether the store has given the last page of the pass.
     pub(crate) is_read: bool,
     /// The end of the hold of writes that it has asked for last.

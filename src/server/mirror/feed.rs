@@ -14,7 +14,6 @@ use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::link::StreamEnd;
 use crate::net::link::LinkError;
-use annulus_cluster::mirror::LeavingPage;
 use annulus_core::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, PIECE_BYTES, QUEUED_BYTES_MAX};
 use annulus_core::message::topology::{GroupPosition, ProtocolVersions};
 use annulus_core::protocol::handshake::Handshake;
@@ -24,7 +23,7 @@ use annulus_core::protocol::mirror::{
 use annulus_core::protocol::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, Token};
-use annulus_store::Records;
+use annulus_store::{CellPage, Records};
 
 /// What a feed does next.
 #[derive(PartialEq, Eq, Debug)]
@@ -49,8 +48,8 @@ pub(super) struct FollowerStream {
     step: Step,
     /// Whether the next shard of a copy was locked just now.
     is_hindered: bool,
-    /// The rest of a page whose first piece was sent.
-    page: Option<LeavingPage>,
+    /// The rest of a page whose first piece was sent, and the first token after that page.
+    page: Option<(CellPage, Option<Token>)>,
     /// The last group that the follower has, or was sent; `None` until that is decided.
     sent: Option<GroupPosition>,
     /// Reads the groups that are older than the backlog.
@@ -204,13 +203,10 @@ impl FollowerStream {
 
     /// Queues the next piece of the page that begins with this token.
     fn queue_piece(&mut self, host: &Host, history: &MemberGroups, first: Token) {
-        let mut page = self.page.take().unwrap_or_else(|| {
-            // Waiting for a shard that a long script holds would stop all commits.
-            let mut cells = Records::default();
-            let next = host.shared.store.record_shards(first, COPY_PAGE_BYTES, &mut cells);
-            LeavingPage { parts: cells.into_parts().collect(), next }
-        });
-        self.is_hindered = page.next == Some(first);
+        // Waiting for a shard that a long script holds would stop all commits.
+        let (mut page, after) =
+            self.page.take().unwrap_or_else(|| host.shared.store.record_shards(first, COPY_PAGE_BYTES));
+        self.is_hindered = after == Some(first);
         if self.is_hindered {
             return;
         }
@@ -218,14 +214,14 @@ impl FollowerStream {
         let knows_pieces = protocol.is_some_and(|it| it.contain(ProtocolVersions::V24));
         seeded_bug!(PageSentWhole => let knows_pieces = false);
         let piece = page.take_piece(if knows_pieces { PIECE_BYTES } else { usize::MAX });
-        let (next, until) = (page.next.map(|next| next.0), history.position().number + 1);
+        let (next, until) = (after.map(|next| next.0), history.position().number + 1);
         seeded_bug!(CopyEndsWithLastPage => let until = until - 1);
-        if page.parts.is_empty() {
+        if page.is_empty() {
             self.queue_cells(host, history, &ToFollower::Page { next, until }, piece);
-            self.step = page.next.map_or(Step::Streams, Step::Copies);
+            self.step = after.map_or(Step::Streams, Step::Copies);
         } else {
             queue_parts(&mut self.end, &StreamedParts::sharing(&ToFollower::Piece { next }, piece));
-            self.page = Some(page);
+            self.page = Some((page, after));
         }
     }
 

@@ -275,9 +275,12 @@ impl Shared {
             [&it.held_bytes, &it.freed_bytes].map(|it| it.load(Ordering::Relaxed))
         };
         let [held, freed] = self.mirror.as_ref().map_or([0, 0], of_mirror);
+        let held = held + self.store.background_bytes();
+        let freed = freed + self.store.measure_freed_background_bytes();
         let bytes = grown_bytes.saturating_sub((links + self.clients.buffers.total()) as u64 + held);
         let freed = freed.min(bytes.saturating_sub(self.store.used_bytes() + self.store.dead_bytes()));
         let unused_bytes = self.store.note_resident_bytes(bytes - freed, !self.has_all_keys()) + freed;
+        self.store.adapt_background_bound(bytes - freed);
         self.freeing.unused_bytes.store(unused_bytes, Ordering::Relaxed);
         Some((unused_bytes, self.store.memory_bytes_max().is_some_and(|max| grown_bytes >= max / 2)))
     }

@@ -5,9 +5,8 @@
 
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-
 use super::{Cell, HEADER_BYTES, Header, Shape, Wide, pointer_to};
+use crate::segments::HeldValue;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::store::SPARE_SHARE;
 use annulus_core::patch::Difference;
@@ -62,14 +61,12 @@ impl Cell {
         !self.shape().wide || self.wide().references.load(Ordering::Acquire) == 1
     }
 
-    /// Takes a value that lies outside the cell, unless something shares it. The cell must then get it back, or be
-    /// replaced.
-    pub(crate) fn take_value(&mut self) -> Option<Vec<u8>> {
+    /// The value, if it lies outside the cell and no reply or message shares the cell. If the caller changes its
+    /// length, the cell must be replaced.
+    pub(crate) fn held_value_mut(&mut self) -> Option<&mut HeldValue> {
         let shape = Some(self.shape()).filter(|shape| shape.held && self.is_alone())?;
         // SAFETY: the shape says that a handle was written there; `&mut self` is the only reference to the cell.
-        let handle = unsafe { self.base().add(shape.handle_offset()).cast::<Bytes>().as_mut() };
-        // This does not copy, because nothing else refers to the bytes.
-        handle.is_unique().then(|| Vec::from(std::mem::take(handle)))
+        Some(unsafe { self.base().add(shape.handle_offset()).cast().as_mut() })
     }
 
     /// Cuts a value, or fills it with zeros. Some spare memory keeps a value that grows from being moved each time.
@@ -84,28 +81,24 @@ impl Cell {
         }
     }
 
-    /// Replaces version and expiry time, and applies a difference from the value, in place. Returns `false`, with
-    /// nothing changed, if this needs another cell, or if a reply or message shares the value.
+    /// Replaces version and expiry time, and applies a difference from the value, in place. Returns how many bytes
+    /// were saved for readers; `None`, with nothing changed, if this needs another cell, or a copy of the value.
     pub(crate) fn patch_in_place(
         &mut self,
         version: Version,
         expires_at: Option<WallTime>,
         difference: Difference<'_>,
-    ) -> bool {
+    ) -> Option<usize> {
         let (before, length) = (self.shape(), difference.new_bytes());
         let after = Shape { held: before.held, ..Shape::new(before.key_bytes, length, expires_at.is_some()) };
         let fits = (after.wide, after.expires, after.allocated_bytes())
             == (before.wide, before.expires, before.allocated_bytes());
         if !fits || before.held != (length >= LONG_VALUE_BYTES_MIN) || !self.is_alone() || self.is_dead() {
-            return false;
+            return None;
         }
-        let base = self.base();
+        let (base, mut saved_bytes) = (self.base(), 0);
         if before.held {
-            let Some(mut value) = self.take_value() else { return false };
-            Self::resize(&mut value, length);
-            difference.overwrite(&mut value);
-            // SAFETY: the shape says that a handle was written there; `&mut self` is the only reference to the cell.
-            *unsafe { base.add(before.handle_offset()).cast::<Bytes>().as_mut() } = Bytes::from(value);
+            saved_bytes = self.held_value_mut()?.patch(difference)?;
         } else {
             // SAFETY: `&mut self` is the only reference to the cell. Both shapes have the same size and offsets, so the
             // new value lies within the allocation, and what it adds is written before it is read. `difference` borrows
@@ -128,6 +121,6 @@ impl Cell {
                 base.add(before.expiry_offset()).cast::<u64>().write(at.0);
             }
         }
-        true
+        Some(saved_bytes)
     }
 }

@@ -10,6 +10,7 @@
 
 use std::io;
 
+use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::Generation;
@@ -22,6 +23,8 @@ pub(super) const SECTOR_BYTES: u64 = 512;
 const PAGE_BYTES: u64 = 4096;
 
 const HEAD_BYTES: usize = 40;
+
+const ZEROS: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
 
 /// The format of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -147,9 +150,15 @@ impl BlockHead {
     }
 }
 
-fn checksum(id: u64, offset: u64, head: &[u8], parts: &[&[u8]]) -> u64 {
+/// The checksum of a block before its content is added.
+fn begin_checksum(id: u64, offset: u64, head: &[u8]) -> Xxh3 {
     let mut hasher = Xxh3::with_seed(id.wrapping_add(offset));
     hasher.update(&head[8..]);
+    hasher
+}
+
+fn checksum(id: u64, offset: u64, head: &[u8], parts: &[&[u8]]) -> u64 {
+    let mut hasher = begin_checksum(id, offset, head);
     parts.iter().for_each(|part| hasher.update(part));
     hasher.digest()
 }
@@ -251,7 +260,6 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Appends a block.
     pub(super) fn write(&mut self, head: BlockHead, parts: &[&[u8]]) -> io::Result<()> {
-        const ZEROS: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
         let length = parts.iter().map(|part| part.len() as u64).sum();
         let mut bytes = head.encode(length);
         let checksum = checksum(self.id, self.offset, &bytes, parts);
@@ -263,6 +271,37 @@ impl<F: DiskFile> BlockFile<F> {
         all.extend_from_slice(parts);
         all.push(&ZEROS[..padding as usize]);
         self.file.write(self.offset, &all)?;
+        self.offset += bytes_on_disk(length);
+        Ok(())
+    }
+
+    /// Appends a block of `length` bytes, which `next_piece` gives. If there are several pieces, the head is written
+    /// last, because it has the checksum. That is safe only while the file does not count yet.
+    pub(super) fn write_in_pieces(
+        &mut self,
+        head: BlockHead,
+        length: u64,
+        mut next_piece: impl FnMut() -> Vec<Bytes>,
+    ) -> io::Result<()> {
+        let mut bytes = head.encode(length);
+        let (mut hasher, mut written) = (begin_checksum(self.id, self.offset, &bytes), 0);
+        let content_offset = self.offset + HEAD_BYTES as u64;
+        while written < length {
+            let piece = next_piece();
+            let parts: Vec<&[u8]> = piece.iter().map(|part| &part[..]).collect();
+            let piece_bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
+            assert!((1..=length - written).contains(&piece_bytes), "the pieces add up to the block");
+            if piece_bytes == length {
+                return self.write(head, &parts);
+            }
+            parts.iter().for_each(|part| hasher.update(part));
+            self.file.write(content_offset + written, &parts)?;
+            written += piece_bytes;
+        }
+        let padding = bytes_on_disk(length) - length - HEAD_BYTES as u64;
+        self.file.write(content_offset + length, &[&ZEROS[..padding as usize]])?;
+        bytes[..8].copy_from_slice(&hasher.digest().to_le_bytes());
+        self.file.write(self.offset, &[&bytes])?;
         self.offset += bytes_on_disk(length);
         Ok(())
     }

@@ -8,7 +8,8 @@ use std::io;
 
 use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
 use crate::durability::disk::DiskFile;
-use crate::{Generation, Records};
+use crate::{CellPage, Generation, Records};
+use annulus_core::config::durability::SNAPSHOT_PIECE_BYTES;
 
 /// The number of a file that no log follows: it is complete alone, like a backup.
 pub const NO_SEGMENT: u64 = 0;
@@ -54,6 +55,17 @@ impl<F: DiskFile> CellFileWriter<F> {
         let mut parts = Vec::new();
         records.add_parts(&mut parts);
         self.file.write(BlockHead { kind: BlockKind::Records, number: self.pages, saved: 0 }, &parts)
+    }
+
+    /// Writes a page of a snapshot, of which only a piece is in memory at a time. The file must not be a pipe.
+    pub(super) fn write_page(&mut self, mut page: CellPage) -> io::Result<()> {
+        if page.is_empty() {
+            return Ok(());
+        }
+        self.file.extend_format(self.segment, page.generation())?;
+        self.pages += 1;
+        let head = BlockHead { kind: BlockKind::Records, number: self.pages, saved: 0 };
+        self.file.write_in_pieces(head, page.bytes() as u64, || page.take_piece(SNAPSHOT_PIECE_BYTES))
     }
 
     /// Its length so far.
@@ -145,5 +157,71 @@ impl<F: DiskFile> CellFileReader<F> {
             }
             _ => Err(CellFileError::Damaged(offset)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+    use crate::tests::long_values::{change_a_little, store_with_long_value};
+    use annulus_core::types::{Token, TokenSpan};
+
+    /// A file in memory, and what happens during each write of a piece.
+    #[derive(Clone, Copy)]
+    struct MemoryFile<'f>(&'f RefCell<Vec<u8>>, &'f dyn Fn());
+
+    impl DiskFile for MemoryFile<'_> {
+        fn length(&self) -> io::Result<u64> {
+            Ok(self.0.borrow().len() as u64)
+        }
+
+        fn read(&self, _: u64, _: &mut [u8]) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        fn write(&mut self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+            let (mut content, bytes) = (self.0.borrow_mut(), parts.concat());
+            if bytes.len() >= SNAPSHOT_PIECE_BYTES {
+                self.1();
+            }
+            let (start, end) = (offset as usize, offset as usize + bytes.len());
+            let length = content.len().max(end);
+            content.resize(length, 0);
+            content[start..end].copy_from_slice(&bytes);
+            Ok(())
+        }
+
+        fn truncate(&mut self, _: u64) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        fn share(&self) -> io::Result<Self> {
+            Ok(*self)
+        }
+
+        fn sync(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "it writes 10 MB")]
+    fn a_page_in_pieces_has_the_bytes_of_its_moment_while_small_writes_copy_little() {
+        let ((store, records), [whole, in_pieces]) =
+            (store_with_long_value(), [(); 2].map(|()| RefCell::default()));
+        let mut file = CellFileWriter::begin(MemoryFile(&whole, &|| ()), 7, 1).unwrap();
+        file.write(&records).and_then(|()| file.end()).unwrap();
+        let pieces = RefCell::new(0);
+        let change = || {
+            change_a_little(&store, 1);
+            *pieces.borrow_mut() += 1;
+        };
+        let mut file = CellFileWriter::begin(MemoryFile(&in_pieces, &change), 7, 1).unwrap();
+        let (page, ..) = store.record_page(TokenSpan { first: Token(0), last: Token(u64::MAX) }, usize::MAX);
+        file.write_page(page).and_then(|()| file.end()).unwrap();
+        assert!(whole == in_pieces);
+        assert_eq!((pieces.take(), store.background_bytes()), (3, 0));
     }
 }

@@ -17,12 +17,12 @@
 use std::collections::VecDeque;
 use std::io;
 
+use crate::Store;
 use crate::durability::cell_file::CellFileWriter;
 use crate::durability::disk::Disk;
 use crate::durability::load::newest_snapshot;
 use crate::durability::manifest::{Manifest, Part, RING, remove_replaced};
 use crate::durability::names::{UNFINISHED, part_name, snapshot_name};
-use crate::{Records, Store};
 use annulus_core::config::durability::{PART_BYTES, SNAPSHOT_PAGE_BYTES_MIN, SNAPSHOT_PAGE_BYTES_PER_CELL};
 use annulus_core::types::{Token, TokenSpan};
 
@@ -165,12 +165,12 @@ impl<D: Disk> SnapshotWriter<D> {
         let old = self.replaced.iter().flat_map(|replaced| &replaced.parts).find(|old| old.span.last >= from);
         let old_end = old.map(|old| old.span.last);
         let last = old_end.map_or(end, |old_end| old_end.min(end));
-        let mut records = Records::default();
-        let (next, cells) = store.record_page(TokenSpan { first: from, last }, self.sizes.page, &mut records);
+        let (page, next, cells) = store.record_page(TokenSpan { first: from, last }, self.sizes.page);
         part.cells += cells;
         self.last_group = store.journal().last();
-        pages.write(&records)?;
-        self.written_bytes += records.bytes() as u64;
+        let page_bytes = page.bytes() as u64;
+        pages.write_page(page)?;
+        self.written_bytes += page_bytes;
         part.span.last = next.map_or(last, |next| before(next).min(last));
         self.next = after(part.span.last);
         let is_worth = self.written_bytes - self.listed_bytes >= self.sizes.part / 4;

@@ -8,7 +8,7 @@ use crate::cell::Cell;
 use crate::compare::hash_of;
 use crate::load::{Followed, Loader, Purpose};
 use crate::peer_cell::describe;
-use crate::{Garbage, Records, Store};
+use crate::{CellPage, Garbage, Records, Store};
 use annulus_core::config::mirror::DIGESTED_BYTES;
 use annulus_core::protocol::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
@@ -100,21 +100,16 @@ impl Store {
         })
     }
 
-    /// Adds the cells from `first` on to `records`, a whole shard at a time, until these have `bytes_max` bytes or a
-    /// shard is being written. Returns the first token that was not read; `None` at the end of the ring.
-    pub fn record_shards(&self, first: Token, bytes_max: usize, records: &mut Records) -> Option<Token> {
+    /// A page with the cells from `first` on, a whole shard at a time, until it has `bytes_max` bytes or a shard is
+    /// being written. Also returns the first token that was not read; `None` at the end of the ring.
+    #[must_use]
+    pub fn record_shards(&self, first: Token, bytes_max: usize) -> (CellPage, Option<Token>) {
+        let mut page = self.empty_page();
         let unread = (self.table.shard_of(first)..self.table.shards()).find(|shard| {
-            records.bytes() >= bytes_max
-                || !self.table.try_for_each(*shard, |cells| {
-                    for (_, cell) in cells {
-                        records.push_shared(
-                            &Record::Stored { key: cell.key(), cell: describe(cell) },
-                            cell.shareable(),
-                        );
-                    }
-                })
+            page.bytes() >= bytes_max
+                || !self.table.try_for_each(*shard, |cells| cells.for_each(|(_, cell)| page.push_cell(cell)))
         });
-        unread.map(|shard| self.table.first_token(shard))
+        (page, unread.map(|shard| self.table.first_token(shard)))
     }
 
     /// The same digest for any tokens, in a store that does not change meanwhile.

@@ -46,7 +46,7 @@ fn change(store: &Store, model: &mut Keys, random: &mut fastrand::Rng) {
 /// Applies a page to a copy, and returns whether it was the last one.
 fn read_page(store: &Store, capture: &Capture, copy: &mut Keys, given: &mut Vec<Vec<u8>>) -> bool {
     let (page, is_last) = store.captured_page(capture, 200).unwrap();
-    for record in Record::all(&page.into_parts().collect::<Vec<_>>().concat()) {
+    for record in Record::all(&page.into_vec()) {
         match record.unwrap() {
             Record::Stored { key, cell } => {
                 assert!(!given.contains(&key.to_vec()), "a pass gives a key once");
