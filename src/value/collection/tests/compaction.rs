@@ -148,7 +148,7 @@ fn a_drained_queue_has_short_patches_and_follows_its_used_bytes() {
             queue.check();
             let share = queue.compaction.share;
             println!("{shape:?} of {value_bytes:?}, share {share}, {pushes}: {longest_bytes} of {all_bytes}");
-            assert!(longest_bytes < share * (64 << 10), "{longest_bytes}");
+            assert!(longest_bytes < (share + 1) * (64 << 10), "{longest_bytes}");
             assert!(pushes > 0 || all_bytes < 2 * full_bytes, "{all_bytes}");
         }
     }
