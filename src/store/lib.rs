@@ -90,6 +90,7 @@ pub use locked_shards::{Entitlement, LockedShards};
 pub use mappings::{MAPPINGS, Mappings};
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage, Scanner};
+pub use segments::UnreadValue;
 pub use sharing::{Shareable, is_long};
 pub use slabs::SlabUsage;
 pub use space_counts::CellCounts;
@@ -168,6 +169,13 @@ impl<'a> LiveCell<'a> {
     #[must_use]
     pub fn share_cell(self) -> Option<SharedCell> {
         self.0.share()
+    }
+
+    /// A reader of a very long value that is being edited, beside which a write copies only what it touches.
+    #[inline]
+    #[must_use]
+    pub fn unread_value(self) -> Option<UnreadValue> {
+        UnreadValue::of(self.0.held_value()?)
     }
 
     /// Returns `part` of its value for use after the lock is released; a large part of a long value is not copied.

@@ -1,13 +1,11 @@
 //! Changes a part of a stored value, at the cost of that part.
 //!
-//! Invariant: a value is changed in place unless a reply or a message shares it; then it is copied once. For a
-//! snapshot, a capture or a copy only the [segments](crate::segments) that change are saved. The journal gets
-//! the patch, unless the value is short.
+//! Invariant: a value is changed in place unless a reply or a message shares it whole; then it is copied once. For a
+//! reader of [segments](crate::segments), only those that change are saved. The journal gets the patch, unless the
+//! value is short.
 
 use std::mem;
 use std::ops::DerefMut;
-
-use bytes::Bytes;
 
 use crate::cell::Cell;
 use crate::entry::Entry;
@@ -77,7 +75,7 @@ impl Store {
             copy.extend_from_slice(kept);
             Cell::resize(&mut copy, patch.new_bytes());
             patch.overwrite(&mut copy);
-            (kept.len(), HeldValue::from(Bytes::from(copy)))
+            (kept.len(), HeldValue::edited(copy))
         });
         let new = match is_long(value.bytes()) {
             true => Cell::taking_over(version, expires_at, cell.key(), value),

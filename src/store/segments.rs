@@ -24,10 +24,17 @@ use bytes::Bytes;
 use crate::capture::lock;
 use crate::cell::Cell;
 use crate::holdings::{Account, Charge};
+use annulus_core::config::capture::VALUE_SEGMENT_BYTES;
 use annulus_core::patch::Difference;
 
 /// The allocator rounds a long value up to a multiple of this, at most.
 const ALLOCATION_UNIT_BYTES: usize = 64 << 10;
+
+/// A reply shares a shorter value whole, because a write copies that quickly.
+const UNREAD_BYTES_MIN: usize = 16 * VALUE_SEGMENT_BYTES;
+
+/// A reply also shares a value whole that has so many readers, because a write saves its segments for each of them.
+const READERS_MAX: usize = 4;
 
 /// A value that lies outside its cell.
 #[derive(Default)]
@@ -35,6 +42,8 @@ pub(crate) struct HeldValue {
     bytes: Bytes,
     /// It is made for the first reader.
     source: OnceLock<Arc<Mutex<Source>>>,
+    /// Whether a patch has changed it, so that further ones are likely.
+    is_edited: bool,
 }
 
 /// What the readers of a value share with its writers.
@@ -67,11 +76,16 @@ pub(crate) struct ValueReader {
 
 impl From<Bytes> for HeldValue {
     fn from(bytes: Bytes) -> Self {
-        Self { bytes, source: OnceLock::new() }
+        Self { bytes, source: OnceLock::new(), is_edited: false }
     }
 }
 
 impl HeldValue {
+    /// A copy to which a patch was applied.
+    pub(crate) fn edited(value: Vec<u8>) -> Self {
+        Self { bytes: value.into(), source: OnceLock::new(), is_edited: true }
+    }
+
     #[inline]
     pub(crate) const fn bytes(&self) -> &Bytes {
         &self.bytes
@@ -91,6 +105,7 @@ impl HeldValue {
     /// Applies a difference in place, and returns how many bytes it has saved for readers. `None`, with nothing
     /// changed, if the value must be copied.
     pub(crate) fn patch(&mut self, difference: Difference<'_>) -> Option<usize> {
+        self.is_edited = self.is_edited || changes_value(difference, self.bytes.len());
         let Some(mut source) = self.source.get().map(|it| lock(it)).filter(|it| !it.readers.is_empty())
         else {
             return self.bytes.is_unique().then(|| apply(&mut self.bytes, difference)).map(|()| 0);
@@ -118,6 +133,15 @@ impl Drop for HeldValue {
             lock(source).charge_abandoned();
         }
     }
+}
+
+/// Whether a difference changes a value of this length. One that comes with a new expiry time does not.
+fn changes_value(difference: Difference<'_>, value_bytes: usize) -> bool {
+    difference.new_bytes() != value_bytes
+        || match difference {
+            Difference::Patch(patch) => patch.ranges().any(|(_, part)| !part.is_empty()),
+            Difference::Edits(edits) => edits.ranges().any(|(_, part)| !part.is_empty()),
+        }
 }
 
 /// Changes bytes to which nothing else refers, and which therefore are not copied.
@@ -215,6 +239,47 @@ impl Drop for ValueReader {
         // No writer waits while the saved segments are freed.
         drop(source);
         drop(progress);
+    }
+}
+
+/// The rest of a long value for a reply. What is kept for it counts as a buffer of its connection.
+pub struct UnreadValue {
+    reader: ValueReader,
+    account: Arc<Account>,
+    bytes: usize,
+    /// Its share of the value when it was made.
+    share_bytes: usize,
+}
+
+impl UnreadValue {
+    /// `None` if a reply should share the value whole, which costs no copy as long as nobody changes it.
+    pub(crate) fn of(value: &HeldValue) -> Option<Self> {
+        let bytes = Some(value.bytes.len()).filter(|bytes| value.is_edited && *bytes >= UNREAD_BYTES_MIN)?;
+        let readers = value.source.get().map_or(0, |source| lock(source).readers.len());
+        (readers < READERS_MAX).then(|| {
+            let account = Arc::default();
+            let reader = value.reader(&account, VALUE_SEGMENT_BYTES);
+            Self { reader, account, bytes, share_bytes: bytes / (readers + 2) }
+        })
+    }
+
+    /// The number of bytes that were not read yet.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The memory that is kept for it, and at least its share of the value.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        self.account.bytes().max(self.share_bytes)
+    }
+
+    /// The next segment; `None` after the last.
+    pub fn next_segment(&mut self) -> Option<Bytes> {
+        let (segment, _) = (self.bytes > 0).then(|| self.reader.read(0))?;
+        self.bytes -= segment.len();
+        Some(segment)
     }
 }
 

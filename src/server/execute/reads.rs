@@ -45,6 +45,15 @@ pub(super) fn answer(
 }
 
 fn answer_long(out: &mut Output, dialect: Dialect, view: LiveCell<'_>, part: &[u8]) -> usize {
+    if is_long(part)
+        && part.len() == view.value().len()
+        && let Some(unread) = view.unread_value()
+    {
+        begin_value(dialect, &view.current(), part.len(), out.bytes());
+        out.read_later(unread);
+        end_value(dialect, out.bytes());
+        return 0;
+    }
     let (held, whole) = (view.current(), view.share_cell().filter(|cell| cell.value().len() == part.len()));
     if whole.is_none() && !is_long(part) {
         write_value(dialect, &held, part, out.bytes());

@@ -1,7 +1,7 @@
 //! Unsent bytes of a connection, with references to long values in between.
 //!
-//! Invariant: bytes are sent in order, each once, however few the socket accepts at a time. Long values are never
-//! copied here.
+//! Invariant: bytes are sent in order, each once, however few the socket accepts at a time. Long values are not
+//! copied here, except those that are being edited: of such a value, a few segments are read when their turn has come.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, ErrorKind, IoSlice, Write};
@@ -12,7 +12,10 @@ use bytes::Bytes;
 use annulus_core::config::buffers::{
     COMPACTED_BYTES_MIN, KEPT_SHARED_MAX, OUTPUT_KEPT_BYTES_MAX, SET_ASIDE_BYTES_MIN, SLICES_MAX,
 };
-use annulus_store::{LiveCell, SharedCell};
+use annulus_store::{LiveCell, SharedCell, UnreadValue};
+
+/// Number of segments of an unread value that one write to the socket gets.
+const SEGMENTS_PER_WRITE: usize = 4;
 
 /// A long value, and its position among the bytes.
 struct Shared {
@@ -26,13 +29,20 @@ struct Shared {
 enum Held {
     Cell(SharedCell),
     Bytes(Bytes),
+    Unread(Box<UnreadValue>),
 }
 
 impl Held {
+    fn len(&self) -> usize {
+        if let Self::Unread(unread) = self { unread.bytes() } else { self.bytes().len() }
+    }
+
+    /// The bytes that can be written now.
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Cell(cell) => cell.value(),
             Self::Bytes(bytes) => bytes,
+            Self::Unread(_) => &[],
         }
     }
 
@@ -42,6 +52,7 @@ impl Held {
         match self {
             Self::Cell(cell) => Some(cell.value().len().div_ceil(cell.references() as usize)),
             Self::Bytes(_) => None,
+            Self::Unread(unread) => Some(unread.held_bytes()),
         }
     }
 }
@@ -78,6 +89,11 @@ impl Output {
         self.put_long(Held::Cell(cell));
     }
 
+    /// Appends a long value of the store that is read as it is sent.
+    pub(crate) fn read_later(&mut self, value: UnreadValue) {
+        self.put_long(Held::Unread(Box::new(value)));
+    }
+
     /// Appends a long value in shared bytes.
     pub(crate) fn share(&mut self, value: Bytes) {
         self.put_long(Held::Bytes(value));
@@ -101,8 +117,8 @@ impl Output {
     }
 
     fn put_long(&mut self, value: Held) {
-        let charged_bytes = value.part().unwrap_or(value.bytes().len());
-        self.shared_bytes += value.bytes().len();
+        let charged_bytes = value.part().unwrap_or(value.len());
+        self.shared_bytes += value.len();
         self.charged_bytes += charged_bytes;
         self.shared.push_back(Shared { before: self.bytes.len(), value, charged_bytes });
     }
@@ -137,7 +153,7 @@ impl Output {
     pub(crate) fn split_off(&mut self, mark: Mark) -> Self {
         let mut rest = Self { bytes: self.bytes.split_off(mark.bytes), ..Self::default() };
         for shared in self.shared.split_off(mark.shared) {
-            let bytes = shared.value.bytes().len();
+            let bytes = shared.value.len();
             (self.shared_bytes, rest.shared_bytes) = (self.shared_bytes - bytes, rest.shared_bytes + bytes);
             self.charged_bytes -= shared.charged_bytes;
             rest.charged_bytes += shared.charged_bytes;
@@ -156,7 +172,7 @@ impl Output {
     pub(crate) fn rewind(&mut self, mark: Mark) {
         self.bytes.truncate(mark.bytes);
         for dropped in self.shared.drain(mark.shared..) {
-            self.shared_bytes -= dropped.value.bytes().len();
+            self.shared_bytes -= dropped.value.len();
             self.charged_bytes -= dropped.charged_bytes;
         }
     }
@@ -220,7 +236,7 @@ impl Output {
     pub(crate) fn share_charges(&mut self, holders: &HashMap<*const u8, usize>) {
         for shared in &mut self.shared {
             if let Some(&count) = holders.get(&shared.value.bytes().as_ptr()) {
-                shared.charged_bytes = shared.value.bytes().len().div_ceil(count);
+                shared.charged_bytes = shared.value.len().div_ceil(count);
             }
         }
         self.charged_bytes = self.shared.iter().map(|shared| shared.charged_bytes).sum();
@@ -249,6 +265,7 @@ impl Output {
                 let rest = &rest[..rest.len().min(bytes_max - total)];
                 (rest.len(), socket.write(rest))
             } else {
+                self.read_segments();
                 self.write_slices(socket, bytes_max - total)
             };
             match result {
@@ -283,6 +300,27 @@ impl Output {
         Ok(total)
     }
 
+    /// If the first long value is unread, puts its next segments before the rest of it.
+    fn read_segments(&mut self) {
+        let Some(Shared { before, value: Held::Unread(unread), charged_bytes }) = self.shared.front_mut()
+        else {
+            return;
+        };
+        let (before, segments) = (*before, [(); SEGMENTS_PER_WRITE].map(|()| unread.next_segment()));
+        if unread.bytes() == 0 {
+            self.charged_bytes -= *charged_bytes;
+            self.shared.pop_front();
+        }
+        for segment in segments.into_iter().flatten().rev() {
+            self.charged_bytes += segment.len();
+            self.shared.push_front(Shared {
+                before,
+                charged_bytes: segment.len(),
+                value: Held::Bytes(segment),
+            });
+        }
+    }
+
     fn write_slices<'s>(&'s self, socket: &mut impl Write, bytes_max: usize) -> (usize, io::Result<usize>) {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let (mut count, mut offered, mut from) = (0, 0, self.bytes_written);
@@ -294,12 +332,17 @@ impl Output {
             offered += slice.len();
         };
         // Each long value takes two slices, the bytes before it and itself; the last slice is for the tail.
+        let mut reaches_tail = self.shared.len() < SLICES_MAX / 2;
         for shared in self.shared.iter().take(SLICES_MAX / 2 - 1) {
             add(&self.bytes[from..shared.before]);
+            if matches!(shared.value, Held::Unread(_)) {
+                reaches_tail = false;
+                break;
+            }
             add(&shared.value.bytes()[skip..]);
             (from, skip) = (shared.before, 0);
         }
-        if self.shared.len() < SLICES_MAX / 2 {
+        if reaches_tail {
             add(&self.bytes[from..]);
         }
         (offered, socket.write_vectored(&slices[..count]))
@@ -310,13 +353,13 @@ impl Output {
             let bytes = (first.before - self.bytes_written).min(written);
             self.bytes_written += bytes;
             written -= bytes;
-            let rest = first.value.bytes().len() - self.shared_written;
+            let rest = first.value.len() - self.shared_written;
             if self.bytes_written < first.before || written < rest {
                 self.shared_written += written;
                 return;
             }
             written -= rest;
-            self.shared_bytes -= first.value.bytes().len();
+            self.shared_bytes -= first.value.len();
             self.charged_bytes -= first.charged_bytes;
             self.shared_written = 0;
             self.shared.pop_front();
@@ -412,6 +455,42 @@ mod tests {
         let mutation = Mutation::string(NewValue::Bytes(&value), None);
         store.update(hash, &key, &mut HybridClock::new(WriterId(0)), |_| (mutation, ())).unwrap();
         store.get(hash, &key, WallTime(0), |view| view.unwrap().share_cell().unwrap())
+    }
+
+    #[test]
+    fn an_edited_value_leaves_as_it_was_while_writes_copy_only_their_segments() {
+        let store = Store::new(&StoreConfig::default());
+        let write = |value: NewValue<'_>| {
+            let (mutation, clock) = (Mutation::string(value, None), &mut HybridClock::new(WriterId(0)));
+            store.update(store.hash(b"k"), b"k", clock, |_| (mutation, ())).unwrap().copied_bytes
+        };
+        let unread = || store.get(store.hash(b"k"), b"k", WallTime(0), |view| view.unwrap().unread_value());
+        let mut value = vec![0; 1_500_000];
+        fastrand::Rng::with_seed(1).fill(&mut value);
+        write(NewValue::Bytes(&value));
+        write(NewValue::Unchanged);
+        assert!(unread().is_none(), "a value that was written whole is shared whole");
+        let (mut output, mut expected) = (Output::default(), Vec::new());
+        for before in ["", "between", ""] {
+            write(NewValue::Appended(b"more"));
+            value.extend_from_slice(b"more");
+            output.bytes().extend_from_slice(before.as_bytes());
+            output.read_later(unread().unwrap());
+            expected.extend_from_slice(&[before.as_bytes(), &value].concat());
+        }
+        output.bytes().push(b'.');
+        expected.push(b'.');
+        let mut socket = Slow { taken: Vec::new(), portion: 100_001, full: false };
+        for round in 0..100 {
+            let offset = round * 123_457 % value.len();
+            assert!(write(NewValue::Spliced { offset, part: b"!" }) < 200_000);
+            output.charge_anew();
+            output.write_to(&mut socket, usize::MAX).unwrap();
+            output.write_to(&mut socket, usize::MAX).unwrap();
+            assert_eq!(output.waiting_bytes(), expected.len() - socket.taken.len());
+        }
+        assert!(socket.taken == expected);
+        assert_eq!((output.shared_bytes(), output.charged_bytes), (0, 0));
     }
 
     #[test]
