@@ -35,6 +35,10 @@ const REGION_BYTES: usize = if cfg!(miri) { SPAN_BYTES } else { 16 * SPAN_BYTES 
 /// Bytes of the slab records at the start of a span, in whole cache lines.
 const RECORDS_BYTES: usize = (SPAN_BYTES / SMALL_SLAB_BYTES * size_of::<Slab>()).next_multiple_of(64);
 
+/// The most slabs that are idle at one time.
+pub(crate) const IDLE_SLABS_MAX: usize =
+    IDLE_SLAB_BYTES_MAX / SMALL_SLAB_BYTES + IDLE_SLAB_BYTES_MAX / LARGE_SLAB_BYTES;
+
 /// Marks the end of a list of free blocks.
 const NONE: u32 = u32::MAX;
 
@@ -295,9 +299,14 @@ impl Pool {
         }
     }
 
+    fn take_idle(&mut self) -> Option<&'static Slab> {
+        let slab = self.idle?;
+        (self.idle, self.idle_count) = (slab.next.get(), self.idle_count - 1);
+        Some(slab)
+    }
+
     fn take(&mut self) -> &'static Slab {
-        let slab = if let Some(slab) = self.idle {
-            (self.idle, self.idle_count) = (slab.next.get(), self.idle_count - 1);
+        let slab = if let Some(slab) = self.take_idle() {
             slab
         } else if let Some(slab) = self.purged {
             self.purged = slab.next.get();
@@ -363,10 +372,23 @@ fn close(slab: &'static Slab, bytes: usize) {
         return;
     }
     drop(pool);
+    purge_into(pool_of(bytes), slab);
+}
+
+/// Returns the memory of an empty slab, which is in no list, to the system, and the slab to its pool.
+fn purge_into(pool: &Mutex<Pool>, slab: &'static Slab) {
     slab.purge();
-    let mut pool = lock(pool_of(bytes));
+    let mut pool = lock(pool);
     slab.next.set(pool.purged);
     pool.purged = Some(slab);
+}
+
+/// Returns the memory of one idle slab to the system; `false` if there is none.
+pub(crate) fn purge_idle() -> bool {
+    [&LARGE_POOL, &SMALL_POOL].into_iter().any(|pool| {
+        let slab = lock(pool).take_idle();
+        slab.map(|slab| purge_into(pool, slab)).is_some()
+    })
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -8,7 +8,7 @@ use super::{Shard, Table, cell_at, cells_from, prefetch};
 use crate::allocator::table_destination;
 use crate::cell::relocating::Relocation;
 use crate::memory::in_domain;
-use crate::slabs::InUse;
+use crate::slabs::{self, IDLE_SLABS_MAX, InUse};
 use annulus_core::config::defragmentation::{STEP_BYTES, STEP_SLOTS, TRIES_MAX};
 use annulus_core::types::KeyHash;
 
@@ -19,6 +19,8 @@ pub struct Defragmenter {
     slot: usize,
     /// Steps in a row that have found a lock taken.
     tries: u32,
+    /// Number of idle slabs that were purged after the last shard.
+    purged: usize,
     /// Number of cells and tables that were moved.
     pub moved: u64,
     /// Whether the pass has left something that a later one may be able to move.
@@ -46,7 +48,10 @@ impl Table {
     /// Takes the next step of a pass.
     pub(crate) fn defragment(&self, pass: &mut Defragmenter) -> Defragmented {
         if pass.shard >= self.shards() {
-            return Defragmented::Wholly;
+            // The data has shrunk, so the slabs that are kept for reuse will hardly be needed.
+            let goes_on = pass.purged < IDLE_SLABS_MAX && slabs::purge_idle();
+            pass.purged += usize::from(goes_on);
+            return if goes_on { Defragmented::Partly } else { Defragmented::Wholly };
         }
         if self.is_vacant(pass.shard) {
             pass.leave_shard();
