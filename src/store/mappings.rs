@@ -282,7 +282,7 @@ mod tests {
 
     impl<'m> Block<'m> {
         fn new(mappings: &'m Mappings, bytes: usize) -> Self {
-            Self(mappings, mappings.allocate(bytes).unwrap().as_ptr(), bytes)
+            Self(mappings, mappings.allocate(bytes).expect("memory").as_ptr(), bytes)
         }
 
         fn bytes(&mut self) -> &mut [u8] {
@@ -292,7 +292,8 @@ mod tests {
 
         fn resize(&mut self, bytes: usize) {
             // SAFETY: the block is ours and has so many bytes.
-            (self.1, self.2) = (unsafe { self.0.resize(self.1, self.2, bytes) }.unwrap().as_ptr(), bytes);
+            (self.1, self.2) =
+                (unsafe { self.0.resize(self.1, self.2, bytes) }.expect("memory").as_ptr(), bytes);
         }
     }
 

@@ -340,7 +340,7 @@ mod tests {
                 let chosen = random.usize(..readings.len().max(1));
                 match random.u8(..100) {
                     0..6 => {
-                        readings.push((value.reader(&account.sibling(), random.usize(1..20)), model.clone()))
+                        readings.push((value.reader(&account.sibling(), random.usize(1..20)), model.clone()));
                     }
                     6 => value = value.bytes().clone().into(),
                     7 => shared = Some((value.bytes().clone(), model.clone())),

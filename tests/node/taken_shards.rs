@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use annulus::Operations;
 use annulus::client::Client as NativeClient;
 use annulus::config::work::KEYS_AT_ONCE_MAX;
 use support::harness::{Client, Process, Reply, StopOnDrop, call, request, wait_until};

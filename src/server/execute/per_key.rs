@@ -7,6 +7,8 @@
 use std::mem;
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use crate::execute::context::LocalContext;
 use crate::execute::engine::Engine;
 use crate::execute::hindrance::taken;
@@ -137,8 +139,7 @@ pub(super) fn run(
     arguments: &Arguments<'_>,
 ) -> Result<(), CommandError> {
     let LocalContext { engine, out, dialect, .. } = local;
-    let stored_bytes =
-        engine.long_input.as_ref().filter(|_| each == PerKey::Put).map_or(0, |input| input.len());
+    let stored_bytes = engine.long_input.as_ref().filter(|_| each == PerKey::Put).map_or(0, Bytes::len);
     let is_long =
         stored_bytes > work::STORED_ON_WORKER_BYTES_MAX || engine.shared.store.evicts_much_for(stored_bytes);
     engine.leave_if(keys > work::KEYS_ON_WORKER_MAX || is_long)?;

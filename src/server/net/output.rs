@@ -5,7 +5,6 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, ErrorKind, IoSlice, Write};
-use std::mem;
 
 use bytes::Bytes;
 
@@ -121,16 +120,6 @@ impl Output {
         self.shared_bytes += value.len();
         self.charged_bytes += charged_bytes;
         self.shared.push_back(Shared { before: self.bytes.len(), value, charged_bytes });
-    }
-
-    /// Moves the bytes since the last long value into a separate buffer if they are many, so that they are not moved
-    /// when more is appended.
-    pub(crate) fn set_aside(&mut self) {
-        let start = self.shared.back().map_or(self.bytes_written, |last| last.before);
-        if self.bytes.len() - start >= SET_ASIDE_BYTES_MIN {
-            let bytes = if start == 0 { mem::take(&mut self.bytes) } else { self.bytes.split_off(start) };
-            self.share(Bytes::from(bytes));
-        }
     }
 
     /// Appends the content of another output.

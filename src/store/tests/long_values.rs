@@ -23,7 +23,7 @@ pub(crate) fn store_with_long_value() -> (Store, Records) {
     fastrand::Rng::with_seed(1).fill(&mut value);
     write(&store, KEY, NewValue::Bytes(&value), None);
     store.inspect(store.hash(KEY), KEY, |cell| {
-        records.push(&Record::Stored { key: KEY, cell: cell.unwrap() })
+        records.push(&Record::Stored { key: KEY, cell: cell.unwrap() });
     });
     (store, records)
 }

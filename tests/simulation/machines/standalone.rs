@@ -121,7 +121,7 @@ fn judge_a_history(cluster: &Rc<Cluster>) -> Verdict<Tally> {
 }
 
 fn run(seed: u64, is_shown: bool) -> Verdict<Tally> {
-    simulate(seed, is_shown, random_layout, |cluster| {
+    simulate(seed, is_shown, random_layout, move |cluster| {
         let mut total = Tally::default();
         cluster.machine(0, |machine| machine.taken_shards_percent = [0, 25, 0, 95][seed as usize % 4]);
         for _ in 0..HISTORIES {
