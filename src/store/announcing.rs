@@ -17,7 +17,8 @@ impl Store {
         &self.table.announcements
     }
 
-    /// Does what [`try_update`](Self::try_update) does. If it `ANNOUNCES`, it then adds the `events` that `decide` has found.
+    /// Does what [`try_update`](Self::try_update) does. If it `ANNOUNCES`, it then adds the `events` that `decide` has
+    /// found.
     #[inline(always)]
     pub fn update_with_events<'v, const ANNOUNCES: bool, R, const N: usize>(
         &self,

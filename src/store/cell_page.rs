@@ -12,9 +12,10 @@ use bytes::Bytes;
 
 use crate::cell::Cell;
 use crate::holdings::{Account, Charge};
+use crate::journal::Records;
 use crate::peer_cell::describe;
 use crate::segments::ValueReader;
-use crate::{Records, is_long};
+use crate::sharing::is_long;
 use annulus_core::config::capture::VALUE_SEGMENT_BYTES;
 use annulus_core::protocol::record::{Generation, Record};
 use annulus_core::space::{Space, Spaces};

@@ -10,7 +10,7 @@ use std::ops::DerefMut;
 use crate::cell::Cell;
 use crate::entry::Entry;
 use crate::memory::{Exchange, OutOfMemory};
-use crate::segments::HeldValue;
+use crate::segments::{HeldValue, resize};
 use crate::table::Shard;
 use crate::{Store, is_long};
 use annulus_core::cell_size::cell_bytes;
@@ -73,7 +73,7 @@ impl Store {
             let kept = &cell.value()[..cell.value().len().min(patch.new_bytes())];
             let mut copy = Vec::with_capacity(patch.new_bytes());
             copy.extend_from_slice(kept);
-            Cell::resize(&mut copy, patch.new_bytes());
+            resize(&mut copy, patch.new_bytes());
             patch.overwrite(&mut copy);
             (kept.len(), HeldValue::edited(copy))
         });

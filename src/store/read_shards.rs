@@ -48,8 +48,8 @@ impl Store {
         }
     }
 
-    /// The number of keys that a space of a node with all keys has at one moment, for a client. It locks the shards only
-    /// if other threads change that number all the time, or are in the middle of a commit.
+    /// The number of keys that a space of a node with all keys has at one moment, for a client. It locks the shards
+    /// only if other threads change that number all the time, or are in the middle of a commit.
     ///
     /// # Errors
     /// [`ShardTaken`].

@@ -17,14 +17,13 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::mem;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
-use crate::capture::lock;
-use crate::cell::Cell;
 use crate::holdings::{Account, Charge};
 use annulus_core::config::capture::VALUE_SEGMENT_BYTES;
+use annulus_core::config::store::SPARE_SHARE;
 use annulus_core::patch::Difference;
 
 /// The allocator rounds a long value up to a multiple of this, at most.
@@ -144,10 +143,26 @@ fn changes_value(difference: Difference<'_>, value_bytes: usize) -> bool {
         }
 }
 
+fn lock(source: &Mutex<Source>) -> MutexGuard<'_, Source> {
+    source.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Cuts a value, or fills it with zeros. Some spare memory keeps a value that grows from being moved each time.
+pub(crate) fn resize(value: &mut Vec<u8>, bytes: usize) {
+    let spare_bytes = bytes / SPARE_SHARE;
+    if bytes > value.capacity() {
+        value.reserve_exact(bytes - value.len() + spare_bytes);
+    }
+    value.resize(bytes, 0);
+    if value.capacity() > bytes + 2 * spare_bytes {
+        value.shrink_to(bytes + spare_bytes);
+    }
+}
+
 /// Changes bytes to which nothing else refers, and which therefore are not copied.
 fn apply(bytes: &mut Bytes, difference: Difference<'_>) {
     let mut value = Vec::from(mem::take(bytes));
-    Cell::resize(&mut value, difference.new_bytes());
+    resize(&mut value, difference.new_bytes());
     difference.overwrite(&mut value);
     *bytes = Bytes::from(value);
 }

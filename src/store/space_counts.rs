@@ -2,8 +2,8 @@
 //!
 //! Invariant: counts are changed under the lock of their shard. A key is always counted in the same stripe of the
 //! totals, so a sum never has its removal without its creation. A space that never had a cell has no counts of shards.
-//! Each change raises the word of its total, and is either in the journal already or a part of a [`Commit`]. So a reader
-//! that finds the same words twice, and no commit, has the counts of one moment without a lock.
+//! Each change raises the word of its total, and is either in the journal already or a part of a [`Commit`]. So a
+//! reader that finds the same words twice, and no commit, has the counts of one moment without a lock.
 
 use std::iter::Sum;
 use std::ops::Sub;

@@ -1,4 +1,4 @@
-//! While a helper holds shards for a large command, the event loop goes on, and defers only the requests that need them.
+//! While a helper holds shards for a large command, the event loop goes on and defers only the requests that need them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

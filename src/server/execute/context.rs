@@ -42,7 +42,8 @@ impl Context<'_> {
         self.pause = Some(Box::new(pause.into()));
     }
 
-    /// Defers a command about keys if its `error` stands for a hindrance. `run` tries it again, and holds so many bytes.
+    /// Defers a command about keys if its `error` stands for a hindrance. `run` tries it again, and holds so many
+    /// bytes.
     ///
     /// # Errors
     /// Any other error.

@@ -1,8 +1,8 @@
 //! What keeps a command of a node with all keys from running now: a thread that holds its shard, a large program, or a
 //! blocked client that was woken.
 //!
-//! Invariant: a command that is hindered has changed nothing, and is [deferred](super::deferred). One that passes a hold or a
-//! claim unnoticed is still correct, and only makes the large program begin again.
+//! Invariant: a command that is hindered has changed nothing, and is [deferred](super::deferred). One that passes a
+//! hold or a claim unnoticed is still correct, and only makes the large program begin again.
 
 use crate::shared::Shared;
 use annulus_command::program_error::ProgramError;

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use super::{Cell, HEADER_BYTES, Header, Shape, Wide, pointer_to};
 use crate::segments::HeldValue;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
-use annulus_core::config::store::SPARE_SHARE;
 use annulus_core::patch::Difference;
 use annulus_core::types::{ValueType, Version, WallTime};
 use annulus_value::hash::times;
@@ -67,18 +66,6 @@ impl Cell {
         let shape = Some(self.shape()).filter(|shape| shape.held && self.is_alone())?;
         // SAFETY: the shape says that a handle was written there; `&mut self` is the only reference to the cell.
         Some(unsafe { self.base().add(shape.handle_offset()).cast().as_mut() })
-    }
-
-    /// Cuts a value, or fills it with zeros. Some spare memory keeps a value that grows from being moved each time.
-    pub(crate) fn resize(value: &mut Vec<u8>, bytes: usize) {
-        let spare_bytes = bytes / SPARE_SHARE;
-        if bytes > value.capacity() {
-            value.reserve_exact(bytes - value.len() + spare_bytes);
-        }
-        value.resize(bytes, 0);
-        if value.capacity() > bytes + 2 * spare_bytes {
-            value.shrink_to(bytes + spare_bytes);
-        }
     }
 
     /// Replaces version and expiry time, and applies a difference from the value, in place. Returns how many bytes
