@@ -40,9 +40,12 @@ impl Stretch {
                 .saturating_mul(rounds as u64)
         });
         let length = end.checked_sub(start).filter(|length| *length > 0)?;
+        if length >= ROUND / 2 {
+            return Some(Self(0..ROUND));
+        }
         // Positions shift from one change to the next, so the stretches overlap.
-        let start = (start - length / 2) % ROUND;
-        Some(Self(if length < ROUND / 2 { start..start + 2 * length } else { 0..ROUND }))
+        let start = (start % ROUND + ROUND - length / 2) % ROUND;
+        Some(Self(start..start + 2 * length))
     }
 
     pub(in crate::collection) const fn is_whole_round(&self) -> bool {
@@ -159,4 +162,9 @@ impl Sweeper<'_, '_> {
         heap::free(self.draft, content.start)?;
         Ok(Some(place))
     }
+}
+
+#[test]
+fn a_change_that_leaves_almost_nothing_pays_for_a_whole_round() {
+    assert!(Stretch::paid_by(100 << 20, 100, 4).is_some_and(|stretch| stretch.is_whole_round()));
 }
