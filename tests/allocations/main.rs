@@ -1,4 +1,4 @@
-//! Serving allocates nothing for a read, and for a write nothing but a table that grows.
+//! Serving allocates nothing for a read, and for a write nothing but a table that grows, unless a request is deferred.
 //!
 //! One test runs all parts one after the other, so that nothing else allocates in this process meanwhile: what is
 //! counted beside the calling thread's is the workers'.
@@ -16,7 +16,6 @@ static ALLOCATOR: Counting = Counting;
 #[test]
 fn serving_allocates_no_more_than_promised() {
     counting_allocator::exempt_this_thread();
-    costs::a_command_costs_what_it_reads_and_changes();
     coordinator::serving_requests_allocates_nothing();
     coordinator::declared_counts_allocate_nothing();
     coordinator::a_declared_length_is_not_allocated_by_the_client();

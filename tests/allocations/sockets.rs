@@ -1,7 +1,9 @@
 //! What the workers of a node allocate while clients pipeline requests over sockets.
 //!
 //! Cells of these lengths lie in the store's own slabs. A table is known by what it asks for: of n buckets it is
-//! 9n + 16 bytes aligned to 16. Anything else that a worker allocates fails the test.
+//! 9n + 16 bytes aligned to 16. Anything else that a worker allocates fails the test. Only a request that is deferred,
+//! because another worker holds its shard, may allocate. So each connection has shards of its own, except in the last
+//! part, which shows that this is rare.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -12,7 +14,7 @@ use annulus::message::{Condition, Envelope, ExpiryChange, Request, RequestId};
 use annulus::protocol::client::{encode_request, encode_value, encode_written};
 use annulus::protocol::preamble::{PREAMBLE_BYTES, Preamble, encode_preamble};
 use annulus::server::RunningNode;
-use annulus::types::Version;
+use annulus::types::{KeyHash, Version};
 
 use crate::counting_allocator::{Counts, SIZES};
 
@@ -42,9 +44,17 @@ enum Kind {
     Set,
 }
 
+const HASH_SEED: u64 = 1;
+
+/// A key in the part of the shards that belongs to the connection which sends this number in an unshuffled round.
 fn key(number: u64) -> [u8; KEY_BYTES] {
-    let text = format!("key:{number:012}");
-    text.as_bytes().try_into().expect("as long as it says")
+    let mut key: [u8; KEY_BYTES] =
+        format!("key:{number:012}").as_bytes().try_into().expect("as long as it says");
+    let (connection, part_bits) = (number % ROUND / PIPELINE, CONNECTIONS.ilog2());
+    while KeyHash::of(&key, HASH_SEED).token().0 >> (u64::BITS - part_bits) != connection {
+        key[0] = key[0].wrapping_add(1);
+    }
+    key
 }
 
 impl Dialect {
@@ -101,6 +111,8 @@ struct Clients {
     streams: Vec<TcpStream>,
     requests: Vec<Vec<u8>>,
     answers: Vec<u8>,
+    /// The factor of the keys' numbers. Any other than 1 shuffles the keys among the connections.
+    stride: u64,
 }
 
 impl Clients {
@@ -116,7 +128,7 @@ impl Clients {
             stream
         };
         let streams = (0..CONNECTIONS).map(connect).collect();
-        Self { dialect, streams, requests: vec![Vec::new(); CONNECTIONS], answers: Vec::new() }
+        Self { dialect, streams, requests: vec![Vec::new(); CONNECTIONS], answers: Vec::new(), stride: 1 }
     }
 
     /// Sends `count` requests for the keys from `first` on, modulo `keys`: all connections send, then all receive.
@@ -130,7 +142,7 @@ impl Clients {
                 requests.clear();
                 let start = first + round * ROUND + index as u64 * PIPELINE;
                 for number in start..start + PIPELINE {
-                    self.dialect.encode(kind, number % keys, requests);
+                    self.dialect.encode(kind, number * self.stride % keys, requests);
                 }
             }
             // All halves are on the nodes' side, unfinished, before any is completed.
@@ -194,6 +206,7 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     let mut config = Config { listen: ([127, 0, 0, 1], 0).into(), ..Config::default() };
     config.workers = WorkerCount::new(workers).expect("a number of workers");
     config.store.shards = ShardCount::new(SHARDS as usize).expect("a power of two");
+    config.store.hash_seed = HASH_SEED;
     let node = RunningNode::start(&config).expect("a node");
     let mut clients = Clients::connect(node.address(), dialect);
     clients.run(Kind::Set, 0, KEYS, KEYS);
@@ -223,6 +236,13 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     }
     assert!((1..=2 * SHARDS).contains(&tables), "{tables} tables of {SHARDS} shards grew");
     assert_eq!(news.total(), 0, "no tables: {}", what(&news));
+
+    let before = Counts::now();
+    clients.stride = 7919;
+    clients.run(Kind::Set, 0, SETS, KEYS);
+    let shared = since(&before);
+    println!("{SETS} SETs in the same shards, {}", what(&shared));
+    assert!(shared.total() <= if workers == 1 { 0 } else { SETS / 20 }, "{}", what(&shared));
     drop(clients);
     node.stop().expect("a clean stop");
 }
