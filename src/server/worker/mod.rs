@@ -388,12 +388,14 @@ impl Worker {
                 }
             }
         }
-        if late {
+        if !connections.slab.is_empty() || !self.layout.has_departed(connections, engine.now, late) {
+            return false;
+        }
+        let has_ended = engine.shared.helpers.revoke_permits(self.index);
+        if late && !has_ended {
             // A script that a helper runs under the locks of its shards would keep its permit.
             engine.shared.programs.kill_scripts();
         }
-        connections.slab.is_empty()
-            && self.layout.has_departed(connections, engine.now, late)
-            && engine.shared.helpers.revoke_permits(self.index)
+        has_ended
     }
 }
