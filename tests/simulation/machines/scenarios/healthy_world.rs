@@ -173,7 +173,7 @@ fn programs_have_more_time_where_replicas_answer_slowly() {
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_home_that_stops_on_a_slow_network_finishes_its_programs() {
     let stop_slowly = |cluster: &Rc<Cluster>| {
-        slow_down(cluster, 60, 40);
+        slow_down(cluster, 80, 60);
         let stop = |cluster: &Cluster| {
             cluster.sleep_ms(3_000);
             cluster.stop(fastrand::usize(1..4))
