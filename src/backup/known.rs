@@ -1,60 +1,58 @@
-//! Keeps the long collections of a ring that were read before, so that only their changed blocks are sent again.
+//! Keeps the long values of a ring that were read before, so that only their changed blocks are sent again.
 //!
-//! Invariant: their bytes lie in files without names, so they take no memory. A value that cannot be written or read
-//! there is forgotten, which only costs time.
+//! Invariant: their bytes lie in files without names, so they take no memory, and to read one again writes only the
+//! blocks that have changed.
 
 use std::collections::HashMap;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use super::blocks::{Blocks, Head};
 use super::draft::FileDraft;
-use annulus_command::dump::blocks::{BLOCK_BYTES, Digest};
+use super::saved_key::SavedKey;
+use annulus_core::space::{Space, Spaces};
 
 /// Maximum number of such values.
 const KNOWN_MAX: usize = 64;
 
-struct Known {
-    file: File,
-    bytes: usize,
-    digests: Vec<Digest>,
-}
-
 pub(crate) struct KnownBlocks {
     directory: PathBuf,
-    values: HashMap<Vec<u8>, Known>,
+    values: HashMap<Vec<u8>, (Blocks, Head)>,
+    /// Whether these values are passed on only by [`take_all`](Self::take_all). Their reader must learn of each later
+    /// change and read them again, so the blocks of one reading need not be of one moment.
+    pub(crate) withholds: bool,
 }
 
 impl KnownBlocks {
     pub(crate) fn new(directory: &Path) -> Self {
-        Self { directory: directory.into(), values: HashMap::new() }
+        Self { directory: directory.into(), values: HashMap::new(), withholds: false }
     }
 
-    /// The last value of a key, and the digests of its blocks.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<(Vec<u8>, Vec<Digest>)> {
-        let known = self.values.get(key)?;
-        let mut value = vec![0; known.bytes];
-        known.file.read_exact_at(&mut value, 0).ok().map(|()| (value, known.digests.clone()))
+    /// Forgets a key, and returns its blocks.
+    pub(crate) fn take(&mut self, key: &[u8]) -> Option<Blocks> {
+        self.values.remove(key).map(|(blocks, _)| blocks)
     }
 
-    pub(crate) fn forget(&mut self, key: &[u8]) {
-        self.values.remove(key);
+    pub(crate) fn forget_all(&mut self, databases: Spaces) {
+        self.values.retain(|key, _| !databases.contains(Space::of(key).0));
     }
 
-    /// Keeps a value, if there is room.
-    pub(crate) fn keep(&mut self, key: &[u8], value: &[u8], digests: Vec<Digest>) {
-        let (file, before) = match self.values.remove(key) {
-            Some(known) => (Ok(known.file), known.digests),
-            None if self.values.len() >= KNOWN_MAX => return,
-            None => (FileDraft::create(&self.directory).and_then(|draft| draft.file()), Vec::new()),
-        };
-        let Ok(file) = file else { return };
-        let mut changed = value
-            .chunks(BLOCK_BYTES)
-            .enumerate()
-            .filter(|(number, _)| before.get(*number) != digests.get(*number));
-        if changed.all(|(number, block)| file.write_all_at(block, (number * BLOCK_BYTES) as u64).is_ok()) {
-            self.values.insert(key.into(), Known { file, bytes: value.len(), digests });
+    /// Moves the blocks of a further value into a file, if there is room.
+    pub(crate) fn admit(&self, blocks: &mut Blocks) {
+        if !blocks.is_in_file()
+            && self.values.len() < KNOWN_MAX
+            && let Ok(file) = FileDraft::create(&self.directory).and_then(|draft| draft.file())
+        {
+            blocks.move_to(file);
         }
+    }
+
+    pub(crate) fn keep(&mut self, key: &[u8], blocks: Blocks, head: Head) {
+        self.values.insert(key.into(), (blocks, head));
+    }
+
+    /// Forgets all values, and reads them one at a time.
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = io::Result<SavedKey>> {
+        self.values.drain().map(|(key, (mut blocks, head))| blocks.key(&key, head))
     }
 }

@@ -13,6 +13,7 @@
 //! ```
 //! The native protocol has only strings, so collections are read and written with the commands in `command::dump`.
 
+mod blocks;
 mod capture;
 mod change;
 mod checksummed;

@@ -10,7 +10,7 @@ use super::change::{BackupError, Change, Sink};
 use super::commands::{Commands, is_of_collection};
 use super::known::KnownBlocks;
 use super::layers::Unmet;
-use super::saved_key::LONG_BYTES;
+use super::saved_key::{LONG_BYTES, SavedKey};
 use annulus_client::{ClusterClient, Error, Operations, is_absent};
 use annulus_core::config::client::PAGE_KEYS;
 use annulus_core::message::peer::{Cell, Content};
@@ -29,6 +29,13 @@ pub struct KeyReader<'r> {
     known: KnownBlocks,
 }
 
+fn change_of<'s>(saved: &'s SavedKey, earlier: &Unmet) -> Change<'s> {
+    match earlier.is_unchanged(&saved.key, saved.cell()) {
+        true => Change::AsBefore(&saved.key),
+        false => Change::Value(&saved.key, saved.cell()),
+    }
+}
+
 impl<'r> KeyReader<'r> {
     pub fn new(client: &'r mut ClusterClient, earlier: &'r Unmet) -> Self {
         Self {
@@ -39,9 +46,17 @@ impl<'r> KeyReader<'r> {
         }
     }
 
-    /// The same reader with its temporary files in this directory.
-    pub(crate) fn with_scratch(self, directory: &Path) -> Self {
-        Self { known: KnownBlocks::new(directory), ..self }
+    /// The same reader, but it keeps the long values that change in this directory until
+    /// [`pass_withheld`](Self::pass_withheld). So to read one again costs only its changes.
+    pub(crate) fn withholding_in(self, directory: &Path) -> Self {
+        let mut known = KnownBlocks::new(directory);
+        known.withholds = true;
+        Self { known, ..self }
+    }
+
+    /// Passes on the last state of the values that were withheld.
+    pub(crate) fn pass_withheld(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
+        self.known.take_all().try_for_each(|saved| sink(change_of(&saved?, self.earlier)))
     }
 
     /// Reads the keys of these databases. `between_pages` runs after each page.
@@ -51,6 +66,7 @@ impl<'r> KeyReader<'r> {
         sink: Sink<'_>,
         between_pages: &mut dyn FnMut() -> Result<(), BackupError>,
     ) -> Result<(), BackupError> {
+        self.known.forget_all(databases);
         for database in databases.iter() {
             let mut next = Some(0);
             while let Some(position) = next {
@@ -67,7 +83,7 @@ impl<'r> KeyReader<'r> {
         Ok(())
     }
 
-    /// Reads stored keys that have changed. It keeps the blocks of long collections, which may change again.
+    /// Reads stored keys that have changed. It keeps the blocks of long values, which may change again.
     pub fn read(&mut self, mut keys: Vec<Vec<u8>>, sink: Sink<'_>) -> Result<(), BackupError> {
         keys.sort_unstable_by_key(|key| Space::of(key).0);
         let databases = keys.chunk_by(|one, other| Space::of(one).0 == Space::of(other).0);
@@ -79,21 +95,26 @@ impl<'r> KeyReader<'r> {
     /// Reads keys of one database.
     fn read_page(&mut self, keys: &[Vec<u8>], keeps_blocks: bool, sink: Sink<'_>) -> Result<(), BackupError> {
         let (mut collections, earlier) = (Vec::new(), self.earlier);
+        let leaves_long = keeps_blocks && self.known.withholds;
         for keys in keys.chunks(STRINGS_AT_ONCE) {
-            collections.extend(self.read_strings(keys, sink)?);
+            let others = self.read_strings(keys, leaves_long, sink)?;
+            for string in keys.iter().filter(|key| keeps_blocks && !others.contains(&&key[..])) {
+                self.known.take(string);
+            }
+            collections.extend(others);
         }
         let known = keeps_blocks.then_some(&mut self.known);
         self.commands.fetch_all(&collections, known, |key, saved| match saved {
             None => sink(Change::Absent(key)),
-            Some(saved) if earlier.is_unchanged(key, saved.cell()) => sink(Change::AsBefore(key)),
-            Some(saved) => sink(Change::Value(key, saved.cell())),
+            Some(saved) => sink(change_of(&saved, earlier)),
         })
     }
 
-    /// Reads the strings among some keys, and returns the others.
+    /// Reads the strings among some keys, and returns the others. If it `leaves_long` strings, these are among them.
     fn read_strings<'k>(
         &mut self,
         keys: &'k [Vec<u8>],
+        leaves_long: bool,
         sink: Sink<'_>,
     ) -> Result<Vec<&'k [u8]>, BackupError> {
         let parts = keys.iter().map(|key| Request::GetRange { key, start: 0, end: LONG_BYTES as i64 - 1 });
@@ -106,6 +127,8 @@ impl<'r> KeyReader<'r> {
                     let cell = Cell { version, content: Content::string(value, expires_at) };
                     if self.earlier.is_unchanged(key, cell) {
                         outcome = sink(Change::AsBefore(key));
+                    } else if value.len() >= LONG_BYTES && leaves_long {
+                        collections.push(key);
                     } else if value.len() >= LONG_BYTES {
                         long.push(key);
                     } else {

@@ -172,6 +172,11 @@ impl<'r> RingCopy<'r> {
 
     /// Reads changes until the keys that were read are the state of [one moment](Self::moment).
     pub fn settle(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
+        self.read_until_unchanged(sink)?;
+        self.reader.pass_withheld(sink)
+    }
+
+    fn read_until_unchanged(&mut self, sink: Sink<'_>) -> Result<(), BackupError> {
         let (mut tries, mut last_took, mut holds_from) = (0, Duration::MAX, Instant::now());
         while tries < TRIES_MAX {
             let begun = Instant::now();

@@ -67,7 +67,7 @@ impl AllKeys {
         done: KeysDone<'_>,
     ) -> Result<Self, BackupError> {
         let begun = match ring_of(client)? {
-            Some(ring) => RingCopy::begin(KeyReader::new(client, earlier).with_scratch(scratch), ring)
+            Some(ring) => RingCopy::begin(KeyReader::new(client, earlier).withholding_in(scratch), ring)
                 .and_then(|copy| Self::spooled(copy, scratch, Counter { done, count: 0 })),
             None => named
                 .and_then(|named| on_follower(client, named))

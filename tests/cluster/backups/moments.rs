@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rustix::process::Signal;
 use serde_json::Value;
-use support::harness::{Client, Process, Reply, StopOnDrop, request, wait_until};
+use support::harness::{Client, Process, Reply, StopOnDrop, call, request, wait_until};
 
 use crate::cli::annulus;
 use crate::cli::targets::{Scratch, assert_says, at};
@@ -161,6 +161,56 @@ fn a_backup_of_a_ring_is_one_moment() {
     let mut cluster = Cluster::start_with_options(4, &["--durability", "interval"]);
     let addresses = addresses(&cluster);
     check_backups(&addresses, addresses[0], kill_now_and_then(&mut cluster, |_| fastrand::usize(1..4)));
+}
+
+/// Writes the number of a turn to both ends of a long list and of a long string. A third key is in turn a long string,
+/// a short one, and absent.
+const TURN: &str = "local turn = redis.call('INCR', 'turn') local text = ('%08d'):format(turn) \
+    for _, at in ipairs{0, -1} do redis.call('LSET', 'list', at, text) end \
+    for _, at in ipairs{0, 9000000} do redis.call('SETRANGE', 'string', at, text) end \
+    if turn % 3 == 0 then redis.call('SETRANGE', 'third', 100000, text) \
+    elseif turn % 3 == 1 then redis.call('SET', 'third', text) else redis.call('DEL', 'third') end";
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn a_ring_sends_only_the_changes_of_long_values_that_never_rest() {
+    const BYTES: u64 = 19_000_000;
+    let (cluster, is_over) = (Cluster::start(3), AtomicBool::new(false));
+    let (mut client, element) = (cluster.resp(0), "v".repeat(10_000));
+    (0..100).for_each(|_| _ = client.call(&[&["RPUSH", "list"][..], &[&element[..]; 10]].concat()));
+    assert_eq!(client.call(&["SETRANGE", "string", "9000000", "v"]), Reply::Integer(9_000_001));
+    let mut turn = || _ = client.call(&["EVAL", TURN, "4", "turn", "list", "string", "third"]);
+    turn();
+    let sent = || (0..3).map(|node| cluster.resp(node).info("total_net_output_bytes")).sum::<u64>();
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(&is_over);
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                turn();
+                // This sets the pace of the load.
+                std::thread::sleep(std::time::Duration::from_millis(5));
+            }
+        });
+        for _ in 0..backups() {
+            let (scratch, node, mut sent_bytes) = (Scratch::new(), Process::start(&[]), 0);
+            wait_until("a backup has held the writes for long enough", || {
+                let before = sent();
+                let is_made = at(&cluster.nodes[1], &["backup", &scratch.path("file")]).status.success();
+                sent_bytes = sent() - before;
+                is_made
+            });
+            assert!(sent_bytes < BYTES * 12 / 5, "{sent_bytes} bytes were sent");
+            assert_says(&at(&node, &["restore", &scratch.path("file")]), 0, "keys restored");
+            let restored = &mut Client::connect(node.address);
+            let Reply::Bulk(turn) = restored.call(&["GET", "turn"]) else { panic!("it is there") };
+            let turn: usize = String::from_utf8(turn).unwrap().parse().unwrap();
+            for line in ["LINDEX list 0", "LINDEX list -1", "GETRANGE string 0 7", "GETRANGE string -8 -1"] {
+                assert_eq!(call(restored, line), Reply::bulk(format!("{turn:08}")), "{line}");
+            }
+            assert_eq!(call(restored, "STRLEN third"), Reply::Integer([100_008, 8, 0][turn % 3]));
+            assert_eq!(call(restored, "LINDEX list 500"), Reply::bulk(&element));
+        }
+    });
 }
 
 #[test]
