@@ -15,8 +15,8 @@ use crate::types::{NodeNumber, Timestamp};
 
 pub use lookout::Lookout;
 
-/// The first byte of a reply to `LATENCY TRACE`. It changes whenever the records do. Format 1 only lacks a step.
-pub const FORMAT: u8 = 2;
+/// The first byte of a reply to `LATENCY TRACE`. It changes whenever the records do. Earlier ones only lack some.
+pub const FORMAT: u8 = 3;
 
 /// What precedes the records in a reply.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -40,6 +40,8 @@ pub enum TraceRecord {
     Event(Range<Timestamp>, EventKind, String),
     /// Records were dropped here, because the client did not take them in time.
     Lost,
+    /// A helper worked on the command with this name, whose keys other requests may have waited for.
+    Helper(Range<Timestamp>, String),
 }
 
 /// What happened on a connection.

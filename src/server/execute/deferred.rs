@@ -120,6 +120,8 @@ pub(crate) struct Deferred {
     pub(crate) arrived: Timestamp,
     /// How long it has run, on any thread.
     pub(crate) spent_ns: u64,
+    /// Whether it has been too much work for its worker.
+    pub(crate) is_large: bool,
 }
 
 impl Deferred {
@@ -156,6 +158,7 @@ impl Deferred {
             tries: 0,
             arrived: engine.now,
             spent_ns: 0,
+            is_large: false,
         });
         deferred.queue(engine, hindrance);
         deferred
@@ -211,6 +214,7 @@ impl Deferred {
     /// Tries the request again. Returns `None` if it must still wait, or if a helper makes that try.
     fn try_after(&mut self, engine: &mut Engine, hindrance: Hindrance) -> Option<Tried> {
         let is_large = hindrance == Hindrance::Large;
+        self.is_large |= is_large;
         if self.work.task.is_none() {
             self.is_over(hindrance).then_some(())?;
             if is_large {

@@ -60,9 +60,14 @@ impl Traces {
 
     /// Tells the readers of an event.
     pub(crate) fn note(&self, time: Range<Timestamp>, kind: EventKind, text: &str) {
+        self.add(|| TraceRecord::Event(time, kind, text.to_owned()));
+    }
+
+    /// Gives the readers a record, if there are any.
+    pub(crate) fn add(&self, record: impl FnOnce() -> TraceRecord) {
         if self.is_on() {
             let mut encoded = Vec::new();
-            TraceRecord::Event(time, kind, text.to_owned()).encode(&mut encoded);
+            record().encode(&mut encoded);
             self.publish(&encoded);
         }
     }

@@ -20,6 +20,7 @@ use crate::worker::transactions::prepare_reply;
 use annulus_command::CommandError;
 use annulus_command::counted::operation_name;
 use annulus_core::config::work;
+use annulus_core::message::trace::TraceRecord;
 use annulus_program::Outcome;
 use annulus_store::Store;
 use annulus_value::budget::Budget;
@@ -88,6 +89,10 @@ impl Connections {
         let WaitingProgram { client, mut deferred, request } = pending;
         let (spent_us, arrived, written) =
             (deferred.spent_ns / 1000, deferred.arrived, deferred.take_output());
+        if let Some((_, operation, _)) = request.as_ref().filter(|_| deferred.is_large) {
+            let name = operation_name((*operation).into());
+            engine.shared.traces.add(|| TraceRecord::Helper(arrived..engine.time.now(), name.into()));
+        }
         drop(deferred);
         // Each reply costs a write to a socket.
         engine.budget.charge(work::STEPS_PER_REPLY);

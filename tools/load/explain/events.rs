@@ -20,6 +20,8 @@ struct Event {
     time: Range<i64>,
     kind: &'static str,
     text: String,
+    /// The command on which a helper has worked.
+    helped: Option<String>,
 }
 
 #[derive(Default)]
@@ -37,7 +39,7 @@ impl Events {
             EventKind::Snapshot => "snapshot",
             EventKind::SlowSync => "slow_sync",
         };
-        self.keep(Event { time, kind, text });
+        self.keep(Event { time, kind, text, helped: None });
     }
 
     pub(super) fn add_absence(&mut self, time: Range<i64>, worker: usize, absence: &WorkerAbsence) {
@@ -53,7 +55,21 @@ impl Events {
                 ("long_command", format!("Worker {worker} did one long piece of work."))
             }
         };
-        self.keep(Event { time, kind, text });
+        self.keep(Event { time, kind, text, helped: None });
+    }
+
+    pub(super) fn add_helper(&mut self, time: Range<i64>, command: String) {
+        if time.end - time.start >= ABSENCE_NS_MIN {
+            let text = format!("A helper executed {}.", command.to_uppercase());
+            self.keep(Event { time, kind: "long_command", text, helped: Some(command) });
+        }
+    }
+
+    /// The command on which a helper has worked for most of this time, if any.
+    pub(super) fn helped_during(&self, time: Range<i64>) -> Option<&String> {
+        let overlap = |event: &&Event| event.time.end.min(time.end) - event.time.start.max(time.start);
+        let longest = self.kept.iter().filter(|event| event.helped.is_some()).max_by_key(overlap)?;
+        longest.helped.as_ref().filter(|_| 2 * overlap(&longest) > time.end - time.start)
     }
 
     fn keep(&mut self, event: Event) {
@@ -69,7 +85,7 @@ impl Events {
     /// Moves the events of a measurement that began at `from_ns` to its explanation.
     pub(super) fn report(&mut self, target: &str, from_ns: i64, explanation: &mut Explanation) {
         explanation.events_left_out += std::mem::take(&mut self.left_out);
-        for Event { time, kind, text } in self.kept.drain(..).filter(|event| event.time.end >= from_ns) {
+        for Event { time, kind, text, .. } in self.kept.drain(..).filter(|event| event.time.end >= from_ns) {
             let at_ms = (time.start - from_ns).max(0) as f64 / 1e6;
             let is_same = |known: &NodeEvent| {
                 known.target != target && known.text == text && (known.at_ms - at_ms).abs() < SAME_WITHIN_MS

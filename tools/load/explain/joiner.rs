@@ -116,6 +116,7 @@ impl Joiner {
                     absences.push_back((range(&time), absence));
                 }
                 TraceRecord::Event(time, kind, text) => self.events.add(own_time(&range(&time)), kind, text),
+                TraceRecord::Helper(time, name) => self.events.add_helper(own_time(&range(&time)), name),
                 TraceRecord::Lost => {
                     self.tracks.values_mut().for_each(Track::clear);
                     self.obstacle =

@@ -92,7 +92,8 @@ impl Explainer {
         let (mut explanation, from_ns) = (Explanation::default(), nanos(count_from));
         for follower in &self.0 {
             let mut joiner = follower.settled(ended, ended + LAST_RECORDS_TIMEOUT);
-            let tally = std::mem::replace(&mut joiner.tally, Tally::new(follower.slowest));
+            let mut tally = std::mem::replace(&mut joiner.tally, Tally::new(follower.slowest));
+            tally.name_commands(|time| joiner.events.helped_during(time).cloned());
             explanation.obstacles.extend(follower.obstacle(&mut joiner, tally.unexplained));
             joiner.events.report(&follower.name, from_ns, &mut explanation);
             all.merge(tally);

@@ -4,6 +4,7 @@
 //! and a group that ends inside a bucket takes its share of the bucket's sums.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::stages::{Stage, StageTimes};
 use crate::report::RequestGroup;
@@ -62,6 +63,15 @@ impl Tally {
                 self.shorten();
                 self.slowest_floor_ns = self.slowest.last().map_or(0, |last| last.latency_ns);
             }
+        }
+    }
+
+    /// Asks which command has held up the slow requests that were mostly executed, and know of none. The record of a
+    /// helper may come after those of the requests that have waited for it.
+    pub(super) fn name_commands(&mut self, command_during: impl Fn(Range<i64>) -> Option<String>) {
+        for request in self.slowest.iter_mut().filter(|it| 2 * it.stages[Stage::Execution] > it.latency_ns) {
+            let time = request.due..request.due + request.latency_ns;
+            request.command = request.command.take().or_else(|| command_during(time));
         }
     }
 

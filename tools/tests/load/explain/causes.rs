@@ -17,8 +17,8 @@ use support::programs::spawn_piped;
 use super::assert_adds_up;
 use crate::load::processes::load_command;
 
-/// Its one command is too short for a helper, so its worker fills the long value.
-const SCRIPT: &str = "redis.call('SETRANGE', 'long', 100000000, 'v') return 1";
+/// A helper stores its writes, and holds all shards meanwhile.
+const SCRIPT: &str = "for i = 1, 400000 do redis.call('SET', i, 'v') end return 1";
 
 /// How a cause is put in.
 #[derive(Clone, Copy)]
@@ -96,7 +96,7 @@ fn slow_sync(trial: Trial) -> Option<Phase> {
 }
 
 fn long_script(trial: Trial) -> Phase {
-    let node = Process::start(&["--workers", "1", "--value-max", "128MiB"]);
+    let node = Process::start(&["--workers", "1"]);
     let run = |_| assert_eq!(Client::connect(node.address).call(&["EVAL", SCRIPT, "0"]), Reply::Integer(1));
     explained(trial, node.address, &SETS, run)
 }
