@@ -12,6 +12,7 @@ use crate::program_error::ProgramError;
 use crate::string::error::StringError;
 use crate::string::{bitop, fields, subsequence, versions};
 use crate::{Command, CommandError, Computed, MultiKey, PerKey, Reply, Update};
+use annulus_core::config::work::{BYTES_PER_STEP, UNMETERED_BYTES_MAX};
 use annulus_value::mutation::Rejection;
 
 impl Update<'_> {
@@ -24,6 +25,10 @@ impl Update<'_> {
         bounds: &Bounds,
         keep: impl FnOnce(Reply<'_>) -> R,
     ) -> Result<R, CommandError> {
+        if self.may_work_much() {
+            let present_bytes = cells.string_bytes(key);
+            cells.spend(present_bytes.map_or(0, |bytes| self.steps_on(bytes, bounds.value_bytes_max)))?;
+        }
         let (mut computed, mut events) = (Computed::default(), cells.events().are_on().then_some([None; 4]));
         let (mutation, kept) = cells.read_view(key, |found| {
             let evaluated =
@@ -48,10 +53,29 @@ impl Command<'_> {
         let own = |reply: Reply<'_>| reply.detached().unwrap_or_else(Reply::text);
         match *self {
             _ if self.tells_version() => Err(StringError::VersionInProgram.into()),
-            Self::Read { key, read } => Ok(cells.read_view(key, |found| {
-                let (current, value) = found.unzip();
-                own(read.evaluate_view(current, value.unwrap_or_default(), bounds.now))
-            })),
+            Self::Read { key, read } => {
+                let mut is_paid = false;
+                loop {
+                    let reply = cells.read_view(key, |found| match found {
+                        Some((current, value))
+                            if value.len() > UNMETERED_BYTES_MAX
+                                && !is_paid
+                                && !current.value_type.is_collection() =>
+                        {
+                            Err(read.touched_bytes(value))
+                        }
+                        _ => {
+                            let (current, value) = found.unzip();
+                            Ok(own(read.evaluate_view(current, value.unwrap_or_default(), bounds.now)))
+                        }
+                    });
+                    match reply {
+                        Ok(reply) => return Ok(reply),
+                        Err(bytes) => cells.spend(bytes / BYTES_PER_STEP)?,
+                    }
+                    is_paid = true;
+                }
+            }
             Self::Update { key, update: update @ Update::Remove { .. } } => {
                 update.apply(key, cells, bounds, |reply| versions::delv_reply(&reply))
             }

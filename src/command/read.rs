@@ -13,6 +13,7 @@ use crate::reply::Reply;
 use crate::string::bits::{self, Unit};
 use crate::string::{self, comparison, versions};
 use annulus_core::cell_size::{SLOT_BYTES, cell_bytes};
+use annulus_core::config::work::UNMETERED_BYTES_MAX;
 use annulus_core::patch::View;
 use annulus_core::types::WallTime;
 use annulus_value::mutation::Current;
@@ -68,6 +69,25 @@ impl Read {
             Self::Value | Self::Range { .. } | Self::Length | Self::Bit { .. } | Self::Encoding => false,
             Self::Exists | Self::Type | Self::Expiry { .. } | Self::MemoryUsage { .. } => false,
             Self::References | Self::IdleTime | Self::Frequency | Self::Versioned | Self::ValueOrNil => false,
+        }
+    }
+
+    /// How many bytes of a long string it examines or returns, about.
+    #[cold]
+    pub fn touched_bytes(self, value: View<'_>) -> usize {
+        match self {
+            Self::Value | Self::ValueOrNil | Self::Versioned | Self::Digest => value.len(),
+            Self::Range { start, end } => string::offsets(value.len(), start, end).len(),
+            Self::BitCount { start, end, unit } => bits::range_bytes(value, start, end, unit),
+            Self::BitPosition { on, start, end, unit } => {
+                let bytes = bits::range_bytes(value, start, end.unwrap_or(-1), unit);
+                let ends_soon = bytes <= UNMETERED_BYTES_MAX
+                    || bits::is_found_within(value, on, start, unit, UNMETERED_BYTES_MAX);
+                if ends_soon { 0 } else { bytes }
+            }
+            Self::Length | Self::Bit { .. } | Self::Encoding | Self::Exists | Self::Type => 0,
+            Self::Expiry { .. } | Self::MemoryUsage { .. } => 0,
+            Self::References | Self::IdleTime | Self::Frequency => 0,
         }
     }
 

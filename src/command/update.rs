@@ -13,6 +13,7 @@ use crate::keyspace;
 use crate::reply::Reply;
 use crate::string::comparison::Comparison;
 use crate::string::{self, bits, float};
+use annulus_core::config::work::{BYTES_PER_STEP, STEPS_PER_ADDED_BYTE};
 use annulus_core::message::{Condition, ExpiryChange};
 use annulus_core::patch::View;
 use annulus_core::types::WallTime;
@@ -318,6 +319,29 @@ impl<'a> Update<'a> {
                 usize::MAX
             }
             Self::Append { .. } | Self::SetRange { .. } | Self::SetBit { .. } => usize::MAX,
+        }
+    }
+
+    /// Whether [`steps_on`](Self::steps_on) may be many for a short command.
+    #[inline(always)]
+    pub const fn may_work_much(&self) -> bool {
+        !matches!(self, Self::Set { reply: SetReply::Status, .. } | Self::Add { .. } | Self::Expire { .. })
+    }
+
+    /// The work that it does on a string of so many bytes, in steps: it fills a gap behind the end, or reads the value.
+    pub fn steps_on(&self, present_bytes: usize, value_bytes_max: usize) -> usize {
+        let filling_up_to = |offset: u64| {
+            let offset = usize::try_from(offset).ok().filter(|offset| *offset < value_bytes_max);
+            offset.map_or(0, |offset| offset.saturating_sub(present_bytes) * STEPS_PER_ADDED_BYTE)
+        };
+        if let Self::SetRange { offset, part } = *self {
+            if part.is_empty() { 0 } else { filling_up_to(offset) }
+        } else if let Self::SetBit { offset, .. } = *self {
+            filling_up_to(offset / 8)
+        } else if let Self::Append { .. } = self {
+            0
+        } else {
+            self.deciding_bytes().min(present_bytes) / BYTES_PER_STEP
         }
     }
 

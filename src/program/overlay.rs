@@ -16,6 +16,7 @@ use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::program::{
     ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, STRING_BYTES_PER_PART_MIN, WRITTEN_BYTES_BOUND,
 };
+use annulus_core::config::work::UNMETERED_BYTES_MAX;
 use annulus_core::patch::{Draft, View};
 use annulus_core::types::{KeyHash, ValueType, Version, WallTime};
 use annulus_value::collection::{Compaction, Meter};
@@ -57,6 +58,11 @@ impl Written {
     /// Whether it has edits of a base of its own, so that the commit must copy that.
     fn edits_copy(&self) -> bool {
         self.new.base.is_some() && self.new.shared_value().is_none()
+    }
+
+    /// Whether it changes a part of the value below it.
+    fn edits_below(&self) -> bool {
+        self.new.base.is_none() && self.new.edits.whole().is_none() && self.new.edits.held_bytes() > 0
     }
 
     /// The value below it, if its edits need that as their base.
@@ -261,6 +267,7 @@ impl Overlay<'_> {
         };
         let (counted_bytes, existed) = (writes.counted_bytes(place), writes.entries[place].exists);
         let edited_copy = writes.entries[place].edits_copy();
+        let is_first_edit = base.len() > UNMETERED_BYTES_MAX && counted_bytes <= key.len();
         let is_changed = write(&mut writes.entries[place], base);
         // A buffer that once held a long value would be neither counted nor freed.
         writes.entries[place].new.edits.shrink_to(if place == 0 {
@@ -283,7 +290,9 @@ impl Overlay<'_> {
         {
             *bytes_max = WRITTEN_BYTES_BOUND;
         }
-        if !edited_copy && writes.entries[place].edits_copy() {
+        let written = &writes.entries[place];
+        let edits_shared = is_first_edit && written.edits_below() && self.source.copies_to_change(hash, key);
+        if edits_shared || !edited_copy && written.edits_copy() {
             // The commit will copy it. A spent meter ends the program after this command.
             let _ = self.meter.charge_copy(0, writes.entries[place].new.edits.value_bytes());
         }

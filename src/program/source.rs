@@ -50,6 +50,11 @@ pub trait Source {
         None
     }
 
+    /// Whether the commit must copy the whole value of such a key in order to change a part of it.
+    fn copies_to_change(&self, _hash: KeyHash, _key: &[u8]) -> bool {
+        false
+    }
+
     /// Whether equal versions of a key mean equal values. In a ring, all changes of a round have one version.
     fn has_final_versions(&self) -> bool {
         false

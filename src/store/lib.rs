@@ -178,6 +178,12 @@ impl<'a> LiveCell<'a> {
         UnreadValue::of(self.0.held_value()?)
     }
 
+    /// Whether a change of its value must copy that, because another key, a reply or a message shares it.
+    #[must_use]
+    pub fn is_shared(self) -> bool {
+        self.0.is_shared()
+    }
+
     /// Returns `part` of its value for use after the lock is released; a large part of a long value is not copied.
     #[must_use]
     pub fn share_value(self, part: &[u8]) -> Bytes {

@@ -10,7 +10,7 @@ use std::ops::DerefMut;
 use crate::cell::Cell;
 use crate::entry::Entry;
 use crate::memory::{Exchange, OutOfMemory};
-use crate::segments::{HeldValue, resize};
+use crate::segments::{HeldValue, changes_value, resize};
 use crate::table::Shard;
 use crate::{Store, is_long};
 use annulus_core::cell_size::cell_bytes;
@@ -70,6 +70,9 @@ impl Store {
         }
         let taken = cell.held_value_mut().and_then(|value| Some((value.patch(patch)?, mem::take(value))));
         let (copied_bytes, value) = taken.unwrap_or_else(|| {
+            if let Some(held) = cell.held_value().filter(|held| !changes_value(patch, held.bytes().len())) {
+                return (0, held.bytes().clone().into());
+            }
             let kept = &cell.value()[..cell.value().len().min(patch.new_bytes())];
             let mut copy = Vec::with_capacity(patch.new_bytes());
             copy.extend_from_slice(kept);

@@ -101,10 +101,25 @@ impl HeldValue {
         ValueReader { source: Arc::clone(shared), number }
     }
 
+    /// Whether more than its readers refer to the bytes, so that a change must copy them.
+    pub(crate) fn is_shared(&self) -> bool {
+        let Some(mut source) = self.source.get().map(|it| lock(it)).filter(|it| !it.readers.is_empty())
+        else {
+            return !self.bytes.is_unique();
+        };
+        source.bytes = Bytes::new();
+        let is_unique = self.bytes.is_unique();
+        source.bytes = self.bytes.clone();
+        !is_unique
+    }
+
     /// Applies a difference in place, and returns how many bytes it has saved for readers. `None`, with nothing
     /// changed, if the value must be copied.
     pub(crate) fn patch(&mut self, difference: Difference<'_>) -> Option<usize> {
-        self.is_edited = self.is_edited || changes_value(difference, self.bytes.len());
+        if !changes_value(difference, self.bytes.len()) {
+            return Some(0);
+        }
+        self.is_edited = true;
         let Some(mut source) = self.source.get().map(|it| lock(it)).filter(|it| !it.readers.is_empty())
         else {
             return self.bytes.is_unique().then(|| apply(&mut self.bytes, difference)).map(|()| 0);
@@ -135,7 +150,7 @@ impl Drop for HeldValue {
 }
 
 /// Whether a difference changes a value of this length. One that comes with a new expiry time does not.
-fn changes_value(difference: Difference<'_>, value_bytes: usize) -> bool {
+pub(crate) fn changes_value(difference: Difference<'_>, value_bytes: usize) -> bool {
     difference.new_bytes() != value_bytes
         || match difference {
             Difference::Patch(patch) => patch.ranges().any(|(_, part)| !part.is_empty()),

@@ -181,6 +181,40 @@ fn other_clients_are_answered_during_a_large_dump_or_restore() {
 }
 
 #[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn other_clients_are_answered_while_a_long_string_is_filled_examined_or_copied() {
+    const BYTES: i64 = 60_000_001;
+    let process = Process::start(&["--workers", "1", "--value-max", "64MiB"]);
+    let site = Site(&|_| Client::connect(process.address));
+    let mut client = site.0(0);
+    assert_eq!(call(&mut client, "SETRANGE string 60000000 a"), Reply::Integer(BYTES));
+    let element = "v".repeat(1 << 20);
+    (0..50).for_each(|_| _ = client.call(&["RPUSH", "list", &element]));
+    for (preparation, command, expected) in [
+        ("DEL new", "SETRANGE new 60000000 a", BYTES),
+        ("SET new v", "SETBIT new 480000000 1", 0),
+        ("SET new v", "EVAL return#redis.call('bitfield',KEYS[1],'set','u8',480000000,1) 1 new", 1),
+        ("PING", "BITCOUNT string", 3),
+        ("PING", "BITPOS string 1", 480_000_001),
+        ("PING", "EVAL return#redis.call('digest',KEYS[1]) 1 string", 16),
+        ("PING", "DELEX string IFDEQ 0000000000000000", 0),
+        ("COPY string new REPLACE", "APPEND new a", BYTES + 1),
+        ("COPY list new REPLACE", "RPUSH new a", 51),
+    ] {
+        let script = format!("return redis.call('{}')", command.replace(' ', "','"));
+        let in_script = Some(vec!["EVAL", &script, "0"]).filter(|_| !command.starts_with("EVAL"));
+        for words in [command.split(' ').collect()].into_iter().chain(in_script) {
+            let prepare = || _ = call(&mut site.0(0), preparation);
+            beside_others(site, &words.join(" "), prepare, || {
+                assert_eq!(client.call(&words), Reply::Integer(expected), "{words:?}");
+            });
+        }
+    }
+    assert_eq!(call(&mut client, "STRLEN string"), Reply::Integer(BYTES));
+    assert_eq!(call(&mut client, "LLEN list"), Reply::Integer(50));
+}
+
+#[test]
 fn a_large_write_is_carried_out_although_its_client_has_left() {
     on_one_worker(|site| {
         let (mut client, mut leaving) = (site.0(0), site.0(0));

@@ -94,6 +94,17 @@ fn count_ones(bytes: &[u8]) -> u64 {
     words.sum::<u64>() + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 
+/// The number of bytes from `start` to `end`.
+pub(crate) fn range_bytes(value: View<'_>, start: i64, end: i64, unit: Unit) -> usize {
+    bit_range(value, start, end, unit).map_or(0, |(first, last)| ((last - first) / 8 + 1) as usize)
+}
+
+/// Whether [`position`] finds its bit within so many bytes.
+pub(crate) fn is_found_within(value: View<'_>, on: bool, start: i64, unit: Unit, bytes: usize) -> bool {
+    let Some((first, _)) = bit_range(value, start, -1, unit) else { return false };
+    position(value, on, first as i64, first as i64 + 8 * bytes as i64, Unit::Bit).is_some()
+}
+
 /// Whether `start` is at or beyond the end of `value`.
 #[must_use]
 pub fn is_empty_from(value: View<'_>, start: i64, unit: Unit) -> bool {

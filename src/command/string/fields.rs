@@ -11,7 +11,7 @@ use crate::parse::{Bounds, Parsed, integer, multi_key, word};
 use crate::string::error::StringError;
 use crate::string::{bits, parse_integer};
 use crate::{MultiKey, Reply};
-use annulus_core::config::work::BIT_FIELDS_MAX;
+use annulus_core::config::work::{BIT_FIELDS_MAX, STEPS_PER_ADDED_BYTE, UNMETERED_BYTES_MAX};
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::patch::View;
 use annulus_core::protocol::resp::request::Arguments;
@@ -237,6 +237,11 @@ pub(crate) fn evaluate(
             (written, current.and_then(|current| current.expires_at), reply)
         })
     })?;
+    let end = written.runs.iter().map(|(run, _)| run.end).max().filter(|end| *end > UNMETERED_BYTES_MAX);
+    if let Some(end) = end {
+        let added_bytes = end.saturating_sub(cells.string_bytes(key).unwrap_or(0));
+        cells.spend(added_bytes * STEPS_PER_ADDED_BYTE)?;
+    }
     for (run, first) in &written.runs {
         let value = NewValue::Spliced { offset: run.start, part: &written.bytes[*first..][..run.len()] };
         cells.put(key, Mutation::string(value, expires_at))?;

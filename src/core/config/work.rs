@@ -63,6 +63,12 @@ pub const KEYS_ON_WORKER_MAX: usize = 4 << 10;
 /// A helper also runs an MSET of more bytes than this.
 pub const STORED_ON_WORKER_BYTES_MAX: usize = 2 << 20;
 
+/// Cost of a byte by which a string grows, in steps. The kernel clears its page first.
+pub const STEPS_PER_ADDED_BYTE: usize = 1;
+
+/// A command may look at or copy so many bytes of one value before it asks whether that is too much work.
+pub const UNMETERED_BYTES_MAX: usize = 256 << 10;
+
 /// Maximum size of the keys that KEYS copies at one moment.
 pub const LISTED_AT_ONCE_BYTES_MAX: usize = 16 << 20;
 

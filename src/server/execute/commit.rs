@@ -125,6 +125,10 @@ impl Source for Locked<'_, '_> {
         self.shards.cell(hash, key, self.now).map(LiveCell::share_whole)
     }
 
+    fn copies_to_change(&self, hash: KeyHash, key: &[u8]) -> bool {
+        self.shards.cell(hash, key, self.now).is_some_and(LiveCell::is_shared)
+    }
+
     fn has_final_versions(&self) -> bool {
         true
     }

@@ -3,7 +3,7 @@
 use crate::execute::context::LocalContext;
 use crate::execute::hindrance::taken;
 use crate::execute::{memory_tasks, per_key, reads, updates, walk};
-use annulus_command::{Command, CommandError};
+use annulus_command::{Command, CommandError, Read};
 use annulus_core::protocol::resp::reply;
 
 impl LocalContext<'_> {
@@ -13,6 +13,9 @@ impl LocalContext<'_> {
     pub(crate) fn run(&mut self, command: Command<'_>) -> Result<(), CommandError> {
         match command {
             Command::Read { key, read } => {
+                if read.looks_at_all() || matches!(read, Read::Range { .. }) {
+                    reads::leave_if_large(self.engine, self.hash, key, read)?;
+                }
                 reads::read_one(self.engine, self.hash, key, read, self.dialect, self.out).map_err(taken)
             }
             Command::Update { key, update } => updates::run(self, key, &update, None).map(drop),

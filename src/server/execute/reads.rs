@@ -10,10 +10,12 @@ use annulus_command::error::WRONG_TYPE;
 use annulus_command::string::versions;
 use annulus_command::{CommandError, Dialect, Read, Reply, begin_value, end_value, write_value};
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
+use annulus_core::config::program::STEPS_ON_WORKER_MAX;
+use annulus_core::config::work::BYTES_PER_STEP;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version};
-use annulus_store::{LiveCell, ShardTaken, is_long};
+use annulus_store::{LiveCell, Patience, ShardTaken, is_long};
 
 /// Writes a reply that was computed from `view`; returns how many bytes of a long value were copied.
 #[inline(always)]
@@ -105,6 +107,28 @@ pub(crate) fn read_one(
         engine.charge_bytes(bytes);
     }
     Ok(())
+}
+
+/// Leaves a read to a helper if it examines or copies much of a long string.
+#[inline(never)]
+pub(super) fn leave_if_large(
+    engine: &Engine,
+    hash: KeyHash,
+    key: &[u8],
+    read: Read,
+) -> Result<(), CommandError> {
+    let bytes_max = STEPS_ON_WORKER_MAX as usize * BYTES_PER_STEP;
+    let is_large = |cell: LiveCell<'_>| {
+        let is_long_string = cell.value().len() > bytes_max && !cell.value_type().is_collection();
+        is_long_string && read.touched_bytes(cell.value().into()) > bytes_max
+    };
+    // The workers that sleep on shards have no helpers.
+    if engine.patience == Patience::Sleeps {
+        return Ok(());
+    }
+    let (store, now) = (&engine.shared.store, engine.clock.wall());
+    let is_large = store.try_peek((hash, key), now, engine.patience, |cell| cell.is_some_and(is_large));
+    engine.leave_if(is_large.map_err(taken)?)
 }
 
 /// GETV. Its reply is written in parts, so that a long value is shared as for GET.

@@ -15,6 +15,8 @@ use crate::execute::reads;
 use crate::net::output::Output;
 use annulus_command::string::versions;
 use annulus_command::{CommandError, Computed, Dialect, Reply, Update};
+use annulus_core::config::program::STEPS_ON_WORKER_MAX;
+use annulus_core::config::work::{STEPS_PER_ADDED_BYTE, UNMETERED_BYTES_MAX};
 use annulus_core::protocol::resp::reply;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Stamp, WallTime};
@@ -44,6 +46,21 @@ pub(crate) enum Change {
     Made,
     /// The time has advanced since its expiry time was computed. Nothing was done, and it must be parsed again.
     Outdated,
+    /// It is work for a helper. Nothing was done, and the caller gets an error that says so.
+    Large,
+}
+
+/// Whether a change would hold its worker: it fills a long gap, reads a long string, or edits one that is shared.
+#[inline(never)]
+fn is_large(update: &Update<'_>, cell: Option<LiveCell<'_>>, value_bytes_max: usize) -> bool {
+    if cell.is_some_and(|cell| cell.value_type().is_collection()) {
+        return false;
+    }
+    let bytes = cell.map_or(0, |cell| cell.value().len());
+    let edits = matches!(update, Update::Append { .. } | Update::SetRange { .. } | Update::SetBit { .. });
+    let is_copied = edits && bytes > UNMETERED_BYTES_MAX && cell.is_some_and(LiveCell::is_shared);
+    update.steps_on(bytes, value_bytes_max) + usize::from(is_copied) * bytes * STEPS_PER_ADDED_BYTE
+        > STEPS_ON_WORKER_MAX as usize
 }
 
 /// Runs a command that changes one key. A reply with the previous value is written while the shard is locked. With
@@ -115,6 +132,7 @@ fn change<const ANNOUNCES: bool>(
     let (dialect, mut computed) = (*dialect, Computed::default());
     let (shareable, mut held, mut found_bytes) = (Shareable(engine.long_input.as_ref()), None, None);
     let (store, mut change, events) = (&engine.shared.store, Change::Made, Cell::new([None; 4]));
+    let may_leave = update.may_work_much() && !engine.is_helper;
     let updated = store.update_with_events::<ANNOUNCES, _, 4>(
         (*hash, key),
         (&mut engine.clock, engine.patience),
@@ -123,6 +141,10 @@ fn change<const ANNOUNCES: bool>(
             let now = now.max(store.time());
             if parsed_at.is_some_and(|at| at < now) && update.sets_expiry() {
                 change = Change::Outdated;
+                return (Mutation::Keep, Ok(None));
+            }
+            if may_leave && is_large(update, view, value_bytes_max) {
+                change = Change::Large;
                 return (Mutation::Keep, Ok(None));
             }
             let current = view.map(LiveCell::current);
@@ -143,8 +165,8 @@ fn change<const ANNOUNCES: bool>(
         },
     );
     let Updated { answer, version, copied_bytes } = updated.map_err(taken)?.map_err(CommandError::from)?;
-    if change == Change::Outdated {
-        return Ok(change);
+    if change != Change::Made {
+        return engine.leave_if(change == Change::Large).map(|()| change);
     }
     engine.charge_value(if held.is_some() { 0 } else { copied_bytes });
     if update.profile().reads {

@@ -139,7 +139,7 @@ fn run_on_keys(
     let mark = context.out.mark();
     match run_parsed(&mut context.local(), command) {
         Ok(Change::Made) => Ok(()),
-        Ok(Change::Outdated) => run(context, arguments),
+        Ok(Change::Outdated | Change::Large) => run(context, arguments),
         Err(error) if Hindrance::of(&error).is_none() => Err(error),
         Err(error) => {
             context.out.rewind(mark);

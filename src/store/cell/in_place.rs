@@ -60,6 +60,11 @@ impl Cell {
         !self.shape().wide || self.wide().references.load(Ordering::Acquire) == 1
     }
 
+    /// Whether a change of its value must copy that, because another key, a reply or a message shares it.
+    pub(crate) fn is_shared(&self) -> bool {
+        !self.is_alone() || self.held_value().is_some_and(HeldValue::is_shared)
+    }
+
     /// The value, if it lies outside the cell and no reply or message shares the cell. If the caller changes its
     /// length, the cell must be replaced.
     pub(crate) fn held_value_mut(&mut self) -> Option<&mut HeldValue> {
