@@ -11,6 +11,7 @@
 
 mod draft;
 mod parts;
+mod recent;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -75,13 +75,16 @@ impl Stored {
             bytes[1..].copy_from_slice(&bits.to_be_bytes());
             length = BYTES_MAX;
         } else {
-            let mut fraction = bits << (64 - FRACTION_BITS);
-            while length == 1 || fraction != 0 {
-                let group = (fraction >> 56) as u8 & !1;
-                fraction <<= 7;
-                bytes[length] = group | u8::from(fraction != 0);
-                length += 1;
+            // The fraction is filled up to eight groups, and each of them is moved into a byte of its own.
+            let fraction = bits << (64 - FRACTION_BITS);
+            let mut groups = fraction >> 8;
+            for (low, shift) in [(0x0FFF_FFFF, 4), (0x3FFF_0000_3FFF, 2), (0x007F_007F_007F_007F, 1)] {
+                groups = groups & low | (groups & !low) << shift;
             }
+            let followed = (63 - fraction.trailing_zeros().min(63)) / 7;
+            let marks = 0x0101_0101_0101_0101 & !(u64::MAX >> (8 * followed));
+            bytes[1..].copy_from_slice(&(groups << 1 | marks).to_be_bytes());
+            length = 2 + followed as usize;
         }
         Self { bytes: if score.is_sign_negative() { bytes.map(|byte| !byte) } else { bytes }, length }
     }

@@ -85,7 +85,7 @@ pub const BATCH_KEYS_AHEAD: usize = 32;
 pub const TIMES_ALL_BELOW_US: i64 = 1_000;
 
 /// Maximum number of pipelined commands on collections that run as one program.
-pub const SERIES_COMMANDS_MAX: usize = 16;
+pub const SERIES_COMMANDS_MAX: usize = 32;
 
 /// Such a series has so few keys that at most one in so many meets that of another worker in a shard.
 pub const SERIES_MEET_ONE_IN: usize = 16;

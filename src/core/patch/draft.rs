@@ -92,8 +92,16 @@ impl Edits {
     }
 
     /// A range of the value, if it lies in one piece.
-    #[inline(never)]
+    #[inline(always)]
     fn borrow<'a>(&'a self, base: &'a [u8], range: Range<usize>) -> Option<&'a [u8]> {
+        match self.parts.recall(&range) {
+            Some(start) => self.buffer.get(start..start + (range.end - range.start)),
+            None => self.search(base, range),
+        }
+    }
+
+    #[inline(never)]
+    fn search<'a>(&'a self, base: &'a [u8], range: Range<usize>) -> Option<&'a [u8]> {
         if range.end > self.kept_bytes {
             return self.tail.get(range.start.checked_sub(self.kept_bytes)?..range.end - self.kept_bytes);
         }
@@ -270,7 +278,15 @@ impl<'a> Draft<'a> {
 
     /// A range of the value for changing; `None` if it reaches beyond the end. Later calls for this range or a part of
     /// it copy nothing.
+    #[inline(always)]
     pub fn get_mut(&mut self, range: Range<usize>) -> Option<&mut [u8]> {
+        let Some(start) = self.edits.parts.recall(&range) else { return self.search_mut(range) };
+        self.is_touched = true;
+        self.edits.buffer.get_mut(start..start + (range.end - range.start))
+    }
+
+    #[inline(never)]
+    fn search_mut(&mut self, range: Range<usize>) -> Option<&mut [u8]> {
         if range.is_empty() || range.end > self.edits.kept_bytes {
             return self.get_mut_at_end(range);
         }
@@ -281,6 +297,7 @@ impl<'a> Draft<'a> {
             }
             found => self.edits.add_part(self.base, range.clone(), found.is_some()),
         };
+        self.edits.parts.remember(&range, start);
         self.edits.buffer.get_mut(start..start + (range.end - range.start))
     }
 
@@ -374,7 +391,10 @@ mod tests {
             edits.reset(base.len());
             let mut draft = Draft::new(&base, &mut edits);
             for _ in 0..random.usize(..40) {
-                let (offset, bytes) = (random.usize(..model.len() + 20), random.usize(..=1 << (seed % 7)));
+                // Half of the seeds meet the same offsets again and again, as the pages of a collection are met.
+                let grain = if seed % 2 == 0 { 1 } else { 20 };
+                let offset = random.usize(..model.len() + 20) / grain * grain;
+                let bytes = random.usize(..=1 << (seed % 7));
                 match random.u8(..20) {
                     0 => assert_eq!(*draft.whole_mut(), model),
                     1 | 2 => {
@@ -388,8 +408,8 @@ mod tests {
                         model[offset..offset + bytes].copy_from_slice(&part);
                     }
                 }
-                let start = random.usize(..model.len() + 5);
-                let range = start..start + random.usize(..80);
+                let start = random.usize(..model.len() + 5) / grain * grain;
+                let range = start..start + random.usize(..80) / random.usize(1..8);
                 assert_eq!(draft.view().get(range.clone()).as_deref(), model.get(range), "seed {seed}");
             }
             assert_eq!(draft.view().whole(), model, "seed {seed}");

@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use super::recent::Recent;
+
 const ZONE_BYTES: usize = if cfg!(test) { 16 } else { 1024 };
 
 /// Number of chains for the first parts. It is a power of two, and more than a series of commands needs.
@@ -63,6 +65,8 @@ pub(super) struct Parts {
     links: Vec<Link>,
     /// The first link of each chain. There are none before the first part, and then at least as many as links.
     chains: Vec<u32>,
+    /// It is made with the chains.
+    recent: Option<Box<Recent>>,
 }
 
 /// The zones that a range with bytes touches.
@@ -100,6 +104,19 @@ impl Parts {
         self.links.drain(..).for_each(|link| self.chains[link.zone as usize % CHAINS_MIN] = END);
         self.parts.clear();
         self.dead = 0;
+        self.recent.iter_mut().for_each(|recent| recent.clear());
+    }
+
+    /// Where a range begins in the buffer, if it was [remembered](Self::remember) lately.
+    #[inline(always)]
+    pub(super) fn recall(&self, range: &Range<usize>) -> Option<usize> {
+        self.recent.as_ref()?.start_of(range)
+    }
+
+    /// Notes where a range within one part begins in the buffer.
+    #[inline]
+    pub(super) fn remember(&mut self, range: &Range<usize>, start: usize) {
+        self.recent.iter_mut().for_each(|recent| recent.add(range, start));
     }
 
     /// The parts, in any order.
@@ -109,6 +126,7 @@ impl Parts {
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Part> {
+        self.recent.iter_mut().for_each(|recent| recent.clear());
         self.parts.iter_mut().filter(|part| part.end > 0)
     }
 
@@ -218,11 +236,13 @@ impl Parts {
         self.chains.clear();
         self.chains.resize((2 * links + added_links).next_power_of_two().max(CHAINS_MIN), END);
         self.dead = 0;
+        self.recent.get_or_insert_default();
         parts.into_iter().for_each(|part| self.link(part));
     }
 
     /// Removes a range with bytes from the parts. No part may reach beyond both of its ends.
     pub(super) fn cut_out(&mut self, range: Range<usize>) {
+        self.recent.iter_mut().for_each(|recent| recent.forget(&range));
         let mut dead = 0;
         let mut cut = |part: &mut Part| {
             if !part.overlaps(&range) {
