@@ -298,7 +298,13 @@ impl Store {
     /// Prefetches the cache lines of the key's cell; waits for those of its slot.
     #[inline(always)]
     pub fn prefetch_cell(&self, hash: KeyHash) {
-        self.table.prefetch_cell(hash);
+        self.table.prefetch_cell::<2>(hash);
+    }
+
+    /// Prefetches as many cache lines of the key's cell as a collection of about ten short elements takes.
+    #[inline(always)]
+    pub fn prefetch_small_collection(&self, hash: KeyHash) {
+        self.table.prefetch_cell::<5>(hash);
     }
 
     /// Notes a request that a worker has sampled. A shard that comes up again soon gets a lease, until it is written.

@@ -161,9 +161,10 @@ impl Table {
         prefetch(control.wrapping_sub((bucket + 8) * size_of::<Element>()));
     }
 
-    /// The second step, when the slots are in the cache: prefetches the cell, unless its shard is taken.
+    /// The second step, when the slots are in the cache: prefetches so many cache lines of the cell, unless its shard
+    /// is taken.
     #[inline(always)]
-    pub(crate) fn prefetch_cell(&self, hash: KeyHash) {
+    pub(crate) fn prefetch_cell<const LINES: usize>(&self, hash: KeyHash) {
         let index = self.shard_of(hash.token());
         // What is read so often is in the cache.
         if self.leases.has(index) {
@@ -173,8 +174,7 @@ impl Table {
         if let Some((cell, _)) = shard.get(hash.0, |_| true) {
             let address = cell.address();
             drop(shard);
-            prefetch(address);
-            prefetch(address + CACHE_LINE_BYTES);
+            (0..LINES).for_each(|line| prefetch(address + line * CACHE_LINE_BYTES));
         }
     }
 

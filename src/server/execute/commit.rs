@@ -235,7 +235,7 @@ fn prefetch(store: &Store, hashes: &mut Vec<KeyHash>) {
     hashes.dedup();
     if (2..=HELD_KEYS_MAX).contains(&hashes.len()) {
         hashes.iter().for_each(|hash| store.prefetch_slot(*hash));
-        hashes.iter().for_each(|hash| store.prefetch_cell(*hash));
+        hashes.iter().for_each(|hash| store.prefetch_small_collection(*hash));
     }
 }
 
