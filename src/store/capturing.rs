@@ -220,7 +220,7 @@ impl Store {
     }
 
     /// The next records of the pass, and whether they are its last: a page that writers have saved, and about
-    /// `bytes_max` bytes of the store.
+    /// `bytes_max` bytes of the store. It ends early at a shard that is taken, and may then be empty.
     ///
     /// # Errors
     /// [`Overrun`].
@@ -232,7 +232,7 @@ impl Store {
         let (bytes_max, mut walked) = (page.bytes() + bytes_max, 0);
         while index < capture.shards.len() && page.bytes() + walked < bytes_max {
             if !matches!(&lock(&capture.shards[index]).owed, Owed::Only(owed) if owed.is_empty()) {
-                walked += self.table.with_shard(index, None, |shard| {
+                let cells = self.table.try_with_shard(index, |shard| {
                     let owed = mem::take(&mut lock(&capture.shards[index]).owed);
                     capture.release(owed.names());
                     match capture.kind {
@@ -243,6 +243,8 @@ impl Store {
                     }
                     if let Owed::AllBut(_) = owed { shard.len() } else { 0 }
                 });
+                let Some(cells) = cells else { break };
+                walked += cells;
             }
             index += 1;
         }

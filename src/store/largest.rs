@@ -2,7 +2,7 @@
 //!
 //! Invariant: no cell of a shard with [`LARGE_BYTES_MIN`] or more is larger than the shard's note. Writers only raise
 //! the note, and a walk sets it to what it has found. So the shards are walked by their notes, until no other can have
-//! a larger key.
+//! a larger key. A shard that is being written is left out.
 
 use std::cmp::Reverse;
 
@@ -27,7 +27,7 @@ impl Store {
             if is_complete || walked > LARGEST_WALKED_MAX {
                 break;
             }
-            self.table.for_each(shard, |cells| {
+            self.table.try_for_each(shard, |cells| {
                 let mut largest = 0;
                 for (_, cell) in cells.inspect(|_| walked += 1).filter(|(_, cell)| !cell.is_dead()) {
                     let bytes = cell.key().len() + cell.value().len();

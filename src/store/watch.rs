@@ -2,7 +2,7 @@
 
 use crate::absences::Absence;
 use crate::observers::Observers;
-use crate::{Store, is_live};
+use crate::{Patience, ShardTaken, Store, is_live};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{KeyHash, Version};
 use annulus_value::mutation::Mutation;
@@ -11,12 +11,17 @@ impl Store {
     /// Returns the version of a key.
     ///
     /// # Errors
-    /// The key is absent, and its absence is watched from now on.
-    pub fn watch(&self, hash: KeyHash, key: &[u8], clock: &mut HybridClock) -> Result<Version, Absence> {
-        let entry = self.table.entry(hash, key);
+    /// The outer error is [`ShardTaken`]. After the inner one the key is absent, and its absence is watched from now on.
+    pub fn watch(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        clock: &mut HybridClock,
+        patience: Patience,
+    ) -> Result<Result<Version, Absence>, ShardTaken> {
+        let entry = self.table.try_entry((hash, key), patience)?;
         let now = clock.catch_up(self.time());
         if let Some(cell) = entry.cell().filter(|cell| is_live(cell, now)) {
-            return Ok(cell.version());
+            return Ok(Ok(cell.version()));
         }
         self.journal().observers.keep_on(Observers::ABSENCES);
         let absence = self.table.absences.watch(hash);
@@ -25,6 +30,6 @@ impl Store {
         if entry.cell().is_some() {
             let _ = self.update_entry(entry, key, clock, |_| (Mutation::Remove, ()));
         }
-        Err(absence)
+        Ok(Err(absence))
     }
 }

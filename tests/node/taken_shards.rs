@@ -42,11 +42,18 @@ fn a_request_waits_for_its_shard_and_the_event_loop_does_not() {
         ("EXPIRE key 10", &zero),
         ("MGET key other", &nulls),
         ("DBSIZE", &zero),
+        ("WATCH other key", &Reply::ok()),
         ("SET key value", &Reply::ok()),
     ];
     for (line, expected) in requests {
         assert_is_deferred(&process, line, || assert_eq!(call(&mut client, line), *expected, "{line}"));
     }
+    assert_is_deferred(&process, "a WATCH that must still see a change", || {
+        for line in ["UNWATCH", "WATCH key other", "SET other value", "MULTI"] {
+            assert_eq!(call(&mut client, line), Reply::ok());
+        }
+        assert!(!matches!(call(&mut client, "EXEC"), Reply::List(_)));
+    });
     call(&mut client, "DEL key");
     let mut native = NativeClient::connect(process.address).unwrap();
     assert_is_deferred(&process, "a native read", || assert!(native.get(b"key").unwrap().is_none()));

@@ -5,6 +5,7 @@
 
 use crate::execute::engine::Engine;
 use crate::net::output::Output;
+use crate::session::Session;
 use annulus_command::counted::operation_name;
 use annulus_command::{CommandError, Dialect};
 use annulus_value::budget::Progress;
@@ -18,6 +19,9 @@ pub(crate) trait LongCommand: Send {
     fn awaits_helper(&self) -> bool {
         false
     }
+
+    /// Does what it does to the session of its client, when it is finished.
+    fn change_session(&mut self, _session: &mut Session) {}
 
     /// Writes the reply when it is finished.
     fn answer(&mut self, out: &mut Output);

@@ -27,4 +27,5 @@ pub(crate) mod refusals;
 mod snapshot;
 pub(crate) mod updates;
 pub(crate) mod walk;
+mod watching;
 mod workbench;

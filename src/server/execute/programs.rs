@@ -11,10 +11,11 @@ use crate::execute::functions;
 use crate::execute::hindrance::Hindrance;
 use crate::execute::pause::Pause;
 use crate::execute::refusals::log_refusals;
+use crate::execute::watching;
 use crate::execute::workbench::Buffers;
 use crate::net::output::Output;
 use crate::session::Session;
-use crate::session::transaction::{Stage, Transaction, Watched, Watches};
+use crate::session::transaction::{Stage, Transaction, Watches};
 use crate::shared::slow_log::excerpt;
 use annulus_command::error::capitals;
 use annulus_command::functions::concerns_libraries;
@@ -132,14 +133,8 @@ pub(crate) fn run(
         ProgramCommand::Watch => {
             let mut words = Words::default();
             let keys = keys_to_watch(engine, session, &mut words, arguments)?;
-            let (Engine { shared, clock, .. }, transaction) =
-                (engine, session.transaction.get_or_insert_default());
-            for key in keys.iter_from(0, 1) {
-                transaction.watch(key.into(), |key| {
-                    let found = shared.store.watch(shared.store.hash(key), key, clock);
-                    found.map_or_else(Watched::Absent, Watched::Version)
-                });
-            }
+            watching::watch(context, &keys);
+            return Ok(());
         }
     }
     reply::ok(context.out.bytes());

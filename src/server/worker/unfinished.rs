@@ -158,7 +158,10 @@ fn finish(
         log_if_slow(engine, session, operation, spent_ns / 1000, || excerpt);
         match error {
             Some(error) => fail(engine, output, dialect, operation, &error),
-            None => work.answer(output),
+            None => {
+                work.change_session(session);
+                work.answer(output);
+            }
         }
     });
 }

@@ -44,6 +44,12 @@ impl Table {
         }
     }
 
+    /// Passes a shard to `read` under its shared lock, unless it is taken.
+    pub(crate) fn try_with_shard<R>(&self, index: usize, read: impl FnOnce(&Shard) -> R) -> Option<R> {
+        self.let_others_run();
+        self.reading(index, Patience::Spins).ok().map(|shard| read(&shard))
+    }
+
     /// Whether a shard surely has no cell of these spaces. Cells that were stored before this call are taken into
     /// account, and a shard that is being written may have any.
     pub(crate) fn lacks(&self, index: usize, held: Option<&dyn HeldShards>, spaces: Spaces) -> bool {
