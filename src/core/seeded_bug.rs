@@ -814,4 +814,6 @@ pub enum SeededBug {
     LateEventDelivered,
     /// An event is published before its change is committed.
     EventSentBeforeSaved,
+    /// The thread `mirror` leaves the answers of followers to workers that have ceased to send groups.
+    AnswersLeftToIdleWorkers,
 }

@@ -16,7 +16,7 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 13] = [
+const UNSAFE_FILES: [&str; 14] = [
     "src/program/script/state.rs",
     "src/store/allocator.rs",
     "src/store/cell.rs",
@@ -29,6 +29,7 @@ const UNSAFE_FILES: [&str; 13] = [
     "src/store/table/locks.rs",
     "src/server/machine/huge_pages.rs",
     "src/server/machine/purge.rs",
+    "src/server/machine/sockets.rs",
     "tests/simulation/machines/system/threads.rs",
 ];
 

@@ -42,6 +42,12 @@ impl Pacing {
         now < self.near_until && self.timed.is_some_and(|(_, made_at)| now < made_at.after(PACED_DELAY_MAX))
     }
 
+    /// Whether the followers are near, but nothing is paced before the thread `mirror` takes a turn.
+    #[must_use]
+    pub fn is_due_to_begin(&self, now: Timestamp) -> bool {
+        self.flush_at.is_none() && now < self.near_until
+    }
+
     /// When all followers get their groups; `None` if they get them at once.
     #[must_use]
     pub const fn flush_at(&self) -> Option<Timestamp> {

@@ -234,6 +234,15 @@ pub mod buffers {
     /// is filled.
     pub const ROOM_FACTOR: usize = 16;
 
+    /// So much more may always be reserved.
+    pub const ROOM_BYTES_LEAST: usize = 256 << 10;
+
+    /// If so many bytes of an argument are still to come, they are read into the connection's own buffer, …
+    pub const LONG_ARGUMENT_BYTES_MIN: usize = 16 << 10;
+
+    /// … with at most so many behind it: enough for the options of its command, and for the head of the next one.
+    pub const TRAILING_BYTES: usize = 1 << 10;
+
     /// Maximum number of slices in one vectored write.
     pub const SLICES_MAX: usize = 32;
 

@@ -13,6 +13,8 @@ pub const CELLS_AHEAD: usize = SLOTS_AHEAD / 2;
 pub const CONNECTION_COMMANDS_MAX: usize = 512;
 /// Maximum number of bytes in one read from a socket.
 pub const READ_BYTES: usize = 64 << 10;
+/// The first connection of a turn that sends a long argument may have so many read.
+pub const LONG_READ_BYTES: usize = 512 << 10;
 /// Maximum number of reply bytes written to one socket in a turn, so that others are served too.
 pub const WRITTEN_BYTES: usize = 1 << 20;
 /// Total number of written bytes above which each further socket gets only [`WRITTEN_BYTES_LEAST`].

@@ -147,7 +147,13 @@ pub struct StreamedParts {
 
 impl From<Vec<u8>> for StreamedParts {
     fn from(frame: Vec<u8>) -> Self {
-        Self { first: frame.into(), others: Box::default() }
+        Bytes::from(frame).into()
+    }
+}
+
+impl From<Bytes> for StreamedParts {
+    fn from(first: Bytes) -> Self {
+        Self { first, others: Box::default() }
     }
 }
 

@@ -8,6 +8,7 @@ use crate::layout::field_sweep::FieldSweep;
 use crate::layout::ring::replies;
 use crate::layout::{Frees, Layout};
 use crate::machine::sockets::{Event, Registry};
+use crate::mirror::{Reader, follower_of};
 use crate::net::link::LINKS;
 use crate::shared::messages::ToLayout;
 use crate::shared::published_view::PublishedView;
@@ -59,8 +60,18 @@ impl Layout {
 
     /// Records an I/O event, if it belongs to a connection between nodes.
     #[inline(never)]
-    pub(crate) fn handle_event(&mut self, connections: &mut Connections, event: &Event) {
+    pub(crate) fn handle_event(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+        event: &Event,
+    ) {
         match self {
+            Self::Mirror(mirror) if let Some(node) = follower_of(event.token()) => {
+                mirror.take_answer(Reader { worker: connections.index, registry }, node);
+                connections.release_saved(engine);
+            }
             Self::Ring(ring) if event.token().0 >= LINKS => ring.handle_event(event),
             _ => connections.handle_passage_event(event.token().0, event),
         }
@@ -132,9 +143,14 @@ impl Layout {
 
     /// Has the changes committed that replies wait for, and asks to be woken then.
     #[inline]
-    pub(crate) fn ask_to_commit(&self, engine: &mut Engine, connections: &mut Connections) {
+    pub(crate) fn ask_to_commit(
+        &self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+    ) {
         if let Self::Mirror(mirror) = self {
-            connections.ask_to_commit(engine, mirror);
+            connections.ask_to_commit(engine, mirror, registry);
         } else if connections.held.first_group().is_some()
             || matches!(self, Self::Ring(ring) if ring.awaits_saving())
         {

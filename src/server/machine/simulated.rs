@@ -55,6 +55,10 @@ pub trait Kernel {
     fn new_poll(&self) -> Handle;
     /// Sends the events of a socket to a poll, with this token, or with `None` to no poll any more.
     fn register(&self, socket: Handle, poll: Option<(Handle, Token)>);
+    /// Chooses whether that poll learns of arriving bytes.
+    fn set_reads(&self, socket: Handle, reads: bool);
+    /// Adds a further poll that learns of them, or with `None` removes it. Only the first of these that waits is woken.
+    fn set_reader(&self, socket: Handle, poll: Handle, token: Option<Token>);
     /// Adds an event with this token to a poll.
     fn wake(&self, poll: Handle, token: Token);
     /// Waits for events for at most `timeout`, and appends them to `events`.

@@ -13,9 +13,10 @@ use crate::disk::recall::{Recall, Search};
 use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::link::StreamEnd;
+use crate::mirror::readers::Readers;
 use crate::net::link::LinkError;
 use annulus_core::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, PIECE_BYTES, QUEUED_BYTES_MAX};
-use annulus_core::message::topology::{GroupPosition, ProtocolVersions};
+use annulus_core::message::topology::{GroupPosition, ProtocolVersions, Standing};
 use annulus_core::protocol::handshake::Handshake;
 use annulus_core::protocol::mirror::{
     FollowerState, KeptGroups, StreamedParts, ToFollower, ToPrimary, decode_streamed,
@@ -45,6 +46,7 @@ pub(super) struct FollowerStream {
     pub(super) node: NodeNumber,
     pub(super) process_id: ProcessId,
     pub(super) end: StreamEnd,
+    pub(super) readers: Readers,
     step: Step,
     /// Whether the next shard of a copy was locked just now.
     is_hindered: bool,
@@ -63,12 +65,13 @@ pub(super) struct FollowerStream {
 }
 
 impl FollowerStream {
-    pub(super) const fn new(theirs: &Handshake, end: StreamEnd, now: Timestamp) -> Self {
+    pub(super) fn new(theirs: &Handshake, end: StreamEnd, now: Timestamp) -> Self {
         let (node, process_id) = (theirs.node, theirs.process_id);
         Self {
             node,
             process_id,
             end,
+            readers: Readers::default(),
             step: Step::AwaitsHello,
             is_hindered: false,
             page: None,
@@ -97,6 +100,13 @@ impl FollowerStream {
 
     pub(super) fn held_bytes(&self) -> usize {
         self.end.held_bytes() + self.recall.as_ref().map_or(0, Recall::held_bytes)
+    }
+
+    /// Whether its answers can only advance the commit, so that a worker may read them.
+    pub(super) fn is_steady(&self) -> bool {
+        let is_well =
+            |state: FollowerState| state.standing == Standing::Whole && state.held > 0 && !state.is_full;
+        self.step == Step::Streams && self.recall.is_none() && self.state.is_some_and(is_well)
     }
 
     /// Whether the follower expects groups.
@@ -129,7 +139,7 @@ impl FollowerStream {
             self.heard_at = now;
         }
         while let Some(frame) = self.end.next_frame() {
-            match (decode_streamed(frame).ok_or(LinkError::Misplaced)?, &self.step) {
+            match (decode_streamed(&frame).ok_or(LinkError::Misplaced)?, &self.step) {
                 ((ToPrimary::Hello { term, kept }, _), Step::AwaitsHello) => {
                     self.step = Step::Decides(term, kept);
                 }

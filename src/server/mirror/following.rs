@@ -187,7 +187,7 @@ impl Following {
         let left_files = if self.is_after_loss { LeftFiles::KeepAside } else { LeftFiles::Replace };
         let mut answers = Vec::new();
         while let Some(frame) = end.next_frame() {
-            let handled = receiver.handle(host, history, self.term, frame, &mut answers);
+            let handled = receiver.handle(host, history, self.term, &frame, &mut answers);
             handled.map_err(|trouble| trouble.report(host, history))?;
             receiver.settle(host, history, left_files);
         }

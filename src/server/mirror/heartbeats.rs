@@ -116,7 +116,7 @@ impl Link {
         self.end.receive()?;
         let (Peer { node, leads, .. }, now, mut answer) = (self.peer, host.clock.now(), None);
         while let Some(frame) = self.end.next_frame() {
-            let (message, _) = decode_streamed(frame).ok_or(LinkError::Misplaced)?;
+            let (message, _) = decode_streamed(&frame).ok_or(LinkError::Misplaced)?;
             (self.heard_at, self.has_spoken) = (now, true);
             match leads {
                 Some(_) => answer = host.answer_heartbeat(node, &message, now),

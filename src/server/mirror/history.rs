@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::mirror::host::Host;
+use crate::mirror::link::Frame;
 use crate::shared::Shared;
 use crate::shared::mirror::handover::LeftFiles;
 use annulus_cluster::kept_values::{KeptValues, Owners};
@@ -167,11 +168,11 @@ impl MemberGroups {
     }
 
     /// As a follower, adds the message of a group that was applied. One that the backlog would drop is not copied.
-    pub(super) fn keep_group(&mut self, host: &Host, position: GroupPosition, frame: &[u8]) {
+    pub(super) fn keep_group(&mut self, host: &Host, position: GroupPosition, frame: &Frame<'_>) {
         if frame.len() > PIECE_BYTES && frame.len() as u64 > host.shared.backlog_sizes().kept_bytes {
             self.backlog = GroupBacklog::at(position);
         } else {
-            self.backlog.push(position, frame.to_vec().into());
+            self.backlog.push(position, frame.to_bytes().into());
         }
     }
 
@@ -307,10 +308,11 @@ fn mark_whole(host: &Host) -> bool {
     host.shared.saving.mark(KeptValues::All(Owners::joined(host.cluster.own.process_id)))
 }
 
-/// The message of a group. A long one shares its records, because all commits would wait for a copy.
+/// The message of a group. One that is long or has a long value shares its records, and so copies no such value.
 fn encode_group(is_synced: bool, head: &mut Records, records: &mut [Records]) -> StreamedParts {
     let message = ToFollower::Group { is_synced };
-    if records.iter().map(Records::bytes).sum::<usize>() > PIECE_BYTES {
+    let has_long_value = records.iter().any(|records| records.copied_bytes() < records.bytes());
+    if has_long_value || records.iter().map(Records::bytes).sum::<usize>() > PIECE_BYTES {
         let parts = std::iter::once(head).chain(records).flat_map(Records::share);
         return StreamedParts::sharing(&message, parts.collect());
     }

@@ -6,9 +6,11 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
+use crate::machine::sockets::Registry;
 use crate::mirror::feed::FollowerStream;
 use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
+use crate::mirror::readers::Reader;
 use crate::net::link::LinkError;
 use crate::shared::mirror::{FollowerStatus, WorkerRole};
 use annulus_cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
@@ -41,6 +43,8 @@ pub(super) struct Leading {
     pub(super) feeds: Vec<FollowerStream>,
     /// When it learnt that an operator wants another primary.
     pub(super) switch_asked_at: Option<Timestamp>,
+    /// Until when the workers count as busy with writes, because one has sent a group.
+    busy_until: Timestamp,
     beat: Beat,
     digest_at: Timestamp,
     next_shard: usize,
@@ -68,6 +72,7 @@ impl Leading {
             timeouts,
             feeds: Vec::new(),
             switch_asked_at: None,
+            busy_until: Timestamp::default(),
             beat: Beat::default(),
             digest_at: now.after(DIGEST_INTERVAL),
             next_shard: fastrand::usize(..1 << 16),
@@ -150,17 +155,7 @@ impl Leading {
         self.switch_asked_at = mirror.switch_over.and(self.switch_asked_at.or(Some(now)));
         // A follower gives up its store only for a term that has opened without it, or cannot open otherwise.
         let may_replace = self.is_open() || self.begun_at.is_some_and(|at| now >= at.after(COPY_DELAY));
-        let silence_max = 20 * self.timeouts.isolation;
-        self.each_feed(|feed| {
-            feed.receive(now)?;
-            if now > feed.heard_at.after(silence_max) { Err(LinkError::Silent) } else { Ok(()) }
-        });
-        for feed in &self.feeds {
-            let last = history.position().number;
-            if let Some(beat) = feed.state.and_then(|state| self.tally.note(feed.node, state, last)) {
-                host.change_grants(|grants| grants.note_answer(feed.node, beat));
-            }
-        }
+        self.receive(host, history, now);
         let beats = now >= self.beat.sent.after(BEAT_INTERVAL);
         if beats {
             self.send_beat(host, mirror);
@@ -183,6 +178,67 @@ impl Leading {
             self.choose_prompt(mirror);
         }
         self.send_to(host, history, if flushes { Audience::All } else { Audience::Prompt });
+    }
+
+    /// Reads and counts the answers that have arrived.
+    fn receive(&mut self, host: &Host, history: &MemberGroups, now: Timestamp) {
+        let silence_max = 20 * self.timeouts.isolation;
+        self.each_feed(|feed| {
+            feed.receive(now)?;
+            if now > feed.heard_at.after(silence_max) { Err(LinkError::Silent) } else { Ok(()) }
+        });
+        for feed in &self.feeds {
+            let last = history.position().number;
+            if let Some(beat) = feed.state.and_then(|state| self.tally.note(feed.node, state, last)) {
+                host.change_grants(|grants| grants.note_answer(feed.node, beat));
+            }
+        }
+    }
+
+    /// Leaves the answers of steady followers to busy workers, if the primary `is_settled` and needs to see none.
+    pub(super) fn choose_readers(&mut self, is_settled: bool, registry: &Registry, now: Timestamp) {
+        let is_busy = now < self.busy_until;
+        seeded_bug!(AnswersLeftToIdleWorkers => let is_busy = true);
+        for feed in &mut self.feeds {
+            let is_wanted = is_settled && is_busy && feed.is_steady();
+            feed.readers.leave_to_workers(is_wanted, registry, &mut feed.end);
+        }
+    }
+
+    /// Has a worker read the answer of a follower, and commit what that allows. If it `waits` for no commit, another
+    /// worker reads the next answer.
+    pub(super) fn take_answer(
+        &mut self,
+        host: &Host,
+        history: &mut MemberGroups,
+        node: NodeNumber,
+        (reader, waits): (Reader<'_>, bool),
+    ) {
+        let (now, feeds, committed) = (host.clock.now(), self.feeds.len(), self.tally.committed());
+        self.feeds.iter_mut().filter(|feed| feed.node == node).for_each(|feed| feed.end.note_readable());
+        self.receive(host, history, now);
+        self.commit(host, history);
+        self.count_members_in_step(host, now);
+        let is_needless = now >= self.busy_until || !waits && self.tally.committed() > committed;
+        let mut needs_thread = self.feeds.len() < feeds || self.pacing.is_due_to_begin(now);
+        for feed in self.feeds.iter_mut().filter(|feed| feed.node == node) {
+            needs_thread |= !feed.is_steady() || feed.end.is_readable();
+            if is_needless {
+                feed.readers.remove(reader, &mut feed.end);
+            }
+        }
+        self.send(host, history);
+        if needs_thread {
+            host.mirror().wake();
+        }
+    }
+
+    /// Makes a worker that has sent a group a reader of the answers.
+    pub(super) fn add_reader(&mut self, reader: Reader<'_>, now: Timestamp) {
+        self.busy_until = now.after(BEAT_INTERVAL);
+        for feed in self.feeds.iter_mut().filter(|feed| feed.is_steady()) {
+            feed.readers.add(reader, feed.node, &mut feed.end);
+        }
     }
 
     /// Tells the workers how many members can take a write at the level `all`.

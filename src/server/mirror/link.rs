@@ -5,12 +5,14 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
+use std::mem;
+use std::ops::Deref;
 
 use bytes::{Buf, Bytes};
 use mio::{Interest, Token};
 use serde::Serialize;
 
-use crate::machine::sockets::{Event, Registry};
+use crate::machine::sockets::{Event, Registry, TcpStream};
 use crate::net::stream::{Read, Stream};
 use annulus_core::protocol::mirror::{encode_streamed, streamed_bytes};
 
@@ -29,12 +31,46 @@ const FLUSH_BYTES_MAX: usize = 2 << 20;
 /// The factor by which the buffer grows for a long message.
 const GROWTH: usize = 8;
 
+/// A message of this length gets a buffer of its own, which a follower keeps in its backlog without a copy.
+const LONG_BYTES_MIN: usize = 32 << 10;
+
+/// The room behind such a message, and for the first read after it. It shows whether the next one is long too.
+const TRAILING_BYTES: usize = LONG_BYTES_MIN / 8;
+
+/// A message that has arrived.
+pub(super) enum Frame<'b> {
+    InBuffer(&'b [u8]),
+    Own(Bytes),
+}
+
+impl Deref for Frame<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::InBuffer(bytes) => bytes,
+            Self::Own(bytes) => bytes,
+        }
+    }
+}
+
+impl Frame<'_> {
+    pub(super) fn to_bytes(&self) -> Bytes {
+        match self {
+            Self::InBuffer(bytes) => Bytes::copy_from_slice(bytes),
+            Self::Own(bytes) => bytes.clone(),
+        }
+    }
+}
+
 pub(super) struct StreamEnd {
     stream: Stream,
     token: Token,
     input: Vec<u8>,
     /// How many bytes of the input were taken.
     taken: usize,
+    /// Whether the last message was long.
+    was_long: bool,
     /// Whether the socket may have bytes to read, and whether the other end has closed.
     readable: bool,
     read_closed: bool,
@@ -54,6 +90,7 @@ impl StreamEnd {
             token,
             input: Vec::new(),
             taken: 0,
+            was_long: false,
             readable: true,
             read_closed: false,
             output: VecDeque::new(),
@@ -70,6 +107,19 @@ impl StreamEnd {
             self.read_closed |= event.is_read_closed();
             self.is_congested = false;
         }
+    }
+
+    /// Records an event that another poll has reported.
+    pub(super) const fn note_readable(&mut self) {
+        self.readable = true;
+    }
+
+    pub(super) const fn socket(&mut self) -> &mut TcpStream {
+        self.stream.socket()
+    }
+
+    pub(super) const fn token(&self) -> Token {
+        self.token
     }
 
     pub(super) const fn is_readable(&self) -> bool {
@@ -96,15 +146,7 @@ impl StreamEnd {
         if !self.readable {
             return Ok(false);
         }
-        self.input.drain(..std::mem::take(&mut self.taken));
-        if self.input.len() < READ_BYTES {
-            self.input.shrink_to(4 * READ_BYTES);
-        }
-        let arrived = self.input.len();
-        if self.input.capacity() - arrived < READ_BYTES {
-            self.input
-                .reserve_exact(next_capacity(arrived, streamed_bytes(&self.input).unwrap_or(0)) - arrived);
-        }
+        self.make_room();
         match self.stream.receive(&mut self.input) {
             Ok(Read { bytes: 0, .. }) => Err(ErrorKind::UnexpectedEof.into()),
             Ok(Read { is_full, .. }) => {
@@ -119,12 +161,41 @@ impl StreamEnd {
         }
     }
 
+    /// Drops the messages that were taken, and gives the buffer the size for the next read.
+    fn make_room(&mut self) {
+        let (rest, capacity) = (&self.input[self.taken..], self.input.capacity());
+        // TLS appends as much as it has decrypted, whatever room there is.
+        let trailing = if self.stream.is_encrypted() { READ_BYTES } else { TRAILING_BYTES };
+        let wanted = match streamed_bytes(rest) {
+            Some(declared) if declared >= LONG_BYTES_MIN => {
+                let has_room = capacity >= rest.len() + READ_BYTES && capacity <= declared;
+                if has_room { capacity } else { next_capacity(rest.len(), declared) + trailing }
+            }
+            None if self.was_long => rest.len() + trailing,
+            _ => rest.len().max(LONG_BYTES_MIN) + READ_BYTES,
+        };
+        if wanted < capacity || wanted > capacity && rest.len() < READ_BYTES {
+            let mut input = Vec::with_capacity(wanted);
+            input.extend_from_slice(rest);
+            self.input = input;
+        } else {
+            self.input.drain(..self.taken);
+            self.input.reserve_exact(wanted - self.input.len());
+        }
+        self.taken = 0;
+    }
+
     /// The next complete message.
-    pub(super) fn next_frame(&mut self) -> Option<&[u8]> {
+    pub(super) fn next_frame(&mut self) -> Option<Frame<'_>> {
         let rest = &self.input[self.taken..];
-        let frame = rest.get(..streamed_bytes(rest)?)?;
-        self.taken += frame.len();
-        Some(frame)
+        let bytes = streamed_bytes(rest).filter(|bytes| *bytes <= rest.len())?;
+        self.was_long = bytes >= LONG_BYTES_MIN;
+        if self.was_long && self.taken == 0 && self.input.capacity() <= bytes + bytes / 8 {
+            let behind = self.input.split_off(bytes);
+            return Some(Frame::Own(mem::replace(&mut self.input, behind).into()));
+        }
+        self.taken += bytes;
+        Some(Frame::InBuffer(&self.input[self.taken - bytes..self.taken]))
     }
 
     pub(super) fn queue_frame(&mut self, frame: Bytes) {
@@ -184,7 +255,7 @@ fn next_capacity(arrived: usize, declared: usize) -> usize {
     while bytes / GROWTH > least {
         bytes /= GROWTH;
     }
-    bytes.max(least) + READ_BYTES
+    if bytes == declared { declared.max(arrived) } else { bytes.max(least) + READ_BYTES }
 }
 
 #[test]
@@ -200,8 +271,8 @@ fn little_of_a_long_message_is_moved_and_its_declared_length_is_not_allocated() 
     let (declared, mut arrived, mut moved) = (500 << 20, 8, 0);
     while arrived < declared {
         moved += arrived;
-        arrived = next_capacity(arrived, declared) - READ_BYTES + 1;
+        arrived = next_capacity(arrived, declared);
     }
-    assert!(moved < declared / 6 && arrived == declared + 1, "{moved} {arrived}");
+    assert!(moved < declared / 6 && arrived == declared, "{moved} {arrived}");
     assert!(next_capacity(8, usize::MAX) <= (GROWTH + 2) * READ_BYTES);
 }

@@ -20,6 +20,7 @@ use crate::mirror::following::Following;
 use crate::mirror::history::{MemberGroups, Replacement};
 use crate::mirror::host::Host;
 use crate::mirror::leading::Leading;
+use crate::mirror::readers::Reader;
 use crate::mirror::succession::{Abdication, change_of_members, end_of_switch_over};
 use crate::shared::cluster::ClusterSnapshot;
 use crate::shared::messages::ToControl;
@@ -33,7 +34,7 @@ use annulus_core::message::topology::{
     MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession,
 };
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::Timestamp;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 enum Part {
     /// The topology log does not have this process yet, so the highest term is not known.
@@ -99,10 +100,25 @@ impl Member {
         }
     }
 
-    /// As the primary, sends what a worker has recorded.
-    pub(super) fn send(&mut self, host: &Host) {
+    /// As the primary, sends what a worker has recorded, at about this time.
+    pub(super) fn send(&mut self, host: &Host, reader: Reader<'_>, now: Timestamp) {
         if let Part::Leading(leading, _) = &mut self.part {
+            leading.add_reader(reader, now);
             leading.send(host, &mut self.history);
+        }
+    }
+
+    /// As the primary, has a worker read the answer of a follower.
+    pub(super) fn take_answer(&mut self, host: &Host, node: NodeNumber, reader: (Reader<'_>, bool)) {
+        if let Part::Leading(leading, _) = &mut self.part {
+            leading.take_answer(host, &mut self.history, node, reader);
+        }
+    }
+
+    /// Records that a worker has got the event of an answer, and could not read it.
+    pub(super) fn note_answers(&mut self) {
+        if let Part::Leading(leading, _) = &mut self.part {
+            leading.feeds.iter_mut().for_each(|feed| feed.end.note_readable());
         }
     }
 
@@ -129,6 +145,11 @@ impl Member {
                 leading.timeouts = timeouts;
                 leading.attend(host, &mut self.history, mirror, now);
                 *abdication = Abdication::wanted(*abdication, host, leading, mirror, now);
+                leading.choose_readers(
+                    abdication.is_none() && self.role == WorkerRole::Serves,
+                    registry,
+                    now,
+                );
                 leading.due_at(now)
             }
             Part::Following(following) => {

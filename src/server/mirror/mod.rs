@@ -1,8 +1,8 @@
 //! The thread `mirror`: it streams the primary's groups of changes to the followers, or applies them.
 //!
 //! Invariant: one thread at a time acts for the member. That is this one, except that a worker which ends a turn makes
-//! and sends the group itself if the member is free, so that a request wakes one thread less. No worker waits for it.
-//! That work may take long, so `heartbeats` has a thread of its own.
+//! and sends the group itself if the member is free, and then reads the answers, so that a request need not wake this
+//! thread. No worker waits for the member. Its work may take long, so `heartbeats` has a thread of its own.
 //!
 //! ```text
 //! workers ─► journal ─► groups ─┬─► saver
@@ -20,6 +20,7 @@ mod host;
 mod leading;
 mod link;
 mod member;
+mod readers;
 mod receiver;
 mod succession;
 
@@ -39,6 +40,7 @@ use crate::shared::callers::give_to_worker;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::mirror::MirrorHandle;
 use annulus_core::protocol::handshake::Purpose;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 use callers::{Callers, LISTENERS, Welcomed};
 use feed::FollowerStream;
@@ -46,6 +48,7 @@ use heartbeats::{Peer, ToHeartbeats};
 use host::Host;
 use link::StreamEnd;
 use member::Member;
+pub(crate) use readers::{Reader, follower_of};
 
 pub(crate) const WAKER: Token = Token(0);
 
@@ -59,6 +62,8 @@ const NEW_LINKS_MAX: usize = 16;
 pub(crate) struct Mirroring {
     host: Host,
     member: Mutex<Member>,
+    /// Whether a worker has got the event of an answer while the member was taken.
+    has_answers: AtomicBool,
     /// No worker waits for a commit any more.
     ends: AtomicBool,
 }
@@ -68,7 +73,8 @@ impl Mirroring {
     pub(crate) fn new(shared: Arc<Shared>, cluster: Arc<ClusterHandle>, clock: Clock, waker: Waker) -> Self {
         let to_heartbeats = Mailbox::new(NEW_LINKS_MAX, waker);
         let host = Host { shared, cluster, clock, heartbeats: Mutex::default(), to_heartbeats };
-        Self { member: Mutex::new(Member::new(&host)), host, ends: AtomicBool::new(false) }
+        let (has_answers, ends) = Default::default();
+        Self { member: Mutex::new(Member::new(&host)), host, has_answers, ends }
     }
 
     #[inline]
@@ -77,10 +83,25 @@ impl Mirroring {
     }
 
     /// Sends what was recorded to the followers, or has the thread do so.
-    pub(crate) fn send(&self) {
+    pub(crate) fn send(&self, reader: Reader<'_>, now: Timestamp) {
         match self.member.try_lock() {
-            Ok(mut member) => member.send(&self.host),
+            Ok(mut member) => member.send(&self.host, reader, now),
             Err(_) => self.host.mirror().wake(),
+        }
+    }
+
+    /// Reads the answer of a follower and commits what that allows, or has the thread do so. The worker must look at
+    /// what is committed afterwards, because it is not woken for that.
+    pub(crate) fn take_answer(&self, reader: Reader<'_>, node: NodeNumber) {
+        let Ok(mut member) = self.member.try_lock() else {
+            self.has_answers.store(true, Ordering::SeqCst);
+            return self.host.mirror().wake();
+        };
+        let saving = &self.host.shared.saving;
+        let waits = saving.take_waiting(reader.worker);
+        member.take_answer(&self.host, node, (reader, waits));
+        if waits {
+            saving.note_waiting(reader.worker);
         }
     }
 
@@ -135,6 +156,9 @@ impl Mirroring {
             }
             let mut member = threads::lock(&self.member);
             events_of(false).for_each(|event| member.note(event));
+            if self.has_answers.swap(false, Ordering::SeqCst) {
+                member.note_answers();
+            }
             feeds.into_iter().for_each(|feed| member.add(feed));
             let due_at = member.attend(host, poll.registry());
             drop(member);

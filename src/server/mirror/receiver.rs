@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::mirror::history::{MemberGroups, Replacement};
 use crate::mirror::host::Host;
+use crate::mirror::link::Frame;
 use crate::net::link::LinkError;
 use crate::shared::mirror::handover::LeftFiles;
 use annulus_cluster::mirror::ArrivingPage;
@@ -127,7 +128,7 @@ impl Receiver {
         host: &Host,
         history: &mut MemberGroups,
         term: u64,
-        frame: &[u8],
+        frame: &Frame<'_>,
         answers: &mut Vec<Bytes>,
     ) -> Result<(), Trouble> {
         let (head, records) = decode_streamed(frame).ok_or(Trouble::Misplaced)?;
@@ -207,7 +208,7 @@ impl Receiver {
         host: &Host,
         history: &mut MemberGroups,
         term: u64,
-        frame: &[u8],
+        frame: &Frame<'_>,
         records: &[u8],
     ) -> Result<(), Trouble> {
         let Some((Record::Position { position, time }, _)) = Record::decode(records) else {

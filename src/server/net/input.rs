@@ -5,7 +5,9 @@
 
 use bytes::{Buf, Bytes};
 
-use annulus_core::config::buffers::{INPUT_KEPT_BYTES_MAX, ROOM_FACTOR};
+use annulus_core::config::buffers::{
+    INPUT_KEPT_BYTES_MAX, LONG_ARGUMENT_BYTES_MIN, ROOM_BYTES_LEAST, ROOM_FACTOR, TRAILING_BYTES,
+};
 use annulus_core::config::turn::READ_BYTES;
 use annulus_core::protocol::resp::request::ParseProgress;
 
@@ -19,6 +21,8 @@ pub(crate) struct Input {
     touched: usize,
     /// Number of bytes that must be present before parsing is worthwhile.
     pub(crate) needed: usize,
+    /// Where the last long argument ends in `bytes`, or 0.
+    long_end: usize,
     /// How far the first request was parsed.
     pub(crate) progress: ParseProgress,
 }
@@ -56,22 +60,65 @@ impl Input {
         self.touched
     }
 
-    /// Appends received bytes. When a part of a long request has arrived, space for all of it is reserved, so that it
-    /// is not moved.
+    /// Appends received bytes.
     pub(crate) fn extend(&mut self, bytes: &[u8]) {
-        let (length, whole) = (self.bytes.len() + bytes.len(), self.used.saturating_add(self.needed));
-        if length > self.bytes.capacity() && whole > length {
-            let room = whole.saturating_add(READ_BYTES).min(length * ROOM_FACTOR);
-            self.bytes.reserve_exact(room - self.bytes.len());
-        }
+        self.reserve_for_long(bytes.len(), bytes.len());
         self.bytes.extend_from_slice(bytes);
         self.touched = self.touched.max(self.bytes.len());
+    }
+
+    /// Whether a long argument has begun to arrive, whose rest should be [read in place](Self::read_long).
+    #[inline]
+    pub(crate) fn awaits_long(&self) -> bool {
+        let (end, arrived) = (self.used.saturating_add(self.needed), self.bytes.len());
+        end > arrived && (end - arrived >= LONG_ARGUMENT_BYTES_MIN || end == self.long_end)
+    }
+
+    /// Has `read` append a number of bytes, which is at most `bytes_max`. Few of them lie behind the long argument, so
+    /// the store can keep the buffer as the value.
+    pub(crate) fn read_long<R>(
+        &mut self,
+        bytes_max: usize,
+        read: impl FnOnce(&mut Vec<u8>, usize) -> R,
+    ) -> R {
+        let wanted = (self.needed - self.len()).saturating_add(TRAILING_BYTES).min(bytes_max);
+        self.reserve_for_long(0, wanted.min(READ_BYTES));
+        let room = wanted.min(self.bytes.capacity() - self.bytes.len());
+        let result = read(&mut self.bytes, room);
+        self.touched = self.touched.max(self.bytes.len());
+        result
+    }
+
+    /// Makes room for so many `added` bytes of a long argument, of which some have `arrived` already. The sizes are
+    /// counted down from its end, so that the last move is a small part of it.
+    fn reserve_for_long(&mut self, arrived: usize, added: usize) {
+        if !self.awaits_long() {
+            return;
+        }
+        let (length, end) = (self.bytes.len(), self.used.saturating_add(self.needed));
+        let is_further = ![0, end].contains(&self.long_end);
+        self.long_end = end;
+        if length + added <= self.bytes.capacity() {
+            return;
+        }
+        let mut room = end.saturating_add(TRAILING_BYTES);
+        while room > (length + arrived) * ROOM_FACTOR + ROOM_BYTES_LEAST {
+            room /= ROOM_FACTOR;
+        }
+        if length == 0 {
+            // A spare buffer would be moved with all of its capacity.
+            (self.bytes, self.touched) = Default::default();
+        }
+        // A request with many long arguments must not be moved for each of them.
+        let least = if is_further { 2 * length } else { 0 };
+        self.bytes.reserve_exact(room.max(least).max(length + added) - length);
     }
 
     /// Drops the first `count` bytes.
     pub(crate) fn use_up(&mut self, count: usize) {
         self.used += count;
         if self.used >= self.bytes.len() - self.used {
+            self.long_end = self.long_end.saturating_sub(self.used);
             self.bytes.drain(..std::mem::take(&mut self.used));
         }
     }
@@ -93,6 +140,32 @@ impl Input {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Reads arguments of these lengths as one request; returns the bytes that were moved, and the final capacity.
+    fn moved_for(arguments: &[usize]) -> (usize, usize) {
+        let (mut input, mut moved) = (Input::default(), 0);
+        input.extend(&[0; 20]);
+        for bytes in arguments {
+            input.needed += bytes;
+            while input.awaits_long() {
+                let (length, capacity) = (input.len(), input.bytes.capacity());
+                input.read_long(4 * READ_BYTES, |buffer, room| buffer.resize(length + room.min(50_000), 0));
+                moved += if input.bytes.capacity() > capacity { length } else { 0 };
+                assert!(input.bytes.capacity() <= ROOM_FACTOR * length + ROOM_BYTES_LEAST);
+            }
+            assert!((input.needed..=input.needed + TRAILING_BYTES).contains(&input.len()));
+        }
+        (moved, input.bytes.capacity())
+    }
+
+    #[test]
+    fn little_of_a_long_argument_is_moved_and_little_room_is_left_over() {
+        for bytes in [100 << 10, 1 << 20, 3 << 20, 40 << 20] {
+            let (moved, capacity) = moved_for(&[bytes]);
+            assert!(moved <= bytes / 8 && capacity == bytes + TRAILING_BYTES, "{bytes}: {moved}, {capacity}");
+        }
+        assert!(moved_for(&[100_000; 100]).0 <= 20_000_000);
+    }
 
     #[test]
     fn bytes_are_used_in_order_and_moved_about_once() {

@@ -185,6 +185,12 @@ impl Stream {
         }
     }
 
+    /// Reads at most `room` bytes into the spare capacity of `buffer`; `None` if they must pass through a layer.
+    pub(crate) fn read_plain_into(&mut self, buffer: &mut Vec<u8>, room: usize) -> Option<io::Result<Read>> {
+        let bytes = self.layers.is_none().then(|| receive_into(&mut self.socket, buffer, room))?;
+        Some(bytes.map(|bytes| Read { bytes, is_full: bytes == room }))
+    }
+
     /// Ends the sending direction; the other end learns of it after the last byte.
     ///
     /// # Errors
@@ -204,7 +210,7 @@ fn read_plain(socket: &mut TcpStream, space: &mut [u8]) -> io::Result<Read> {
 /// Reads into uninitialised memory: clearing it first would cost more than most reads.
 pub(super) fn read(socket: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Read> {
     let room = buffer.capacity() - buffer.len();
-    let bytes = receive_into(socket, buffer)?;
+    let bytes = receive_into(socket, buffer, room)?;
     Ok(Read { bytes, is_full: bytes == room })
 }
 

@@ -84,6 +84,23 @@ impl Transport {
         }
     }
 
+    /// Appends at most `room` bytes to `buffer`, which has the capacity. All but those of a plain socket pass through
+    /// `space`.
+    pub(crate) fn read_into(
+        &mut self,
+        buffer: &mut Vec<u8>,
+        room: usize,
+        space: &mut [u8],
+    ) -> io::Result<Read> {
+        if let Self::Socket(stream) = self
+            && let Some(read) = stream.read_plain_into(buffer, room)
+        {
+            return read;
+        }
+        let room = room.min(space.len());
+        self.read(&mut space[..room]).inspect(|read| buffer.extend_from_slice(&space[..read.bytes]))
+    }
+
     pub(crate) fn shut_down(&mut self) -> io::Result<()> {
         match self {
             Self::Socket(stream) => stream.shut_down()?,

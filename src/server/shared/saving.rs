@@ -200,6 +200,11 @@ impl Saving {
         self.waiting[worker].store(true, Ordering::SeqCst);
     }
 
+    /// Takes back such a wish; returns whether there was one.
+    pub(crate) fn take_waiting(&self, worker: usize) -> bool {
+        self.waiting[worker].swap(false, Ordering::SeqCst)
+    }
+
     /// Records what the process has loaded.
     pub(crate) fn set_loaded(&self, kept: KeptValues, group: u64) {
         self.loaded_group.store(group, Ordering::Relaxed);

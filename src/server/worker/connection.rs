@@ -213,7 +213,20 @@ impl Connection {
     /// Reads once into `space`. After a short read the socket is empty, unless the client has closed its sending side.
     #[inline]
     pub(crate) fn receive(&mut self, space: &mut [u8]) -> Received {
-        match self.stream.read(space) {
+        let read = self.stream.read(space);
+        self.note_read(read)
+    }
+
+    /// Reads at most `bytes_max` bytes of a long argument into its own input, if need be through `space`.
+    #[inline(never)]
+    pub(crate) fn receive_long(&mut self, bytes_max: usize, space: &mut [u8]) -> Received {
+        let read = self.input.read_long(bytes_max, |buffer, room| self.stream.read_into(buffer, room, space));
+        self.note_read(read)
+    }
+
+    #[inline]
+    fn note_read(&mut self, read: io::Result<Read>) -> Received {
+        match read {
             Ok(Read { bytes: 0, .. }) => {
                 self.finished = true;
                 self.readable = false;

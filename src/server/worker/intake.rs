@@ -23,6 +23,7 @@ use crate::worker::execute::{fail, looks_here, prefetch_cell, prefetch_slot};
 use annulus_core::config::Limits;
 use annulus_core::config::turn::{self, CELLS_AHEAD, SLOTS_AHEAD, SPARES_MAX};
 use annulus_core::protocol::resp::request::ParseProgress;
+use annulus_core::types::Timestamp;
 use annulus_store::RecentShards;
 
 /// A connection's buffer while its requests run.
@@ -45,6 +46,8 @@ pub(super) struct Asked {
 pub(crate) struct Intake {
     input: Box<[u8]>,
     used: usize,
+    /// The last turn in which a long argument was read.
+    read_long_at: Timestamp,
     pub(crate) batch: Batch,
     spare_inputs: Vec<Vec<u8>>,
     recent_shards: RecentShards,
@@ -57,6 +60,7 @@ impl Intake {
         Self {
             input: vec![0; turn::INPUT_BYTES].into_boxed_slice(),
             used: 0,
+            read_long_at: Timestamp::default(),
             batch: Batch::new(limits),
             spare_inputs: Vec::new(),
             recent_shards: RecentShards::default(),
@@ -105,7 +109,15 @@ impl Intake {
             if connection.session.protocol == Protocol::Unknown && connection.stream.is_handshaking() {
                 return connections.defer_handshake(slot);
             }
-            let count = match connection.receive(space) {
+            let awaits_long = !connection.input.is_empty() && connection.input.awaits_long();
+            let received = if awaits_long {
+                let is_first = mem::replace(&mut self.read_long_at, engine.now) != engine.now;
+                connection
+                    .receive_long(if is_first { turn::LONG_READ_BYTES } else { turn::READ_BYTES }, space)
+            } else {
+                connection.receive(space)
+            };
+            let count = match received {
                 Received::Bytes(count) => count,
                 Received::Failed(error) => return connections.close_failed(engine, slot, &error),
             };
@@ -122,7 +134,9 @@ impl Intake {
                     self.used += count;
                     return;
                 }
-                connection.input.extend(&space[..count]);
+                if !awaits_long {
+                    connection.input.extend(&space[..count]);
+                }
             }
         }
         if connection.has_requests() {
@@ -243,7 +257,7 @@ impl Intake {
         if rest < length && !connection.session.closing {
             let start = if let Source::Arena(start) = source { start } else { 0 };
             connection.input =
-                rest_of(&self.input, &mut self.spare_inputs, own, start + rest..start + length);
+                rest_of(&self.input, &mut self.spare_inputs, own, start + rest..start + length, needed);
             (connection.input.needed, connection.input.progress) = (needed, progress);
         } else if let Some(Own::Buffer(input)) = own
             && self.spare_inputs.len() < SPARES_MAX
@@ -266,10 +280,17 @@ fn begin_pause(engine: &mut Engine, slot: usize, connection: &mut Connection, pa
 }
 
 /// Keeps the bytes that were not executed: `rest` of the connection's own buffer, or of the worker's `input`.
-fn rest_of(input: &[u8], spares: &mut Vec<Vec<u8>>, own: Option<Own>, rest: Range<usize>) -> Input {
+fn rest_of(
+    input: &[u8],
+    spares: &mut Vec<Vec<u8>>,
+    own: Option<Own>,
+    rest: Range<usize>,
+    needed: usize,
+) -> Input {
     match own {
         None => {
             let mut kept = Input::over(spares.pop().unwrap_or_default());
+            kept.needed = needed;
             kept.extend(&input[rest]);
             kept
         }

@@ -184,7 +184,7 @@ impl Worker {
     fn end_turn(&mut self) {
         self.receive_messages();
         let Self { engine, layout, connections, .. } = self;
-        layout.ask_to_commit(engine, connections);
+        layout.ask_to_commit(engine, connections, self.poll.registry());
         connections.bound_buffers(engine);
         for acceptor in &mut self.acceptors {
             acceptor.accept(engine, connections, self.poll.registry());
@@ -227,7 +227,8 @@ impl Worker {
                 let slot = token - FIRST_CONNECTION;
                 // The event belongs to another node, or to a connection that was closed meanwhile.
                 let Some(connection) = self.connections.slab.get_mut(slot) else {
-                    return self.layout.handle_event(&mut self.connections, event);
+                    let Self { engine, layout, connections, poll, .. } = self;
+                    return layout.handle_event(engine, connections, poll.registry(), event);
                 };
                 connection.readable |= event.is_readable();
                 connection.read_closed |= event.is_read_closed();

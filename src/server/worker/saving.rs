@@ -182,7 +182,7 @@ impl Connections {
 
     /// Sends the replies that need not wait any more.
     #[inline]
-    pub(super) fn release_saved(&mut self, engine: &mut Engine) {
+    pub(crate) fn release_saved(&mut self, engine: &mut Engine) {
         while let Some((_, held)) = self.held.queue.pop_saved(engine.shared.store.journal()) {
             self.release(engine, held);
         }

@@ -4,7 +4,8 @@
 
 use crate::execute::engine::Engine;
 use crate::layout::confirming::ForAll;
-use crate::mirror::Mirroring;
+use crate::machine::sockets::Registry;
+use crate::mirror::{Mirroring, Reader};
 use crate::shared::messages::ToWorker;
 use crate::shared::mirror::MirrorHandle;
 use crate::worker::connection::BySession;
@@ -15,7 +16,12 @@ use annulus_core::types::Level;
 impl Connections {
     /// Has the groups sent that replies wait for, and asks to be woken when they are committed.
     #[inline(never)]
-    pub(in crate::layout) fn ask_to_commit(&mut self, engine: &mut Engine, mirroring: &Mirroring) {
+    pub(in crate::layout) fn ask_to_commit(
+        &mut self,
+        engine: &mut Engine,
+        mirroring: &Mirroring,
+        registry: &Registry,
+    ) {
         let first = self.held.first_group();
         if first.is_none() && self.confirming.for_all.is_empty() {
             return;
@@ -23,7 +29,7 @@ impl Connections {
         let journal = engine.shared.store.journal();
         engine.shared.saving.note_waiting(self.index);
         if std::mem::replace(&mut self.confirming.sent, journal.last()) != self.confirming.sent {
-            mirroring.send();
+            mirroring.send(Reader { worker: self.index, registry }, engine.now);
         }
         if first.is_some_and(|first| first <= journal.saved()) {
             // If the mailbox is full, the worker does not sleep either.

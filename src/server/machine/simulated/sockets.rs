@@ -27,9 +27,12 @@ pub(crate) enum Socket<R> {
 pub(crate) struct Open(pub(crate) Handle);
 
 impl Open {
-    pub(crate) fn receive_into(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        let room = buffer.capacity() - buffer.len();
+    pub(crate) fn receive_into(&self, buffer: &mut Vec<u8>, room: usize) -> io::Result<usize> {
         issuer().read(self.0, room, &mut |bytes| buffer.extend_from_slice(bytes))
+    }
+
+    pub(crate) fn set_reads(&self, reads: bool) {
+        issuer().set_reads(self.0, reads);
     }
 }
 
@@ -257,6 +260,20 @@ impl Poll {
             (Self::Real(poll), Socket::Real(socket)) => poll.registry().reregister(socket, token, of),
             _ => Ok(()),
         }
+    }
+
+    /// Adds or removes a simulated poll as a reader of a socket. A real one is returned, for the caller to do that.
+    pub(crate) fn set_simulated_reader(
+        &self,
+        socket: &TcpStream,
+        token: Option<Token>,
+    ) -> Option<&mio::Registry> {
+        match (self, socket) {
+            (Self::Real(poll), _) => return Some(poll.registry()),
+            (Self::Simulated(poll), Socket::Simulated(socket)) => issuer().set_reader(socket.0, *poll, token),
+            _ => unreachable!("a node is real or simulated as a whole"),
+        }
+        None
     }
 
     pub(crate) fn deregister(&self, socket: &mut Socket<impl Source>) -> io::Result<()> {

@@ -250,6 +250,14 @@ impl Kernel for System {
         self.with_network(|network, _| network.register(socket, poll));
     }
 
+    fn set_reads(&self, socket: Handle, reads: bool) {
+        self.with_network(|network, _| network.set_reads(socket, reads));
+    }
+
+    fn set_reader(&self, socket: Handle, poll: Handle, token: Option<Token>) {
+        self.with_network(|network, _| network.set_reader(socket, poll, token));
+    }
+
     fn wake(&self, poll: Handle, token: Token) {
         self.with_network(|network, _| network.wake(poll, token));
     }

@@ -109,6 +109,9 @@ struct Socket {
     has_received_end: bool,
     connections: VecDeque<Handle>,
     poll: Option<(Handle, Token)>,
+    /// Whether that poll does not learn of arriving bytes, and the further polls that do.
+    is_deaf: bool,
+    readers: Vec<(Handle, Token)>,
     timeout: Duration,
     waiter: Option<Handle>,
 }
@@ -253,6 +256,17 @@ impl Network {
         if self.sockets[socket].phase != Phase::Connecting {
             self.notify(socket);
         }
+    }
+
+    pub(super) fn set_reads(&mut self, socket: Handle, reads: bool) {
+        self.sockets[socket].is_deaf = !reads;
+        self.notify(socket);
+    }
+
+    pub(super) fn set_reader(&mut self, socket: Handle, poll: Handle, token: Option<Token>) {
+        let readers = &mut self.sockets[socket].readers;
+        readers.retain(|(other, _)| *other != poll);
+        readers.extend(token.map(|token| (poll, token)));
     }
 
     pub(super) fn wake(&mut self, poll: Handle, token: Token) {
@@ -439,7 +453,16 @@ impl Network {
             (Segment::Bytes(bytes), Phase::Open) => own.received.extend(bytes),
             _ => return self.fail(sender, ErrorKind::ConnectionReset),
         }
-        self.notify(receiver);
+        for (poll, token) in self.sockets[receiver].readers.clone() {
+            let waits = self.polls[poll].waiter.is_some();
+            self.wake(poll, token);
+            if waits {
+                break;
+            }
+        }
+        if !self.sockets[receiver].is_deaf {
+            self.notify(receiver);
+        }
     }
 
     /// One of the sockets that listen on the address to which `caller` connects takes the connection.

@@ -293,3 +293,21 @@ fn clients_wait_while_all_disks_hang() {
     };
     Scenario(mirror(Durability::Always), hang).holds().finds(SeededBug::UnfitFollowerDoubts, DISTURBED);
 }
+
+/// The only worker of the primary reads the answers to its writes, and then stands still.
+fn hold_the_worker_that_reads_answers(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, ..] = roles(cluster)?;
+    undisturbed(cluster, &[primary], || {
+        (0..5).try_for_each(|_| write(cluster, primary))?;
+        cluster.hold_a_worker(primary, 4_000);
+        cluster.sleep_ms(4_000);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_worker_that_stands_still_hides_no_answer_of_a_follower() {
+    Scenario(mirror(Durability::None), hold_the_worker_that_reads_answers)
+        .holds()
+        .finds(SeededBug::AnswersLeftToIdleWorkers, DISTURBED);
+}
