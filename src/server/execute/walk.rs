@@ -72,7 +72,7 @@ impl LongCommand for FromStore {
                 Needs::Keys(cursor) if !engine.budget.is_spent() => cursor,
                 Needs::Keys(_) | Needs::Turn => return Ok(Progress::Unfinished),
             };
-            let (count, mut bytes) = (listing.missing().unwrap_or(usize::MAX), 0);
+            let (count, mut bytes) = (listing.missing().unwrap_or(work::KEYS_ON_WORKER_MAX), 0);
             let (now, scanner) =
                 (engine.catch_up(), engine.shared.store.scanner().with_patience(engine.patience));
             let scan = if listing.needs_only_held() { Scanner::scan_held } else { Scanner::scan_in };
