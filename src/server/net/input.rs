@@ -8,7 +8,6 @@ use bytes::{Buf, Bytes};
 use annulus_core::config::buffers::{
     INPUT_KEPT_BYTES_MAX, LONG_ARGUMENT_BYTES_MIN, ROOM_BYTES_LEAST, ROOM_FACTOR, TRAILING_BYTES,
 };
-use annulus_core::config::turn::READ_BYTES;
 use annulus_core::protocol::resp::request::ParseProgress;
 
 /// The unprocessed bytes of a connection.
@@ -82,7 +81,7 @@ impl Input {
         read: impl FnOnce(&mut Vec<u8>, usize) -> R,
     ) -> R {
         let wanted = (self.needed - self.len()).saturating_add(TRAILING_BYTES).min(bytes_max);
-        self.reserve_for_long(0, wanted.min(READ_BYTES));
+        self.reserve_for_long(0, 1);
         let room = wanted.min(self.bytes.capacity() - self.bytes.len());
         let result = read(&mut self.bytes, room);
         self.touched = self.touched.max(self.bytes.len());
@@ -149,7 +148,7 @@ mod tests {
             input.needed += bytes;
             while input.awaits_long() {
                 let (length, capacity) = (input.len(), input.bytes.capacity());
-                input.read_long(4 * READ_BYTES, |buffer, room| buffer.resize(length + room.min(50_000), 0));
+                input.read_long(256 << 10, |buffer, room| buffer.resize(length + room.min(50_000), 0));
                 moved += if input.bytes.capacity() > capacity { length } else { 0 };
                 assert!(input.bytes.capacity() <= ROOM_FACTOR * length + ROOM_BYTES_LEAST);
             }
