@@ -11,7 +11,7 @@ impl Store {
     /// Returns the version of a key.
     ///
     /// # Errors
-    /// The outer error is [`ShardTaken`]. After the inner one the key is absent, and its absence is watched from now on.
+    /// The outer error is [`ShardTaken`]. After the inner one the key is absent, and its absence is now watched.
     pub fn watch(
         &self,
         (hash, key): (KeyHash, &[u8]),

@@ -1,7 +1,7 @@
 //! Who reads the answers of a follower: the workers that wait for them, or the thread `mirror`.
 //!
 //! Invariant: an answer wakes at least one of them. The thread gives up its own events only while a worker has them,
-//! and takes them back when no worker has sent a group for a heartbeat's time, so a stuck worker hides nothing for long.
+//! and takes them back when no worker has sent a group for a heartbeat's time. So a stuck worker hides no answer.
 
 use mio::Token;
 
