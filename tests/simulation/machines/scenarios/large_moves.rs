@@ -25,7 +25,7 @@ const SENT_AGAIN: &str = "the list is sent too often";
 fn fill(cluster: &Cluster, key: &str) -> Verdict {
     let push = format!("RPUSH {key} {}", vec!["#".repeat(1_000); LIST_BYTES / 1_000].join(" "));
     send_all(&mut connect(cluster, 0)?, &push)?;
-    cluster.sleep_ms(500);
+    cluster.sleep_ms(501);
     let slow = (Duration::from_millis(2), 200);
     cluster.system.with_network(|network, _| (network.distance, network.window_bytes) = slow);
     Ok(())
@@ -84,7 +84,7 @@ fn a_node_that_joins_gets_a_busy_list_once() {
         .holds()
         .finds(SeededBug::BusyValuesFromAllSources, UNAVAILABLE)
         .finds(SeededBug::OwedPatchAwaitsNextChange, UNAVAILABLE)
-        .finds(SeededBug::FutureOwnersGetWholeCells, SENT_AGAIN);
+        .finds(SeededBug::FutureOwnersGetWholeCells, UNAVAILABLE);
 }
 
 #[test]

@@ -200,6 +200,9 @@ fn what_old_rules_have_allowed_ends_when_the_node_learns_of_new_ones() {
 /// Has an administrator of the starting node 2 ask for a new user and a setting, and lets the node join.
 fn ask_for_changes(cluster: &Cluster, missed: &str) -> Verdict<Vec<Reply>> {
     cluster.served(2, &["ACL", "SETUSER", "admin", "on", ">old", "~*", "+@all"])?;
+    // A node that lacks the user would be refused a change of it.
+    let knows_it = || cluster.call(0, &["ACL", "GETUSER", "admin"]).is_some_and(|it| it != Reply::Null);
+    cluster.wait_until("another node knows the user", knows_it)?;
     start_behind(cluster, missed)?;
     let ask = |line| {
         let mut client = connect(cluster, 2)?;

@@ -242,7 +242,7 @@ fn a_follower_counts_for_the_level_all_once_the_primary_lists_it_as_whole() {
             followers.iter().filter(|it| it.is_in_step()).count()
         };
         // Each return falls elsewhere between two heartbeats.
-        for pause_ms in (100..150).step_by(10) {
+        for pause_ms in (101..151).step_by(3) {
             cluster.kill(follower);
             watch(cluster, "the follower is missed", || whole() < 2)?;
             cluster.sleep_ms(pause_ms);
