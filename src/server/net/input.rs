@@ -22,6 +22,8 @@ pub(crate) struct Input {
     pub(crate) needed: usize,
     /// Where the last long argument ends in `bytes`, or 0.
     long_end: usize,
+    /// Whether another long argument lies before that one.
+    follows_long: bool,
     /// How far the first request was parsed.
     pub(crate) progress: ParseProgress,
 }
@@ -95,8 +97,9 @@ impl Input {
             return;
         }
         let (length, end) = (self.bytes.len(), self.used.saturating_add(self.needed));
-        let is_further = ![0, end].contains(&self.long_end);
-        self.long_end = end;
+        if end != self.long_end {
+            (self.follows_long, self.long_end) = (self.long_end != 0, end);
+        }
         if length + added <= self.bytes.capacity() {
             return;
         }
@@ -109,7 +112,7 @@ impl Input {
             (self.bytes, self.touched) = Default::default();
         }
         // A request with many long arguments must not be moved for each of them.
-        let least = if is_further { 2 * length } else { 0 };
+        let least = if self.follows_long { 2 * length } else { 0 };
         self.bytes.reserve_exact(room.max(least).max(length + added) - length);
     }
 
