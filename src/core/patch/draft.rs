@@ -96,8 +96,14 @@ impl Edits {
     fn borrow<'a>(&'a self, base: &'a [u8], range: Range<usize>) -> Option<&'a [u8]> {
         match self.parts.recall(&range) {
             Some(start) => self.buffer.get(start..start + (range.end - range.start)),
-            None => self.search(base, range),
+            None => self.borrow_other(base, range),
         }
+    }
+
+    #[inline(never)]
+    fn borrow_other<'a>(&'a self, base: &'a [u8], range: Range<usize>) -> Option<&'a [u8]> {
+        let is_unchanged = range.end <= self.kept_bytes && self.parts.are_far_from(&range);
+        if is_unchanged { base.get(range) } else { self.search(base, range) }
     }
 
     #[inline(never)]
@@ -126,26 +132,45 @@ impl Edits {
         self.buffer = buffer;
     }
 
-    /// Makes a range of the kept bytes one part, and returns where it begins in the buffer. No part has all of it.
+    /// Makes a range that overlaps no part a new one, and returns where it begins in the buffer.
+    #[inline(always)]
+    fn add_part(&mut self, base: &[u8], range: Range<usize>) -> usize {
+        let start = self.buffer.len();
+        self.buffer.extend_from_slice(&base[range.clone()]);
+        self.parts.insert(Part { offset: range.start, end: range.end, start });
+        start
+    }
+
+    /// Where a range of the kept bytes begins in the buffer. It becomes a part unless one has all of it.
     #[inline(never)]
-    fn add_part(&mut self, base: &[u8], wanted: Range<usize>, is_overlapped: bool) -> usize {
-        let zone = self.parts.crowded_zone(wanted.start);
-        let joins = is_overlapped || zone.is_some();
-        let range = zone.map_or(wanted.clone(), |it| it.start..it.end.min(self.kept_bytes).max(wanted.end));
-        if joins && self.buffer.len() > 2 * self.kept_bytes {
+    fn find_or_add_part(&mut self, base: &[u8], wanted: Range<usize>) -> usize {
+        let found = self.parts.any_in(wanted.clone());
+        if let Some(part) = found.filter(|part| part.offset <= wanted.start && wanted.end <= part.end) {
+            return part.start + (wanted.start - part.offset);
+        }
+        let range = match self.parts.crowded_zone(wanted.start) {
+            Some(zone) => zone.start..zone.end.min(self.kept_bytes).max(wanted.end),
+            None if found.is_some() => wanted.clone(),
+            None => return self.add_part(base, wanted),
+        };
+        self.join_parts(base, range.clone()) + (wanted.start - range.start)
+    }
+
+    /// Makes one part of a range and of what other parts have of it, and returns where it begins in the buffer.
+    #[inline(never)]
+    fn join_parts(&mut self, base: &[u8], range: Range<usize>) -> usize {
+        if self.buffer.len() > 2 * self.kept_bytes {
             self.drop_replaced_parts();
         }
         let start = self.buffer.len();
         self.buffer.extend_from_slice(&base[range.clone()]);
-        if joins {
-            self.parts.each_in(range.clone(), |part| {
-                let part = part.within(range.clone());
-                self.buffer.copy_within(part.place(), start + (part.offset - range.start));
-            });
-            self.parts.cut_out(range.clone());
-        }
+        self.parts.each_in(range.clone(), |part| {
+            let part = part.within(range.clone());
+            self.buffer.copy_within(part.place(), start + (part.offset - range.start));
+        });
+        self.parts.cut_out(range.clone());
         self.parts.insert(Part { offset: range.start, end: range.end, start });
-        start + (wanted.start - range.start)
+        start
     }
 }
 
@@ -291,11 +316,9 @@ impl<'a> Draft<'a> {
             return self.get_mut_at_end(range);
         }
         self.is_touched = true;
-        let start = match self.edits.parts.any_in(range.clone()) {
-            Some(part) if part.offset <= range.start && range.end <= part.end => {
-                part.start + (range.start - part.offset)
-            }
-            found => self.edits.add_part(self.base, range.clone(), found.is_some()),
+        let start = match self.edits.parts.are_far_from(&range) {
+            true => self.edits.add_part(self.base, range.clone()),
+            false => self.edits.find_or_add_part(self.base, range.clone()),
         };
         self.edits.parts.remember(&range, start);
         self.edits.buffer.get_mut(start..start + (range.end - range.start))

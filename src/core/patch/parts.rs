@@ -161,6 +161,14 @@ impl Parts {
         std::iter::from_fn(move || self.links.get(next as usize).copied().inspect(|link| next = link.next))
     }
 
+    /// Whether it is plain that no part touches the zones of a range, which is mostly so for a page.
+    #[inline(always)]
+    pub(super) fn are_far_from(&self, range: &Range<usize>) -> bool {
+        let first_link = |offset: usize| self.chains.get(self.chain_of(offset / ZONE_BYTES)).copied();
+        range.end.wrapping_sub(range.start).wrapping_sub(1) < ZONE_BYTES
+            && first_link(range.start).unwrap_or(END) & first_link(range.end - 1).unwrap_or(END) == END
+    }
+
     /// A part that overlaps a range with bytes.
     #[inline(always)]
     pub(super) fn any_in(&self, range: Range<usize>) -> Option<&Part> {

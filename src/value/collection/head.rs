@@ -53,29 +53,38 @@ pub(super) struct Head {
 impl Head {
     #[inline]
     pub(super) fn read(view: View<'_>) -> Result<Self, Damaged> {
-        let (mut head, value_bytes) = (Self::default(), view.len());
-        if value_bytes == 0 {
-            return Ok(head);
+        match view.chunk(0) {
+            Some(bytes) => Self::decode(bytes, view.len()),
+            None => Self::read_in_pieces(view),
         }
-        let bytes = view.get(0..value_bytes.min(LARGE_HEAD_BYTES)).ok_or(Damaged)?;
+    }
+
+    /// Reads the head of a value that is shorter than a large head, or has an edit that ends in one.
+    fn read_in_pieces(view: View<'_>) -> Result<Self, Damaged> {
+        let (mut bytes, length) = ([0; LARGE_HEAD_BYTES], view.len().min(LARGE_HEAD_BYTES));
+        bytes[..length].copy_from_slice(&view.get(0..length).ok_or(Damaged)?);
+        require(bytes[0] != LARGE || length == LARGE_HEAD_BYTES)?;
+        if length == 0 { Ok(Self::default()) } else { Self::decode(&bytes, view.len()) }
+    }
+
+    #[inline(always)]
+    fn decode(bytes: &[u8; LARGE_HEAD_BYTES], value_bytes: usize) -> Result<Self, Damaged> {
         let [form @ (PACKED | LARGE), orders, ..] = *bytes else { return Err(Damaged) };
-        head.is_large = form == LARGE;
-        for (number, root) in head.roots.iter_mut().enumerate() {
-            root.order = match orders >> (4 * number) & 0xf {
+        let root = |number: usize| {
+            let order = match orders >> (4 * number) & 0xf {
                 0 => Order::Key,
                 1 => Order::Any,
                 2 => Order::Position,
                 _ => return Err(Damaged),
             };
-            if form == LARGE {
-                root.entries = u32_at(&bytes, 4 + 4 * number)? as u32;
-                root.place = u32_at(&bytes, 12 + 4 * number)? as u32;
-                root.height = bytes[2 + number];
-                require(usize::from(root.height) <= HEIGHT_MAX)?;
-            } else {
-                root.entries = u16_at(&bytes, 2 + 2 * number)? as u32;
+            if form == PACKED {
+                return Ok(Root { order, height: 0, entries: u16_at(bytes, 2 + 2 * number)? as u32, place: 0 });
             }
-        }
+            let (entries, place) = (u32_at(bytes, 4 + 4 * number)?, u32_at(bytes, 12 + 4 * number)?);
+            require(usize::from(bytes[2 + number]) <= HEIGHT_MAX)?;
+            Ok(Root { order, height: bytes[2 + number], entries: entries as u32, place: place as u32 })
+        };
+        let head = Self { is_large: form == LARGE, roots: [root(0)?, root(1)?] };
         require(PACKED_HEAD_BYTES + 2 * head.entries() <= value_bytes)?;
         Ok(head)
     }

@@ -3,10 +3,12 @@
 //! Invariant: each step that makes room leaves a valid tree, and the search then starts again. Nodes at either end of
 //! the sequence are left full, so that queues and ascending keys waste nothing.
 
+use std::ops::Range;
+
 use super::Writer;
 use super::branch::{self, CHILDREN_MAX, Child};
 use super::heap;
-use super::leaf::{Leaf, LeafCopy, cost};
+use super::leaf::{Leaf, LeafCopy, LeafView, cost};
 use super::record::{NewRecord, Record};
 use super::tree::{Aim, Path, Probe, Step};
 use crate::collection::bytes::require;
@@ -24,6 +26,25 @@ enum Target<'k> {
     InsteadOf(usize),
 }
 
+/// A value that is about to be replaced.
+struct OldValue {
+    /// Its range of the collection.
+    range: Range<usize>,
+    /// The place of its block, if it has one.
+    block: Option<usize>,
+}
+
+impl OldValue {
+    /// That of the entry at the end of a path.
+    #[inline(always)]
+    fn at(path: &Path, leaf: &LeafView<'_>, order: Order) -> Result<Self, Damaged> {
+        let (record, offset) = leaf.locate(path.index)?;
+        let (value, block) = (record.parts(order)?.value, record.place()?);
+        let start = if block.is_some() { 0 } else { path.leaf + offset };
+        Ok(Self { range: start + value.start..start + value.end, block })
+    }
+}
+
 /// An end of the sequence.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Edge {
@@ -39,8 +60,13 @@ impl Writer<'_, '_> {
         let probe = self.tree().probe(key);
         // Keys that decide the order are scores and ids, which are seldom put again.
         let aim = if self.root.order == Order::Any { Aim::EntryOrPlace } else { Aim::Place };
-        let (path, _, is_found) = self.tree().search(probe, aim)?;
-        self.store(path, is_found, probe, value).map(|()| !is_found)
+        let (path, leaf, is_found) = self.tree().search(probe, aim)?;
+        let old = is_found.then(|| OldValue::at(&path, &leaf, self.root.order)).transpose()?;
+        drop(leaf);
+        match old {
+            Some(old) => self.replace(&path, old, key, value).map(|()| false),
+            None => self.insert(&path, Target::NewKey(probe), key, value).map(|()| true),
+        }
     }
 
     /// The tree must have entries.
@@ -52,31 +78,31 @@ impl Writer<'_, '_> {
     ) -> CollectionResult<()> {
         let (tree, probe) = (self.tree(), self.tree().probe(key));
         let (path, leaf, is_found) = tree.search(probe, Aim::EntryOrPlace)?;
-        let value = change(
-            is_found.then(|| tree.entry(&leaf, path.index)).transpose()?.as_ref().map(|it| &*it.value),
-        );
-        drop(leaf);
-        value.map_or(Ok(()), |value| self.store(path, is_found, probe, value.as_ref()))
-    }
-
-    /// Stores a value at the end of the path that a search has found.
-    #[inline]
-    fn store(&mut self, path: Path, is_found: bool, probe: Probe<'_>, value: &[u8]) -> CollectionResult<()> {
-        match is_found {
-            true => self.replace(path, probe.key, value),
-            false => self.insert(path, Target::NewKey(probe), probe.key, value),
+        if !is_found {
+            drop(leaf);
+            let target = Target::NewKey(probe);
+            return change(None).map_or(Ok(()), |value| self.insert(&path, target, key, value.as_ref()));
         }
+        let old = OldValue::at(&path, &leaf, self.root.order)?;
+        let value = match old.block {
+            Some(_) => change(Some(&tree.entry(&leaf, path.index)?.value)),
+            None => change(Some(&leaf.0[old.range.start - path.leaf..old.range.end - path.leaf])),
+        };
+        drop(leaf);
+        value.map_or(Ok(()), |value| self.replace(&path, old, key, value.as_ref()))
     }
 
     pub(in crate::collection) fn insert_at(&mut self, position: usize, value: &[u8]) -> CollectionResult<()> {
         if self.root.entries == 0 {
             return self.plant(&[], value);
         }
-        self.insert(self.tree().seek(position)?, Target::Before(position), &[], value)
+        self.insert(&self.tree().seek(position)?, Target::Before(position), &[], value)
     }
 
     pub(in crate::collection) fn set_at(&mut self, position: usize, value: &[u8]) -> CollectionResult<()> {
-        self.replace(self.tree().seek(position)?, &[], value)
+        let path = self.tree().seek(position)?;
+        let old = OldValue::at(&path, &Leaf::read(self.draft.view(), path.leaf)?, self.root.order)?;
+        self.replace(&path, old, &[], value)
     }
 
     /// Stores the first entry.
@@ -88,36 +114,31 @@ impl Writer<'_, '_> {
     }
 
     #[inline]
-    fn insert(&mut self, path: Path, target: Target<'_>, key: &[u8], value: &[u8]) -> CollectionResult<()> {
+    fn insert(&mut self, path: &Path, target: Target<'_>, key: &[u8], value: &[u8]) -> CollectionResult<()> {
         let new = NewRecord::new(self.draft, self.root.order, key, value)?;
-        if self.try_insert(&path, new.record())? {
+        if self.try_insert(path, new.record())? {
             Ok(())
         } else {
-            self.store_in_full(path, target, new.record())
+            self.store_in_full(*path, target, new.record())
         }
     }
 
-    fn replace(&mut self, path: Path, key: &[u8], value: &[u8]) -> CollectionResult<()> {
-        let leaf = Leaf::read(self.draft.view(), path.leaf)?;
-        let (old, offset) = leaf.locate(path.index)?;
-        let (old_value, block) = (old.parts(self.root.order)?.value, old.place()?);
-        drop(leaf);
+    fn replace(&mut self, path: &Path, old: OldValue, key: &[u8], value: &[u8]) -> CollectionResult<()> {
         // This gives a leaf the same bytes as the way below, without copying it.
-        if old_value.len() == value.len() && (block.is_some() || self.draft.has_few_edits()) {
-            let start = old_value.start + if block.is_some() { 0 } else { path.leaf + offset };
-            self.draft.get_mut(start..start + value.len()).ok_or(Damaged)?.copy_from_slice(value);
+        if old.range.len() == value.len() && (old.block.is_some() || self.draft.has_few_edits()) {
+            self.draft.get_mut(old.range).ok_or(Damaged)?.copy_from_slice(value);
             return Ok(());
         }
         // The old block is freed first, so that the new value can take it.
-        if let Some(place) = block {
+        if let Some(place) = old.block {
             heap::free(self.draft, place)?;
         }
         let new = NewRecord::new(self.draft, self.root.order, key, value)?;
-        if self.try_replace(&path, new.record())? {
+        if self.try_replace(path, new.record())? {
             return Ok(());
         }
-        let target = Target::InsteadOf(self.tree().position(&path)?);
-        self.store_in_full(path, target, new.record())
+        let target = Target::InsteadOf(self.tree().position(path)?);
+        self.store_in_full(*path, target, new.record())
     }
 
     fn try_insert(&mut self, path: &Path, record: Record<'_>) -> Result<bool, Damaged> {

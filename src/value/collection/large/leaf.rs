@@ -7,7 +7,8 @@
 //! records 2 | floor 2 | used bytes 2 | stubs 1 | slot 2 | slot 2 | … free … | records and gaps, from the floor on
 //! ```
 //! A slot has the offset of its record in the low ten bits, and its length in the high six. The length 63 says that the
-//! record begins with a tag, which has the length in its low seven bits, and the highest bit set for a stub.
+//! record begins with a tag, which has the length in its low seven bits, and the highest bit set for a stub. The free
+//! bytes behind the slots often still name a record that was removed. That is only a guess of where a gap is.
 
 use std::ops::Range;
 
@@ -170,6 +171,21 @@ impl<B: AsRef<[u8]>> Leaf<B> {
         )
     }
 
+    /// The offset of the record that was removed when the leaf last had one more, if so many bytes are still free there.
+    #[inline]
+    fn last_gap(&self, bytes: usize) -> Option<usize> {
+        let start = u16_at(self.0.as_ref(), slot_offset(self.len())).ok()? % (1 << OFFSET_BITS);
+        let gap = start as i16..(start + bytes) as i16;
+        // Without a branch, several slots are compared at once. A record with a tag counts as the longest.
+        let is_taken = self.slots().iter().fold(false, |is_taken, slot| {
+            let slot = u16::from_le_bytes(*slot);
+            let (offset, length) = ((slot % (1 << OFFSET_BITS)) as i16, (slot >> OFFSET_BITS) as i16);
+            let length = if length == TAGGED as i16 { 1 + BODY_BYTES_MAX as i16 } else { length };
+            is_taken | (offset < gap.end) & (gap.start < offset + length)
+        });
+        (!is_taken && start >= self.field(FLOOR) && start + bytes <= LEAF_BYTES).then_some(start)
+    }
+
     /// The offset of the lowest gap of so many bytes above the floor.
     fn find_gap(&self, bytes: usize) -> Option<usize> {
         // The length of the record that begins at each offset, and a word more for the reads below.
@@ -265,7 +281,11 @@ impl<'d> Leaf<&'d mut [u8; LEAF_BYTES]> {
         let len = self.len();
         require(indexes.start <= indexes.end && indexes.end <= len)?;
         indexes.clone().try_for_each(|index| self.forget(index))?;
+        let removed = u16_at(self.0, slot_offset(indexes.start))?;
         self.0.copy_within(slot_offset(indexes.end)..slot_offset(len), slot_offset(indexes.start));
+        if !indexes.is_empty() {
+            set_u16(self.0, slot_offset(len - indexes.len()), removed);
+        }
         set_u16(self.0, 0, len - indexes.len());
         Ok(())
     }
@@ -305,7 +325,7 @@ impl<'d> Leaf<&'d mut [u8; LEAF_BYTES]> {
         let slots_end = slot_offset(self.len() + 1);
         if slots_end + bytes > self.field(FLOOR) {
             if slots_end <= self.field(FLOOR)
-                && let Some(offset) = self.find_gap(bytes)
+                && let Some(offset) = self.last_gap(bytes).or_else(|| self.find_gap(bytes))
             {
                 return Ok(offset);
             }

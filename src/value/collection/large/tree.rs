@@ -43,7 +43,7 @@ impl Step {
 }
 
 /// The way from the root to a record, or to where one would be inserted.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Path {
     steps: [Step; HEIGHT_MAX],
     height: usize,
