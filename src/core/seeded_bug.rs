@@ -816,4 +816,12 @@ pub enum SeededBug {
     EventSentBeforeSaved,
     /// The thread `mirror` leaves the answers of followers to workers that have ceased to send groups.
     AnswersLeftToIdleWorkers,
+    /// A worker whose commit is late leaves the other followers without their groups.
+    LateCommitUnnoticed,
+    /// A read that has waited on a follower is answered from a store that was emptied meanwhile.
+    ReadOutlastsStore,
+    /// A waiter that leaves while the shard of its key is taken wakes nobody.
+    TakenShardEndsWakeUps,
+    /// A change of a user that the node knows only in an older revision is refused.
+    OutdatedUserChangeRefused,
 }

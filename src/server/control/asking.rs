@@ -4,7 +4,8 @@
 //! done, refused or unknown; after that the request is not sent again, and a leader ignores copies that arrive late. A
 //! newer value of a setting replaces an older one, so that the older one is never applied after it. What a starting
 //! node has allowed is sent only when the node has joined, and only if the users are still those that it started with.
-//! What the primary of a mirror carries out is sent only when there is one.
+//! What the primary of a mirror carries out is sent only when there is one. A change of users that has
+//! certainly not been applied, because this node lacked an earlier one, is made again when the node has that.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,6 +17,7 @@ use crate::control::between_terms::Arrival;
 use crate::control::core::Core;
 use crate::shared::Shared;
 use crate::shared::messages::{Requester, ToWorker};
+use crate::users::shared::UserTask;
 use annulus_cluster::topology::ChangeStatus;
 use annulus_command::error::{CommandError, NotAsked};
 use annulus_core::config::control::{
@@ -42,6 +44,18 @@ struct Pending {
     is_provisional: bool,
     /// Only the request of a client to a mirror gets one.
     arrival: Option<Arrival>,
+    /// For a change of users, the task of its first requester, and how many copies a leader has not answered.
+    again: Option<Box<UserTask>>,
+    unanswered: u32,
+}
+
+/// A change of users that was made from the revision `since`, and waits until the node has a later one.
+struct Outdated {
+    again: Box<UserTask>,
+    requester: Requester,
+    since: u64,
+    until: Timestamp,
+    denial: Denial,
 }
 
 impl Pending {
@@ -69,6 +83,17 @@ impl Pending {
         arrival.admit(topology, &mut self.command, &core.dead(), left)
     }
 
+    const fn note_sent(&mut self) {
+        (self.sent, self.unanswered) = (true, self.unanswered.saturating_add(1));
+    }
+
+    /// Whether a denial says that it must be made again from newer users. A copy without an answer may have been
+    /// applied, and may itself be the change that the denial is about.
+    fn is_outdated(&self, denial: &Denial) -> bool {
+        seeded_bug!(OutdatedUserChangeRefused => return false);
+        matches!(denial, Denial::UserChanged(_)) && self.again.is_some() && self.unanswered == 0
+    }
+
     /// The error if it is given up: `reason`, unless it was sent.
     fn unconfirmed(&self, reason: NotAsked) -> CommandError {
         if self.sent { CommandError::Unconfirmed } else { CommandError::NotAsked(reason) }
@@ -90,6 +115,7 @@ fn has_taken_effect(core: &Core, command: &TopologyChange) -> bool {
 #[derive(Default)]
 pub(super) struct Wanted {
     pending: Vec<Pending>,
+    outdated: Vec<Outdated>,
     ask_at: Timestamp,
     /// The id of the last request.
     last_id: u32,
@@ -116,7 +142,7 @@ impl Wanted {
     pub(super) fn add_own(&mut self, now: Timestamp, command: TopologyChange) {
         let kind = discriminant(&command);
         self.pending.retain(|pending| pending.until.is_some() || discriminant(&pending.command) != kind);
-        self.push(now, command, None, None);
+        self.push(now, command, None, (None, None));
     }
 
     /// Drops this node's own reports. In a new epoch it makes them again.
@@ -124,8 +150,14 @@ impl Wanted {
         self.pending.retain(|pending| pending.until.is_some());
     }
 
-    /// Requests a change for a client.
-    pub(super) fn add(&mut self, now: Timestamp, command: TopologyChange, requester: Requester) {
+    /// Requests a change for a client. A change of users comes with the task that makes it `again`.
+    pub(super) fn add(
+        &mut self,
+        now: Timestamp,
+        command: TopologyChange,
+        requester: Requester,
+        again: Option<Box<UserTask>>,
+    ) {
         let setting = |command: &TopologyChange| match command {
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => Some(discriminant(setting)),
             _ => None,
@@ -150,7 +182,7 @@ impl Wanted {
         if self.pending.len() >= WANTED_MAX {
             return self.answer(&[requester], &Err(CommandError::NotAsked(NotAsked::TooMuch)));
         }
-        self.push(now, command, Some(now.after(ORDER_TIMEOUT)), Some(requester));
+        self.push(now, command, Some(now.after(ORDER_TIMEOUT)), (Some(requester), again));
     }
 
     fn push(
@@ -158,7 +190,7 @@ impl Wanted {
         now: Timestamp,
         command: TopologyChange,
         until: Option<Timestamp>,
-        requester: Option<Requester>,
+        (requester, again): (Option<Requester>, Option<Box<UserTask>>),
     ) {
         let (id, requesters) = (self.next_id(), requester.into_iter().collect());
         let is_provisional = requester.is_some_and(|requester| requester.is_provisional);
@@ -172,6 +204,8 @@ impl Wanted {
             was_denied: false,
             is_provisional,
             arrival: None,
+            again,
+            unanswered: 0,
         });
         self.ask_at = now;
     }
@@ -180,7 +214,8 @@ impl Wanted {
     pub(super) fn denied(&mut self, id: u32, denial: &Denial) -> bool {
         let Some(place) = self.pending.iter().position(|pending| pending.id == id) else { return false };
         let pending = &mut self.pending[place];
-        if !std::mem::replace(&mut pending.was_denied, true) {
+        pending.unanswered = pending.unanswered.saturating_sub(1);
+        if !std::mem::replace(&mut pending.was_denied, true) && !pending.is_outdated(denial) {
             tracing::warn!("leader rejected {}: {denial}", pending.command);
         }
         // The leader's time may be about to catch up. No new epoch need follow, so no other report would be made.
@@ -190,8 +225,20 @@ impl Wanted {
             return true;
         }
         let pending = self.pending.remove(place);
-        self.answer(&pending.requesters, &Err(CommandError::Denied(denial.clone())));
+        self.deny(pending, denial.clone());
         true
+    }
+
+    /// Tells the clients of a denial, but for the one whose change can be made again.
+    fn deny(&mut self, mut pending: Pending, denial: Denial) {
+        if pending.is_outdated(&denial)
+            && let (&TopologyChange::Users { since, .. }, Some(until)) = (&pending.command, pending.until)
+            && let Some(again) = pending.again.take()
+        {
+            let requester = pending.requesters.remove(0);
+            self.outdated.push(Outdated { again, requester, since, until, denial: denial.clone() });
+        }
+        self.answer(&pending.requesters, &Err(CommandError::Denied(denial)));
     }
 
     fn answer(&mut self, requesters: &[Requester], outcome: &Result<(), CommandError>) {
@@ -238,15 +285,19 @@ impl Wanted {
                     continue;
                 }
                 Some(ChangeStatus::Denied(denial)) => {
-                    tracing::warn!("cannot carry out {}: {denial}", pending.command);
-                    self.answer(&pending.requesters, &Err(CommandError::Denied(denial)));
+                    if !pending.is_outdated(&denial) {
+                        tracing::warn!("cannot carry out {}: {denial}", pending.command);
+                    }
+                    self.deny(pending, denial);
                     continue;
                 }
                 Some(ChangeStatus::NotLeader(Some(leader))) => {
                     let request = pending.request(core, left);
-                    pending.sent |= core.lines.send_to(leader, &request);
+                    if core.lines.send_to(leader, &request) {
+                        pending.note_sent();
+                    }
                 }
-                Some(ChangeStatus::InProgress) => pending.sent = true,
+                Some(ChangeStatus::InProgress) => pending.note_sent(),
                 Some(ChangeStatus::NotLeader(None)) | None => {}
             }
             if pending.until.is_none_or(|until| now < until) {
@@ -276,7 +327,13 @@ impl Wanted {
     }
 
     /// Passes the outcomes to workers. By then all threads have the new topology.
-    pub(super) fn send_outcomes(&mut self, shared: &Shared) {
+    pub(super) fn send_outcomes(&mut self, shared: &Shared, now: Timestamp) {
+        let has_newer = |it: &Outdated| shared.users.current().table.revision > it.since;
+        for it in self.outdated.extract_if(.., |it| has_newer(it) || now >= it.until) {
+            if !(has_newer(&it) && shared.users.send(*it.again)) {
+                self.answers.push_back((it.requester, Err(CommandError::Denied(it.denial))));
+            }
+        }
         while let Some((requester, outcome)) = self.answers.pop_front() {
             let message = ToWorker::ChangeOutcome { requester, outcome: outcome.clone() };
             if shared.mailboxes[requester.worker].send(message).is_err() {

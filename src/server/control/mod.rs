@@ -227,7 +227,7 @@ impl Control {
             self.port_notices.attend(&mut self.core, now);
             self.absences.attend(&self.core, &mut self.wanted, now);
             self.publish(now)?;
-            self.wanted.send_outcomes(&self.core.shared);
+            self.wanted.send_outcomes(&self.core.shared, now);
             self.send(now);
             if let Some(result) = self.removal.end(&self.core) {
                 return result.map(|()| None);
@@ -295,7 +295,10 @@ impl Control {
                     }
                 }
                 ToControl::Search(search) => self.inspection.search(&mut self.core, &search),
-                ToControl::Ask(command, requester) => self.wanted.add(now, command, requester),
+                ToControl::Ask(command, requester) => self.wanted.add(now, command, requester, None),
+                ToControl::AskForUsers(command, requester, again) => {
+                    self.wanted.add(now, command, requester, Some(again));
+                }
                 ToControl::Whole(whole) => {
                     self.reports.whole =
                         Some(Whole { latest: whole.latest.max(self.clock_bound.fence), ..whole });

@@ -12,7 +12,7 @@ use crate::shared::census::{Census, ClusterSearch};
 use crate::shared::published_view::PublishedView;
 use crate::shared::trunk_places::TrunkPlace;
 use crate::users::password::Account;
-use crate::users::shared::Login;
+use crate::users::shared::{Login, UserTask};
 use annulus_cluster::forwarding::Forwarded;
 use annulus_command::CommandError;
 use annulus_core::message::topology::TopologyChange;
@@ -81,6 +81,8 @@ pub(crate) enum ToControl {
     Serve(Stream, Handshake, Vec<NodeAddress>),
     /// A client requests a change of the topology.
     Ask(TopologyChange, Requester),
+    /// The same for a change of users, with the task that makes it again if it was made from outdated ones.
+    AskForUsers(TopologyChange, Requester, Box<UserTask>),
     /// Ask other nodes for what an operator wants to see.
     Search(Arc<ClusterSearch>),
     /// This node has received all data, for a recovery or a rebalance.

@@ -172,6 +172,8 @@ pub(crate) enum UserTask {
     Login(Box<Login>, Requester),
     /// A change, with the name and address of the client that requests it.
     Change(UserCommand, Requester, Actor),
+    /// A change that the cluster has denied, because it was made from the outdated users of this revision.
+    ChangeAgain(UserCommand, Requester, Actor, u64),
     Stop,
 }
 
@@ -356,7 +358,7 @@ impl UserRegistry {
                 tasks.logins.push(login, requester);
                 true
             }
-            UserTask::Change(..) => tasks.add_change(task),
+            UserTask::Change(..) | UserTask::ChangeAgain(..) => tasks.add_change(task),
             UserTask::Stop => {
                 tasks.is_stopped = true;
                 true
@@ -599,7 +601,7 @@ mod tests {
             Some(UserTask::Login(_, requester) | UserTask::Change(_, requester, _)) => {
                 Some(requester.client.session)
             }
-            Some(UserTask::Stop) | None => None,
+            Some(UserTask::Stop | UserTask::ChangeAgain(..)) | None => None,
         };
         // However many names and ports the guesses have.
         let guess = |number: usize| login(&number.to_string(), &format!("10.0.0.1:{}", number + 1), 1);

@@ -23,7 +23,7 @@ use annulus_command::users::password::{PasswordHash, Salt};
 use annulus_command::users::{DEFAULT_USER, User};
 use annulus_core::config::topology::USERS_MAX;
 use annulus_core::config::users::LOGIN_ANSWERS_MAX;
-use annulus_core::message::topology::{TopologyChange, UserChange, UserRules};
+use annulus_core::message::topology::{Denial, TopologyChange, UserChange, UserRules};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::topology::rules::change_users;
 use annulus_core::topology::validate::are_few_users;
@@ -57,7 +57,10 @@ impl UserThread {
         while !self.shared.run.stopping.load(Ordering::Relaxed) {
             match self.shared.users.next_task(if self.unsent.is_empty() { IDLE } else { AGAIN }) {
                 Some(UserTask::Login(login, requester)) => self.log_in(login, requester),
-                Some(UserTask::Change(change, requester, actor)) => self.change(&change, requester, &actor),
+                Some(UserTask::Change(change, requester, actor)) => self.change(change, requester, actor),
+                Some(UserTask::ChangeAgain(change, requester, actor, since)) => {
+                    self.change_again(change, requester, actor, since)
+                }
                 None => {}
                 Some(UserTask::Stop) => break,
             }
@@ -100,14 +103,26 @@ impl UserThread {
         self.unsent.push_back((requester.worker, ToWorker::LoggedIn { login, requester, outcome }));
     }
 
-    fn change(&mut self, command: &UserCommand, requester: Requester, actor: &Actor) {
-        let (category, what) = match command {
+    /// Makes a change from newer users, unless those have taken the right to do so from the actor.
+    fn change_again(&mut self, command: UserCommand, requester: Requester, actor: Actor, since: u64) {
+        let current = self.shared.users.current();
+        let is_same =
+            current.table.users.get(actor.user.as_str()).is_none_or(|user| user.changed_at <= since);
+        if current.get(actor.user.as_bytes()).is_some_and(|account| is_same || account.user.manages_users()) {
+            return self.change(command, requester, actor);
+        }
+        let outcome = Err(CommandError::Denied(Denial::UserChanged(actor.user)));
+        self.unsent.push_back((requester.worker, ToWorker::ChangeOutcome { requester, outcome }));
+    }
+
+    fn change(&mut self, command: UserCommand, requester: Requester, actor: Actor) {
+        let (category, what) = match &command {
             UserCommand::Set { name, .. } => ("setuser", name.clone()),
             UserCommand::Delete { names } => ("deluser", names.join(" ")),
         };
         let (are_up_to_date, current) = (self.shared.users.are_up_to_date(), self.shared.users.current());
         seeded_bug!(MissedUserNotDeleted => let are_up_to_date = true);
-        let (since, changes) = (current.table.revision, Self::changes(&current, command));
+        let (since, changes) = (current.table.revision, Self::changes(&current, &command));
         let outcome = if changes.is_ok() { "requested" } else { "refused" };
         let line = Audit { category, user: &actor.user, peer: actor.peer, what: &what, outcome };
         self.shared.users.audit(self.clock.now(), &line);
@@ -126,7 +141,9 @@ impl UserThread {
             // The revision stays, because other nodes wait until they have the one that a node has told them.
             (Ok((changes, requester)), _) if changes.is_empty() => (requester, Ok(())),
             (Ok((changes, requester)), Some(cluster)) => {
-                let request = ToControl::Ask(TopologyChange::Users { since, changes }, requester);
+                let again = Box::new(UserTask::ChangeAgain(command, requester, actor, since));
+                let request =
+                    ToControl::AskForUsers(TopologyChange::Users { since, changes }, requester, again);
                 if cluster.control.send(request).is_ok() {
                     // The control thread answers.
                     return;
@@ -196,7 +213,7 @@ fn salt() -> Salt {
 mod tests {
     use super::*;
     use crate::users::shared::UserRegistry;
-    use annulus_core::message::topology::{Denial, StoredUser, Topology};
+    use annulus_core::message::topology::{StoredUser, Topology};
     use annulus_core::types::ClusterId;
 
     #[test]

@@ -41,6 +41,32 @@ fn a_script_is_judged_by_rules_at_least_as_new_as_those_of_its_node() {
         .finds(SeededBug::ScriptJudgedByOldRules, OUTLIVES);
 }
 
+/// A user is made through one node and at once changed through another, to which the topology log comes late.
+fn change_through_two_nodes(cluster: &Rc<Cluster>) -> Verdict {
+    for (slow, first) in [(0, 1), (1, 2), (2, 0)] {
+        let user = format!("user{slow}");
+        let mut clients = [connect(cluster, first)?, connect(cluster, slow)?];
+        cluster.pause(slow, 60);
+        send_all(&mut clients[0], &format!("ACL SETUSER {user} on allkeys +get"))?;
+        send_all(&mut clients[1], &format!("ACL SETUSER {user} +set"))?;
+        let allows = |command: &[&str]| cluster.call(slow, &[&["ACL", "DRYRUN", &user], command].concat());
+        ensure(
+            [allows(&["GET", "k"]), allows(&["SET", "k", "v"])] == [Some(Reply::ok()), Some(Reply::ok())],
+            FORGETS,
+        )?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_user_is_changed_through_a_node_that_has_not_learnt_of_its_last_change() {
+    for is_mirror in [false, true] {
+        Scenario(Layout { is_mirror, ..Layout::default() }, change_through_two_nodes)
+            .holds()
+            .finds(SeededBug::OutdatedUserChangeRefused, "changed at the same time");
+    }
+}
+
 const FORGETS: &str = "a node has forgotten a change of users";
 const FINAL: &str = "a starting node has refused for good what is allowed";
 const STAYS: &str = "a removed password has given access to keys";
@@ -200,9 +226,6 @@ fn what_old_rules_have_allowed_ends_when_the_node_learns_of_new_ones() {
 /// Has an administrator of the starting node 2 ask for a new user and a setting, and lets the node join.
 fn ask_for_changes(cluster: &Cluster, missed: &str) -> Verdict<Vec<Reply>> {
     cluster.served(2, &["ACL", "SETUSER", "admin", "on", ">old", "~*", "+@all"])?;
-    // A node that lacks the user would be refused a change of it.
-    let knows_it = || cluster.call(0, &["ACL", "GETUSER", "admin"]).is_some_and(|it| it != Reply::Null);
-    cluster.wait_until("another node knows the user", knows_it)?;
     start_behind(cluster, missed)?;
     let ask = |line| {
         let mut client = connect(cluster, 2)?;
