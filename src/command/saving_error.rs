@@ -42,6 +42,8 @@ pub enum SavingError {
     CaptureOverrun,
     #[error("TRYAGAIN this node is no follower that has applied all groups up to that time")]
     FollowerBehind,
+    #[error("TRYAGAIN this follower has begun to replace its data during the read")]
+    StoreReplaced,
     #[error("TRYAGAIN writes were held less than a second ago")]
     HeldLately,
     #[error("UNAVAILABLE this node is in no such ring, or its ring has no such node")]

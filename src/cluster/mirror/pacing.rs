@@ -4,9 +4,9 @@
 //! therefore share the next group, and the followers that the majority does not need get several groups at once.
 //!
 //! Invariant: with a slower network or disk nothing is delayed, so a write there takes one round trip. No group is kept
-//! from a follower unless the thread `mirror` is about to wake by itself.
+//! from a follower unless the thread `mirror` is about to wake by itself. A worker wakes it sooner if a commit is late.
 
-use annulus_core::config::mirror::{BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX};
+use annulus_core::config::mirror::{BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX, PACED_FLUSH_INTERVAL};
 use annulus_core::types::Timestamp;
 
 /// The state of one term.
@@ -55,13 +55,13 @@ impl Pacing {
     }
 
     /// Begins a turn of the thread `mirror`, whose last group is `last`. Returns whether all followers get their groups
-    /// in this turn.
-    pub fn flushes(&mut self, last: u64, now: Timestamp) -> bool {
-        if self.flush_at.is_some_and(|at| now < at) {
+    /// in this turn, as they do if a commit `is_late`.
+    pub fn flushes(&mut self, last: u64, is_late: bool, now: Timestamp) -> bool {
+        if !is_late && self.flush_at.is_some_and(|at| now < at) {
             return false;
         }
         let is_busy = std::mem::replace(&mut self.last_flushed, last) < last && now < self.near_until;
-        self.flush_at = is_busy.then(|| now.after(PACED_DELAY_MAX));
+        self.flush_at = is_busy.then(|| now.after(PACED_FLUSH_INTERVAL));
         true
     }
 }
@@ -77,9 +77,10 @@ fn only_quick_commits_delay_anything_and_only_for_a_moment() {
         assert!(!pacing.defers(at(made_at + round_trip_us)), "nothing is in flight");
         pacing.note_made(2 * group + 1, at(made_at + 2_000));
         assert_eq!([2_010, 4_000].map(|us| pacing.defers(at(made_at + us))), [is_paced, false]);
-        assert!(pacing.flushes(2 * group + 1, at(made_at + 2_000)));
-        assert_eq!(pacing.flushes(2 * group + 1, at(made_at + 2_500)), !is_paced);
+        assert!(pacing.flushes(2 * group, false, at(made_at + 2_000)));
+        assert_eq!(pacing.flushes(2 * group + 1, false, at(made_at + 2_500)), !is_paced);
+        assert!(pacing.flushes(2 * group + 1, true, at(made_at + 3_000)), "the commit is late");
         pacing.note_committed(2 * group + 1, at(made_at + 4_000));
-        assert!(pacing.flushes(2 * group + 1, at(made_at + 4_000)) && pacing.flush_at().is_none());
+        assert!(pacing.flushes(2 * group + 1, false, at(made_at + 8_000)) && pacing.flush_at().is_none());
     }
 }

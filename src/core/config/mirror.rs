@@ -23,6 +23,12 @@ pub const NEAR_ROUND_TRIP: Duration = Duration::from_micros(150);
 /// … for which a group may wait this long.
 pub const PACED_DELAY_MAX: Duration = Duration::from_millis(1);
 
+/// While commits come in time, the followers that they do not need get their groups at this interval, …
+pub const PACED_FLUSH_INTERVAL: Duration = Duration::from_millis(5);
+
+/// … or when so many bytes wait for them.
+pub const PACED_BYTES_MAX: u64 = 256 << 10;
+
 /// A member that has begun no turn for so long is busy, or was not running.
 pub const TURN_GAP_MAX: Duration = BEAT_INTERVAL.saturating_mul(2);
 

@@ -26,6 +26,9 @@ pub(super) struct ForAll {
 pub(crate) struct Confirming {
     /// The last group that this worker has asked to be sent.
     pub(super) sent: u64,
+    /// The first group that its replies wait for, and when the commit of that is late, if groups are paced.
+    pub(super) first: Option<u64>,
+    pub(super) late_at: Option<Timestamp>,
     pub(super) for_all: Vec<ForAll>,
     /// By their slots, the connections whose held replies lack only a lease, and a time after their last request.
     pub(super) for_lease: BTreeMap<usize, (ConnectionId, Timestamp)>,

@@ -30,6 +30,7 @@ impl Layout {
     /// How long a worker may sleep whose own work is due at this time.
     #[inline]
     pub(crate) fn idle_for(&self, connections: &Connections, now: Timestamp, due_at: Timestamp) -> Duration {
+        let due_at = connections.confirming.late_at.map_or(due_at, |late_at| late_at.min(due_at));
         let idle = Duration::from_nanos(due_at.min(connections.passing.next_at).nanos_since(now));
         self.ring().map_or(idle, |ring| idle.min(ring.idle_for(now)))
     }

@@ -15,8 +15,8 @@ use crate::net::link::LinkError;
 use crate::shared::mirror::{FollowerStatus, WorkerRole};
 use annulus_cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
 use annulus_core::config::mirror::{
-    BEAT_INTERVAL, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, QUEUED_BYTES_MAX, UNCOMMITTED_BYTES_MAX,
-    UNWRITTEN_BYTES_MAX,
+    BEAT_INTERVAL, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, PACED_BYTES_MAX, QUEUED_BYTES_MAX,
+    UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
 };
 use annulus_core::message::topology::{Mirror, Standing};
 use annulus_core::protocol::mirror::{Beat, FollowerState, ToFollower};
@@ -173,7 +173,9 @@ impl Leading {
             self.feeds.iter_mut().for_each(|feed| feed.repair(host, history, may_replace));
         }
         self.compare(host, history, now);
-        let flushes = self.pacing.flushes(history.position().number, now);
+        let is_late = host.mirror().is_commit_late.swap(false, Ordering::Relaxed);
+        let flushes = self.pacing.flushes(history.position().number, is_late, now);
+        host.mirror().is_paced.store(self.pacing.flush_at().is_some(), Ordering::Relaxed);
         if flushes {
             self.choose_prompt(mirror);
         }
@@ -373,7 +375,10 @@ impl Leading {
         }
         let is_for_all = audience == Audience::All || host.mirror().awaits_all();
         self.each_feed(|feed| {
-            if is_for_all || feed.is_prompt || feed.end.owes_flush() { feed.send(history) } else { Ok(()) }
+            let lacks_much =
+                || feed.sent().is_some_and(|it| history.backlog.bytes_after(it) >= PACED_BYTES_MAX);
+            let is_due = is_for_all || feed.is_prompt || feed.end.owes_flush() || lacks_much();
+            if is_due { feed.send(history) } else { Ok(()) }
         });
         if has_cut {
             host.wake_saver();

@@ -11,10 +11,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::machine::clock::Clock;
 use crate::net::mailbox::Mailbox;
+use crate::shared::Shared;
 use crate::shared::messages::ToWorker;
 use annulus_cluster::mirror::Lease;
+use annulus_command::CommandError;
+use annulus_command::saving_error::SavingError;
 use annulus_core::config::mirror::LEASE;
 use annulus_core::message::topology::{GroupPosition, MirrorChange, Standing};
+use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 
 use handover::Handover;
@@ -80,6 +84,11 @@ pub(crate) struct MirrorHandle {
     lease_time_ms: AtomicU64,
     /// Whether this follower's store is that of some position, so that it may answer reads at `one`.
     pub(crate) is_readable: AtomicBool,
+    /// How often the store has ceased to be that of a position.
+    pub(crate) tears: AtomicU64,
+    /// Whether this primary keeps groups from some followers, and whether a worker has waited too long for a commit.
+    pub(crate) is_paced: AtomicBool,
+    pub(crate) is_commit_late: AtomicBool,
     /// The time of the last group that this follower has applied; 0 while it applies one.
     pub(crate) applied_ms: AtomicU64,
     /// Whether a majority saves the groups of this primary.
@@ -112,6 +121,22 @@ pub(crate) struct MirrorHandle {
     mailbox: Mailbox<()>,
 }
 
+/// The store of a node as a request has found it. A follower may replace that while the request waits.
+#[derive(Clone, Copy)]
+pub(crate) struct FoundStore(Option<u64>);
+
+impl FoundStore {
+    pub(crate) fn of(shared: &Shared) -> Self {
+        Self(shared.mirror.as_ref().map(|mirror| mirror.tears.load(Ordering::SeqCst)))
+    }
+
+    /// Refuses what the request has read, unless the node still has that store.
+    pub(crate) fn check(self, shared: &Shared) -> Result<(), CommandError> {
+        seeded_bug!(ReadOutlastsStore => return Ok(()));
+        if self.0 == Self::of(shared).0 { Ok(()) } else { Err(SavingError::StoreReplaced.into()) }
+    }
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -128,6 +153,9 @@ impl MirrorHandle {
             lease_uptime_ns: AtomicU64::new(0),
             lease_time_ms: AtomicU64::new(0),
             is_readable: AtomicBool::new(false),
+            tears: AtomicU64::new(0),
+            is_paced: AtomicBool::new(false),
+            is_commit_late: AtomicBool::new(false),
             applied_ms: AtomicU64::new(0),
             is_durable: AtomicBool::new(false),
             disk_hangs: AtomicBool::new(false),

@@ -2,16 +2,19 @@
 //!
 //! Invariant: a worker asks to be woken before it looks at what is committed, so it misses no commit.
 
+use std::sync::atomic::Ordering;
+
 use crate::execute::engine::Engine;
-use crate::layout::confirming::ForAll;
+use crate::layout::confirming::{Confirming, ForAll};
 use crate::machine::sockets::Registry;
 use crate::mirror::{Mirroring, Reader};
 use crate::shared::messages::ToWorker;
 use crate::shared::mirror::MirrorHandle;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
+use annulus_core::config::mirror::PACED_DELAY_MAX;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::Level;
+use annulus_core::types::{Level, Timestamp};
 
 impl Connections {
     /// Has the groups sent that replies wait for, and asks to be woken when they are committed.
@@ -23,6 +26,7 @@ impl Connections {
         registry: &Registry,
     ) {
         let first = self.held.first_group();
+        self.time_commit(first, mirroring.handle(), engine.now);
         if first.is_none() && self.confirming.for_all.is_empty() {
             return;
         }
@@ -38,6 +42,21 @@ impl Connections {
         self.release_for_all(engine, mirroring.handle());
         if !self.confirming.for_lease.is_empty() {
             self.release_for_lease(engine, mirroring.handle());
+        }
+    }
+
+    /// Has all followers get their groups if the `first` that replies wait for is not committed in time. The follower
+    /// that gets them at once may stand still.
+    #[inline]
+    fn time_commit(&mut self, first: Option<u64>, mirror: &MirrorHandle, now: Timestamp) {
+        let Confirming { first: timed, late_at, .. } = &mut self.confirming;
+        if std::mem::replace(timed, first) != first {
+            let is_paced = first.is_some() && mirror.is_paced.load(Ordering::Relaxed);
+            seeded_bug!(LateCommitUnnoticed => let is_paced = false);
+            *late_at = is_paced.then(|| now.after(PACED_DELAY_MAX));
+        } else if late_at.take_if(|at| *at <= now).is_some() {
+            mirror.is_commit_late.store(true, Ordering::Relaxed);
+            mirror.wake();
         }
     }
 

@@ -20,6 +20,7 @@ use crate::machines::system::MachineId;
 
 const DISTURBED: &str = "a healthy mirror has begun a term or closed a client";
 const READ_WAITS: &str = "a read of another key waits";
+const WRITE_WAITS: &str = "a write waits for a follower that it does not need";
 const NOT_REPLACED: &str = "the primary is not replaced in time";
 
 /// Runs `work` while each of these nodes has a client, which must stay, as must the term.
@@ -310,4 +311,30 @@ fn a_worker_that_stands_still_hides_no_answer_of_a_follower() {
     Scenario(mirror(Durability::None), hold_the_worker_that_reads_answers)
         .holds()
         .finds(SeededBug::AnswersLeftToIdleWorkers, DISTURBED);
+}
+
+/// The followers are so near that only one gets each group at once. Each in turn stands still amid writes.
+fn pause_a_near_follower(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, followers @ ..] = roles(cluster)?;
+    cluster.system.with_network(|network, _| network.delay_max.fill(Duration::from_micros(30)));
+    let mut client = cluster.connect(primary)?;
+    for round in 0..12 {
+        for write in 0..100 + round {
+            if write == 90 + round {
+                cluster.pause(followers[round % 2], 10);
+            }
+            let began = cluster.system.elapsed();
+            ensure(client.call(&["SET", "key", "new"]).is_ok_and(|it| it == Reply::ok()), "a write fails")?;
+            ensure(cluster.system.elapsed() < began + Duration::from_millis(3), WRITE_WAITS)?;
+        }
+        cluster.sleep_ms(10);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_write_soon_turns_to_the_follower_whose_groups_were_kept_back() {
+    Scenario(mirror(Durability::None), pause_a_near_follower)
+        .holds()
+        .finds(SeededBug::LateCommitUnnoticed, WRITE_WAITS);
 }
