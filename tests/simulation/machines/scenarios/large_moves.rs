@@ -84,7 +84,7 @@ fn a_node_that_joins_gets_a_busy_list_once() {
         .holds()
         .finds(SeededBug::BusyValuesFromAllSources, UNAVAILABLE)
         .finds(SeededBug::OwedPatchAwaitsNextChange, UNAVAILABLE)
-        .finds(SeededBug::FutureOwnersGetWholeCells, UNAVAILABLE);
+        .finds(SeededBug::FutureOwnersGetWholeCells, SENT_AGAIN);
 }
 
 #[test]

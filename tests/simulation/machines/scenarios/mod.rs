@@ -76,11 +76,20 @@ impl Scenario {
     /// Asserts that with a seeded bug it fails, for a reason with these words, and with a seed that holds otherwise.
     fn finds(&self, bug: SeededBug, words: &str) -> &Self {
         assert!(!words.is_empty(), "name the failure that {bug:?} causes");
-        let fails = |seed| Some((seed, self.verdict(seed).err()?));
-        match with_bug(bug, || Self::seeds(Self::SEEDS_MAX).find_map(fails)) {
-            Some((seed, why)) if why.contains(words) => (seed >= Self::SEEDS).then(|| self.holds_with(seed)),
-            other => panic!("{bug:?}: {other:?}"),
+        let mut others = Vec::new();
+        // A bug may show in other ways too.
+        let shows = |seed: &u64| match self.verdict(*seed) {
+            Err(why) if why.contains(words) => true,
+            verdict => {
+                others.extend(verdict.err());
+                false
+            }
         };
+        let found = with_bug(bug, || Self::seeds(Self::SEEDS_MAX).find(shows));
+        let seed = found.unwrap_or_else(|| panic!("{bug:?} is not found; other failures: {others:?}"));
+        if seed >= Self::SEEDS {
+            self.holds_with(seed);
+        }
         self
     }
 }
