@@ -12,7 +12,7 @@ use crate::capture::{Capture, CaptureKind, Captures, Names, Overrun, Owed, Shard
 use crate::cell::Cell;
 use crate::claims::{read, write};
 use crate::observers::Observers;
-use crate::table::{Patience, Shard, Table, cells_of};
+use crate::table::{Patience, Shard, ShardTaken, Table, cells_of, slept};
 use crate::{CellPage, Store};
 use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST, HELD_SHARE};
 use annulus_core::protocol::record::Record;
@@ -194,7 +194,21 @@ impl Store {
     ///
     /// A pass that is not the first begins with a record for the databases that were flushed, if there are any.
     pub fn begin_pass<R>(&self, capture: &Capture, is_first: bool, at_moment: impl FnOnce() -> R) -> R {
-        let _locked = self.read_all_shards(Patience::Sleeps);
+        slept(self.try_begin_pass(capture, is_first, Patience::Sleeps, at_moment))
+    }
+
+    /// Like [`begin_pass`](Self::begin_pass), with this patience for the shards.
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    pub fn try_begin_pass<R>(
+        &self,
+        capture: &Capture,
+        is_first: bool,
+        patience: Patience,
+        at_moment: impl FnOnce() -> R,
+    ) -> Result<R, ShardTaken> {
+        let _locked = self.read_all_shards(patience)?;
         let spaces = Spaces::from_bits(capture.flushed.swap(0, Ordering::SeqCst));
         if !is_first && !spaces.is_empty() {
             let mut page = CellPage::new(&capture.account);
@@ -216,7 +230,7 @@ impl Store {
         if capture.kind != CaptureKind::Names {
             self.journal().note_all_seen();
         }
-        at_moment()
+        Ok(at_moment())
     }
 
     /// The next records of the pass, and whether they are its last: a page that writers have saved, and about

@@ -19,6 +19,7 @@ use annulus_core::cells::change::CellAction;
 use annulus_core::config::blocking::BUCKETS;
 use annulus_core::config::metrics::AWAITED_COMPARED_MAX;
 use annulus_core::message::peer::Kind;
+use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Timestamp, ValueType, Version, WallTime};
 use annulus_program::Program;
 use annulus_program::overlay::Writes;
@@ -195,8 +196,12 @@ impl Waiters {
     ) {
         // The reservation lasts until that of the next waiter has begun.
         let (has_others, _reservation) = self.remove(key, waiter, notices);
-        if has_others {
-            self.look(key, &[], store, notices);
+        if has_others && !self.look(key, &[], store, notices) {
+            seeded_bug!(TakenShardEndsWakeUps => return);
+            // The try of the next one finds out what the store has, and waits for the shard as any request does.
+            self.with(key, false, &mut |queue| {
+                queue.wake_lane(waiter.lane, &mut Waking { key: key.1, notices })
+            });
         }
     }
 
@@ -223,19 +228,18 @@ impl Waiters {
     }
 
     /// Renews the leases of these waiters, and wakes those of the key for whom the store has something new.
+    /// Returns `false` if it could not see that, because the shard is taken. The next renewal makes up for it.
     pub(crate) fn look(
         &self,
         key: Key<'_>,
         renewed: &[(Waiter, Version)],
         (store, now, wall): (&Store, Timestamp, WallTime),
         notices: &mut Notices,
-    ) {
+    ) -> bool {
         if renewed.is_empty() && self.bucket(key.0).len.load(Ordering::Relaxed) == 0 {
-            return;
+            return true;
         }
-        // The next renewal makes up for this one if the shard is taken.
-        let patience = if renewed.is_empty() { Patience::Sleeps } else { Patience::Spins };
-        let peeked = store.try_peek(key, wall, patience, |cell| {
+        let peeked = store.try_peek(key, wall, Patience::Spins, |cell| {
             let current = cell.map(LiveCell::current);
             let is_locked = current.is_some_and(|it| it.expires_at.is_some_and(WallTime::marks_lock));
             (current.map(|it| (it.value_type, it.version)), is_locked)
@@ -251,6 +255,7 @@ impl Waiters {
                 queue.wake_reserving(&mut Waking { key: key.1, notices });
             }
         });
+        peeked.is_ok()
     }
 
     /// Removes the waiters that were not renewed in time.

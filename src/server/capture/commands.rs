@@ -4,10 +4,7 @@
 //! Invariant: only a user that may read all keys gets anything. A capture asks no other node. A follower begins
 //! only between two groups, and leaves it to the client to confirm with the primary that these are committed.
 
-use std::sync::atomic::Ordering;
-
-use bytes::Bytes;
-
+use crate::capture::beginning::{Pass, reply_with_page};
 use crate::capture::execute::RdbCopy;
 use crate::capture::session::Capturing;
 use crate::execute::context::Context;
@@ -32,6 +29,7 @@ use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::WallTime;
 use annulus_store::{CaptureKind, Overrun};
+use annulus_value::budget::Progress;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {
@@ -70,18 +68,22 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     let verb = verb(arguments).ok_or(CommandError::Syntax)?;
     let shared = &*context.engine.shared;
     match verb {
-        Verb::Begin | Verb::Follow if !shared.has_all_keys() => begin(context, CaptureKind::Names, None),
-        Verb::Begin => begin(context, CaptureKind::Once, None),
-        Verb::Follow => begin(context, CaptureKind::Following, None),
-        Verb::Local => {
-            begin(context, CaptureKind::Once, Some(WallTime(integer(&arguments[2])?.max(0) as u64)))
+        Verb::Begin | Verb::Follow if !shared.has_all_keys() => {
+            begin(context, CaptureKind::Names, Pass::First)
         }
+        Verb::Begin => begin(context, CaptureKind::Once, Pass::First),
+        Verb::Follow => begin(context, CaptureKind::Following, Pass::First),
+        Verb::Local => begin(
+            context,
+            CaptureKind::Once,
+            Pass::FirstAfter(WallTime(integer(&arguments[2])?.max(0) as u64)),
+        ),
         Verb::Next => next(context),
         Verb::Mark => {
             if shared.commits_by_majority() {
                 shared.store.journal().begin_group();
             }
-            let now = now(context);
+            let now = Pass::Further.moment(context.engine)?;
             reply::integer(context.out.bytes(), now.0 as i64);
             Ok(())
         }
@@ -107,58 +109,42 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     }
 }
 
-fn now(context: &Context<'_>) -> WallTime {
-    let engine = &context.engine;
-    if engine.has_all_keys { engine.shared.advance_time(engine.time) } else { engine.clock.wall() }
-}
-
-/// Begins the first pass, and replies with its moment. A follower must have applied a group from after `later_than`.
-fn begin(
-    context: &mut Context<'_>,
-    kind: CaptureKind,
-    later_than: Option<WallTime>,
-) -> Result<(), CommandError> {
+/// Begins the first pass, and replies with its moment.
+fn begin(context: &mut Context<'_>, kind: CaptureKind, pass: Pass) -> Result<(), CommandError> {
     context.session.capture.current = None;
-    let shared = &*context.engine.shared;
-    let applied = |earliest| {
-        let mirror = shared.mirror.as_ref().filter(|mirror| mirror.is_readable.load(Ordering::SeqCst))?;
-        Some(WallTime(mirror.applied_ms.load(Ordering::SeqCst))).filter(|applied| *applied > earliest)
-    };
-    let moment = || later_than.map_or_else(|| Some(now(context)), applied).ok_or(SavingError::FollowerBehind);
-    moment()?;
-    let capture = shared.store.capture(kind).ok_or(SavingError::ManyCaptures)?;
-    let moment = shared.store.begin_pass(&capture, true, moment)?;
-    let is_read = kind == CaptureKind::Names;
-    context.session.capture.current =
-        Some(Box::new(Capturing { capture, moment, is_read, holds_until: None }));
-    reply::integer(context.out.bytes(), moment.0 as i64);
+    let moment = pass.moment(context.engine)?;
+    let capture = context.engine.shared.store.capture(kind).ok_or(SavingError::ManyCaptures)?;
+    let mut capturing = Box::new(Capturing { capture, moment, is_read: true, holds_until: None });
+    if pass.try_begin(context.engine, &mut capturing)? == Progress::Done {
+        reply::integer(context.out.bytes(), capturing.moment.0 as i64);
+        context.session.capture.current = Some(capturing);
+    } else {
+        pass.begin_later(context, capturing);
+    }
     Ok(())
 }
 
 /// Replies with the moment of the pass, whether this is its end, and its next bytes. Then the next pass begins.
 fn next(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut capturing = context.session.capture.current.take().ok_or(SavingError::NoCapture)?;
-    let (store, Capturing { capture, moment, is_read, .. }) = (&context.engine.shared.store, &mut *capturing);
     let overrun = |Overrun| SavingError::CaptureOverrun;
-    let mut page = if let Some(unsent) = capture.take_unsent().map_err(overrun)? {
+    let mut page = if let Some(unsent) = capturing.capture.take_unsent().map_err(overrun)? {
         unsent
     } else {
-        if *is_read {
-            *moment = store.begin_pass(capture, false, || now(context));
+        if capturing.is_read && Pass::Further.try_begin(context.engine, &mut capturing)? != Progress::Done {
+            Pass::Further.begin_later(context, capturing);
+            return Ok(());
         }
+        let store = &context.engine.shared.store;
         let page;
-        (page, *is_read) = store.captured_page(capture, PAGE_BYTES).map_err(overrun)?;
+        (page, capturing.is_read) = store.captured_page(&capturing.capture, PAGE_BYTES).map_err(overrun)?;
         check_page(context.session, page.spaces())?;
         page
     };
     let parts = page.take_piece(REPLY_BYTES_MAX);
-    let (out, is_end) = (context.out.bytes(), *is_read && page.is_empty());
-    capture.keep_unsent(page);
-    reply::array_head(out, 3);
-    reply::integer(out, moment.0 as i64);
-    reply::integer(out, is_end.into());
-    reply::bulk_head(out, parts.iter().map(Bytes::len).sum());
-    parts.iter().map(|part| &part[..]).chain([reply::END]).for_each(|part| out.extend_from_slice(part));
+    let is_end = capturing.is_read && page.is_empty();
+    capturing.capture.keep_unsent(page);
+    reply_with_page(context.out.bytes(), capturing.moment, is_end, &parts);
     context.session.capture.current =
         Some(capturing).filter(|it| !is_end || it.capture.kind() != CaptureKind::Once);
     context.engine.ends_turn = true;

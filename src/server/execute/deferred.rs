@@ -21,6 +21,7 @@ use crate::session::transaction::Watches;
 use crate::shared::Shared;
 use crate::shared::aside::{Lane, Permit};
 use crate::shared::holds::Ticket;
+use crate::shared::mirror::FoundStore;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::program::{
     EVALUATIONS_ASIDE_MAX, HELD_KEYS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX,
@@ -109,6 +110,7 @@ pub(crate) struct Deferred {
     worker: usize,
     work: Box<Work>,
     ticket: Ticket,
+    store: FoundStore,
     state: State,
     /// How often a helper has evaluated it, how often others have passed it, and how often a shard was taken.
     evaluations: u32,
@@ -152,6 +154,7 @@ impl Deferred {
             held_bytes: size_of::<Self>() + size_of::<Work>() + held_bytes,
             work: Box::new(work),
             ticket: Ticket::default(),
+            store: FoundStore::of(&engine.shared),
             state: State::Hindered(hindrance),
             evaluations: 0,
             setbacks: 0,
@@ -200,7 +203,7 @@ impl Deferred {
                 }
             };
             match tried {
-                Ok(result) => return Some(result),
+                Ok(result) => return Some(self.store.check(&self.shared).and(result)),
                 Err(hindrance) => self.queue(engine, hindrance),
             }
             if matches!(self.state, State::Hindered(Hindrance::Taken)) {

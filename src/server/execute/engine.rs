@@ -86,7 +86,7 @@ impl Engine {
         Self {
             limits: shared.limits.clone(),
             has_all_keys: shared.has_all_keys(),
-            patience: if shared.cluster.is_some() { Patience::Sleeps } else { Patience::Spins },
+            patience: if shared.has_all_keys() { Patience::Spins } else { Patience::Sleeps },
             is_helper: false,
             named_level: None,
             tracker: Box::new(Tracker::new(shared.mailboxes.len())),

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::mirror::host::Host;
 use crate::mirror::link::Frame;
@@ -223,6 +224,7 @@ impl MemberGroups {
         let witness = Witness { position: self.position(), has_files, stage: Replacement::Torn };
         self.witness.get_or_insert(witness).stage = Replacement::Torn;
         host.set_readable(false);
+        host.mirror().tears.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Empties the store, and leaves the files as they are. Further groups continue `after`.

@@ -189,7 +189,7 @@ impl Queries {
             Pause::Channels(query) => connections.ask_behind_messages(engine, client, query),
             Pause::Blocked(wait) => connections.park(engine, client, wait),
             Pause::Deferred(request) => connections.defer_request(engine, client, request),
-            Pause::Rest(rest) => unfinished.add(client, rest, engine.now),
+            Pause::Rest(rest) => unfinished.add(client, rest, engine),
             Pause::ChangeTopology(command) => {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, false);
             }

@@ -10,6 +10,7 @@ use crate::execute::context::fail;
 use crate::execute::engine::Engine;
 use crate::execute::long_running::Unfinished;
 use crate::session::{ConnectionId, Presence};
+use crate::shared::mirror::FoundStore;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use crate::worker::dispatch::log_if_slow;
@@ -22,6 +23,7 @@ use annulus_value::budget::{Budget, Progress};
 struct UnfinishedRequest {
     client: ConnectionId,
     unfinished: Box<Unfinished>,
+    store: FoundStore,
     /// The start of the turn in which its request was read.
     arrived: Timestamp,
     /// When the client was first seen to have closed its sending side.
@@ -58,8 +60,9 @@ impl UnfinishedCommands {
     }
 
     /// Adds the rest of a command, whose connection already waits.
-    pub(super) fn add(&mut self, client: ConnectionId, unfinished: Box<Unfinished>, arrived: Timestamp) {
-        self.0.push_back(UnfinishedRequest { client, unfinished, arrived, closed_since: None });
+    pub(super) fn add(&mut self, client: ConnectionId, unfinished: Box<Unfinished>, engine: &Engine) {
+        let (store, arrived) = (FoundStore::of(&engine.shared), engine.now);
+        self.0.push_back(UnfinishedRequest { client, unfinished, store, arrived, closed_since: None });
     }
 
     /// Continues the commands, one part of each, until the turn's budget is spent.
@@ -129,7 +132,10 @@ fn resume_one(
     }
     match result {
         Ok(Progress::Unfinished) => return Some(pending),
-        Ok(Progress::Done) => finish(pending, None, engine, connections),
+        Ok(Progress::Done) => {
+            let error = pending.store.check(&engine.shared).err();
+            finish(pending, error, engine, connections);
+        }
         Err(error) => finish(pending, Some(error), engine, connections),
     }
     None

@@ -78,7 +78,12 @@ impl Head {
                 _ => return Err(Damaged),
             };
             if form == PACKED {
-                return Ok(Root { order, height: 0, entries: u16_at(bytes, 2 + 2 * number)? as u32, place: 0 });
+                return Ok(Root {
+                    order,
+                    height: 0,
+                    entries: u16_at(bytes, 2 + 2 * number)? as u32,
+                    place: 0,
+                });
             }
             let (entries, place) = (u32_at(bytes, 4 + 4 * number)?, u32_at(bytes, 12 + 4 * number)?);
             require(usize::from(bytes[2 + number]) <= HEIGHT_MAX)?;

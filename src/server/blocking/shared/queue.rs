@@ -93,9 +93,14 @@ impl Queue {
             Lane::List | Lane::SortedSet => entry.state == State::WokenAgain,
         };
         if passes_on {
-            self.wake(Version::default(), waking, |entry| entry.waiter.lane == waiter.lane);
+            self.wake_lane(waiter.lane, waking);
         }
         entry.reservation
+    }
+
+    /// Wakes the first waiter of a lane, or all readers of the stream.
+    pub(super) fn wake_lane(&mut self, lane: Lane, waking: &mut Waking<'_>) {
+        self.wake(Version::default(), waking, |entry| entry.waiter.lane == lane);
     }
 
     /// Wakes those for whom a change may have brought something. It has left a value of this type, and `adds` says

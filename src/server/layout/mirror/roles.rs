@@ -13,7 +13,6 @@ use crate::shared::mirror::{MirrorHandle, WorkerRole};
 use crate::worker::connections::Connections;
 use crate::worker::saving::HeldReplies;
 use annulus_core::config::passing::ADOPTION_INTERVAL;
-use annulus_store::Patience;
 
 impl Connections {
     /// Whether the role has changed, a wait is over, or another worker has published a kill.
@@ -35,9 +34,6 @@ impl Connections {
         self.passing.next_at = NEVER;
         if change != self.passing.change {
             self.adopt_role(engine, role, change);
-            // A follower's store may be emptied for a copy before a deferred read would run.
-            let has_clients = matches!(role, WorkerRole::Serves | WorkerRole::Drains);
-            engine.patience = if has_clients { Patience::Spins } else { Patience::Sleeps };
         }
         if self.passing.is_adopting {
             let has_clients = role == WorkerRole::Drains && self.drain_bound(engine);

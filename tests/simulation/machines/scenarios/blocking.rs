@@ -56,6 +56,33 @@ fn a_standalone_node_serves_a_waiter_before_a_later_pop() {
         .finds(SeededBug::WokenWaiterOvertaken, "overtaken");
 }
 
+/// A waiter takes one of two elements, and leaves while the shard of the list stays taken.
+fn leave_beside_a_taken_shard(cluster: &Rc<Cluster>) -> Verdict {
+    for key in ["a", "b", "c", "d"] {
+        let first = block(cluster, 0, &["BLPOP", "other", key, "0"])?;
+        let mut second = block(cluster, 0, &["BLPOP", key, "0"])?;
+        cluster.machine(0, |machine| machine.taken_shards_percent = 100);
+        // The first waiter is woken for both keys, and takes the element of the other one.
+        let _pusher =
+            cluster.post(0, &[&["MULTI"], &["RPUSH", "other", "x"], &["RPUSH", key, "x"], &["EXEC"]])?;
+        second.set_patience_ms(100);
+        ensure(matches!(second.reply(), Ok(Reply::List(_))), NOT_WOKEN)?;
+        cluster.machine(0, |machine| machine.taken_shards_percent = 0);
+        drop(first);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_waiter_that_leaves_passes_its_turn_on_although_the_shard_is_taken() {
+    Scenario(
+        Layout { is_standalone: true, nodes: 1, workers: 2, ..Layout::default() },
+        leave_beside_a_taken_shard,
+    )
+    .holds()
+    .finds(SeededBug::TakenShardEndsWakeUps, NOT_WOKEN);
+}
+
 /// The try after a wake-up is still on its way when the time of the client is over.
 fn try_past_the_timeout(cluster: &Rc<Cluster>) -> Verdict {
     let key = key_at(cluster, 2)?;

@@ -1,0 +1,93 @@
+//! No worker of a mirror sleeps on a shard, and a request that has waited for one gives no wrong answer.
+
+use std::rc::Rc;
+
+use annulus::config::Durability;
+use annulus::seeded_bug::SeededBug;
+use support::harness::Reply;
+
+use super::stalls::{Stalled, Stalls};
+use super::{copying, crash, mirror, post, reply_within, roles, watch, write};
+use crate::machines::cluster::{Cluster, Verdict};
+use crate::machines::connection::Connection;
+use crate::machines::scenarios::{Scenario, ensure};
+use crate::machines::system::MachineId;
+
+const MISSED: &str = "a scan has missed a key";
+
+fn set_taken(cluster: &Cluster, node: MachineId, are_taken: bool) {
+    cluster.machine(node, |machine| machine.taken_shards_percent = 100 * u32::from(are_taken));
+}
+
+/// Sends a command while all shards are taken. It must wait for them, and let the worker serve another client.
+fn wait_for_shards(cluster: &Cluster, node: MachineId, client: &mut Connection, command: &[&str]) -> Verdict {
+    set_taken(cluster, node, true);
+    client.post(&[command]).map_err(|error| error.to_string())?;
+    ensure(reply_within(post(cluster, node, &["PING"])?, 10).is_some(), "another client waits")?;
+    client.set_patience_ms(10);
+    ensure(client.reply().is_err(), "the worker has slept on a shard")?;
+    client.set_patience_ms(1_000);
+    Ok(())
+}
+
+#[test]
+fn each_pass_of_a_capture_waits_for_its_shards_in_later_turns() {
+    let follow = |cluster: &Rc<Cluster>| {
+        let [primary, ..] = roles(cluster)?;
+        let mut client = cluster.connect(primary)?;
+        // Reads a pass to its end, and returns whether that has had the key.
+        let read_pass = |client: &mut Connection| {
+            let mut bytes = Vec::new();
+            while let Ok(Reply::List(reply)) = client.call(&["CAPTURE", "NEXT"])
+                && let [_, Reply::Integer(is_end), Reply::Bulk(page)] = &reply[..]
+            {
+                bytes.extend_from_slice(page);
+                if *is_end == 1 {
+                    return Ok(bytes.windows(3).any(|it| it == b"key"));
+                }
+            }
+            Err("the capture has ended")
+        };
+        wait_for_shards(cluster, primary, &mut client, &["CAPTURE", "FOLLOW"])?;
+        set_taken(cluster, primary, false);
+        ensure(matches!(client.reply(), Ok(Reply::Integer(_))), "the capture has not begun")?;
+        ensure(!read_pass(&mut client)?, "the first pass has a key")?;
+        write(cluster, primary)?;
+        wait_for_shards(cluster, primary, &mut client, &["CAPTURE", "NEXT"])?;
+        set_taken(cluster, primary, false);
+        let is_empty = |reply: &[Reply]| reply[1..] == [Reply::Integer(0), Reply::bulk("")];
+        ensure(matches!(client.reply(), Ok(Reply::List(it)) if is_empty(&it)), "the pass has not begun")?;
+        ensure(read_pass(&mut client)?, "the second pass lacks the change")
+    };
+    Scenario(mirror(Durability::None), follow).holds();
+}
+
+/// A scan waits on a follower, whose store is then emptied for a copy.
+fn scan_until_a_copy(cluster: &Rc<Cluster>) -> Verdict {
+    let ([primary, follower, behind], stalls) = (roles(cluster)?, Stalls::new(cluster));
+    crash(cluster, behind);
+    write(cluster, primary)?;
+    let mut client = cluster.connect(follower)?;
+    wait_for_shards(cluster, follower, &mut client, &["AT", "ONE", "SCAN", "0"])?;
+    // The primary restarts one group ahead, and without a backlog.
+    stalls.stall(Stalled::Streams, primary, &[follower]);
+    reply_within(post(cluster, primary, &["SET", "other", "v"])?, 50);
+    crash(cluster, primary);
+    stalls.end_all();
+    stalls.stall(Stalled::Page, primary, &[follower]);
+    cluster.start(primary);
+    watch(cluster, "the copy begins", || stalls.has_caught())?;
+    set_taken(cluster, follower, false);
+    let reply = client.reply();
+    ensure(
+        matches!(&reply, Ok(Reply::Error(it)) if it.starts_with("TRYAGAIN")),
+        &format!("{MISSED}: {reply:?}"),
+    )
+}
+
+#[test]
+fn a_read_that_waits_on_a_follower_is_not_answered_from_an_emptied_store() {
+    Scenario(copying(Durability::Always), scan_until_a_copy)
+        .holds()
+        .finds(SeededBug::ReadOutlastsStore, MISSED);
+}
