@@ -20,8 +20,8 @@ use crate::session::ConnectionId;
 use crate::session::transaction::Watches;
 use crate::shared::Shared;
 use crate::shared::aside::{Lane, Permit};
+use crate::shared::found_store::FoundStore;
 use crate::shared::holds::Ticket;
-use crate::shared::mirror::FoundStore;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::program::{
     EVALUATIONS_ASIDE_MAX, HELD_KEYS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX,

@@ -11,14 +11,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::machine::clock::Clock;
 use crate::net::mailbox::Mailbox;
-use crate::shared::Shared;
 use crate::shared::messages::ToWorker;
 use annulus_cluster::mirror::Lease;
-use annulus_command::CommandError;
-use annulus_command::saving_error::SavingError;
 use annulus_core::config::mirror::LEASE;
 use annulus_core::message::topology::{GroupPosition, MirrorChange, Standing};
-use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 
 use handover::Handover;
@@ -119,22 +115,6 @@ pub(crate) struct MirrorHandle {
     status: Mutex<MemberStatus>,
     pub(crate) handover: Handover,
     mailbox: Mailbox<()>,
-}
-
-/// The store of a node as a request has found it. A follower may replace that while the request waits.
-#[derive(Clone, Copy)]
-pub(crate) struct FoundStore(Option<u64>);
-
-impl FoundStore {
-    pub(crate) fn of(shared: &Shared) -> Self {
-        Self(shared.mirror.as_ref().map(|mirror| mirror.tears.load(Ordering::SeqCst)))
-    }
-
-    /// Refuses what the request has read, unless the node still has that store.
-    pub(crate) fn check(self, shared: &Shared) -> Result<(), CommandError> {
-        seeded_bug!(ReadOutlastsStore => return Ok(()));
-        if self.0 == Self::of(shared).0 { Ok(()) } else { Err(SavingError::StoreReplaced.into()) }
-    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -11,6 +11,7 @@ pub(crate) mod cluster;
 pub(crate) mod defragmentation;
 pub(crate) mod description;
 pub(crate) mod events;
+pub(crate) mod found_store;
 pub(crate) mod freeing;
 pub(crate) mod holds;
 pub(crate) mod kept_settings;

@@ -10,7 +10,7 @@ use crate::execute::context::fail;
 use crate::execute::engine::Engine;
 use crate::execute::long_running::Unfinished;
 use crate::session::{ConnectionId, Presence};
-use crate::shared::mirror::FoundStore;
+use crate::shared::found_store::FoundStore;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use crate::worker::dispatch::log_if_slow;
