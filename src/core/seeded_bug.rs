@@ -824,4 +824,6 @@ pub enum SeededBug {
     TakenShardEndsWakeUps,
     /// A change of a user that the node knows only in an older revision is refused.
     OutdatedUserChangeRefused,
+    /// The requests of a series run one by one as soon as it has found a shard taken.
+    TakenShardEndsSeries,
 }

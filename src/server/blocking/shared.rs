@@ -200,7 +200,7 @@ impl Waiters {
             seeded_bug!(TakenShardEndsWakeUps => return);
             // The try of the next one finds out what the store has, and waits for the shard as any request does.
             self.with(key, false, &mut |queue| {
-                queue.wake_lane(waiter.lane, &mut Waking { key: key.1, notices })
+                queue.wake_lane(waiter.lane, &mut Waking { key: key.1, notices });
             });
         }
     }

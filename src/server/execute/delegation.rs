@@ -49,7 +49,9 @@ impl Engine {
             journal.take_awaited();
             earlier.into_iter().for_each(|group| journal.wait_for(group));
             Store::set_author(author);
+            engine.workbench.evaluator.interpreter = shared.helpers.take_interpreter();
             let result = job(&mut engine);
+            shared.helpers.keep_interpreter(mem::take(&mut engine.workbench.evaluator.interpreter));
             Store::set_author(None);
             let traces = Traces {
                 awaited: journal.take_awaited(),

@@ -197,8 +197,8 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
 }
 
 /// Runs admitted requests about the stored keys with these hashes as one program.
-/// `on_error` gets the number of each request that has failed, and the replies from its own on. Returns `None` if
-/// nothing was done.
+/// `on_error` gets the number of each request that has failed, and the replies from its own on. After an error
+/// nothing was done, and it has the hindrance, if there was one.
 #[inline]
 pub(crate) fn run_series<'a>(
     engine: &mut Engine,
@@ -207,19 +207,22 @@ pub(crate) fn run_series<'a>(
     access: Access,
     out: &mut Output,
     mut on_error: impl FnMut(&mut Engine, usize, &[u8]),
-) -> Option<()> {
+) -> Result<(), Option<Hindrance>> {
     let mut buffers = engine.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
     requests.for_each(|arguments| program.commands.push_request(&arguments));
     prepare_admitted(program, engine, session, false);
     program.setting.is_pipeline = true;
-    let is_done = matches!(carry_out_at(engine, program, hashes, access, outcome), Ok(None));
-    if is_done {
+    let result = match carry_out_at(engine, program, hashes, access, outcome) {
+        Ok(None) => Ok(()),
+        undone => Err(undone.ok().flatten()),
+    };
+    if result.is_ok() {
         outcome.errors.iter().for_each(|(number, at)| on_error(engine, *number, &outcome.reply[*at..]));
         reply_with(outcome, out);
     }
     engine.workbench.keep_buffers(buffers);
-    is_done.then_some(())
+    result
 }
 
 /// Has the connection wait for a program that could not end at once.

@@ -94,6 +94,8 @@ pub(crate) struct Session {
     database: Space,
     /// How often the number of its requests in a turn is halved, because some were parsed for the wrong database.
     pub(crate) parse_backoff: u8,
+    /// In how many turns in a row its next series has found a shard taken.
+    pub(crate) series_tries: u8,
     pub(crate) details: ClientDetails,
     pub(crate) login: SessionLogin,
     pub(crate) channels: SessionChannels,
@@ -138,6 +140,7 @@ impl Session {
             has_own_level: false,
             database: Space::DEFAULT,
             parse_backoff: 0,
+            series_tries: 0,
             details: ClientDetails { connected_at, descriptor: -1, ..ClientDetails::default() },
             login: SessionLogin::new(trusted),
             channels: SessionChannels::default(),

@@ -12,6 +12,7 @@ use crate::machine::threads;
 use crate::shared::Shared;
 use crate::shared::messages::ToWorker;
 use annulus_core::config::program::SPARE_HELPERS;
+use annulus_program::script::Interpreter;
 
 type Job = Box<dyn FnOnce(&Arc<Shared>) + Send>;
 
@@ -50,6 +51,8 @@ pub(crate) struct Helpers {
     /// By their [`Lane`].
     jobs: [Mutex<Jobs>; 2],
     permits: Box<[Permits]>,
+    /// What earlier jobs have compiled. A helper that has waited for shards would otherwise compile under their locks.
+    interpreters: Mutex<Vec<Interpreter>>,
     /// For each worker, whether it has yet to look at what it has put aside.
     is_due: Box<[AtomicBool]>,
     /// For each worker of a node with all keys, the number of its programs that wait.
@@ -61,8 +64,21 @@ impl Helpers {
         Self {
             jobs: Default::default(),
             permits: (0..workers).map(|_| Permits::default()).collect(),
+            interpreters: Mutex::default(),
             is_due: (0..workers).map(|_| AtomicBool::new(false)).collect(),
             waiting: (0..workers).map(|_| AtomicUsize::new(0)).collect(),
+        }
+    }
+
+    pub(crate) fn take_interpreter(&self) -> Interpreter {
+        lock(&self.interpreters).pop().unwrap_or_default()
+    }
+
+    /// Keeps an interpreter for a later job, unless there are enough.
+    pub(crate) fn keep_interpreter(&self, interpreter: Interpreter) {
+        let mut kept = lock(&self.interpreters);
+        if kept.len() < SPARE_HELPERS {
+            kept.push(interpreter);
         }
     }
 

@@ -59,7 +59,7 @@ impl UserThread {
                 Some(UserTask::Login(login, requester)) => self.log_in(login, requester),
                 Some(UserTask::Change(change, requester, actor)) => self.change(change, requester, actor),
                 Some(UserTask::ChangeAgain(change, requester, actor, since)) => {
-                    self.change_again(change, requester, actor, since)
+                    self.change_again(change, requester, actor, since);
                 }
                 None => {}
                 Some(UserTask::Stop) => break,

@@ -18,6 +18,7 @@ use crate::worker::admission::{Admission, Later};
 use crate::worker::batch::{Failure, Kind, Ran, Request};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
+use crate::worker::series::Series;
 use crate::worker::{dispatch, transactions};
 use annulus_command::spec;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -176,9 +177,9 @@ impl Ran<'_> {
                     {
                         None
                     } else if request.is_followed
-                        && let Some((count, pause)) =
-                            self.run_series(engine, &connection.session, output, index)
+                        && let Some(series) = self.run_series(engine, &mut connection.session, output, index)
                     {
+                        let Series::Ran(count, pause) = series else { return (Some(request.start), None) };
                         (indexes.start, runs_short) = (index + count, allows_short(engine));
                         pause
                     } else {

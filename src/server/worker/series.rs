@@ -2,10 +2,12 @@
 //! the record in the commit log, and those of one key its lock and the copies of its pages.
 //!
 //! Invariant: no client can tell that from running them one by one. So a series has no key on which a client is
-//! blocked, and one that meets a limit or a hindrance has changed nothing, and leaves its requests to run alone.
+//! blocked, and one that meets a limit or a hindrance has changed nothing, and leaves its requests to run alone. If
+//! only a shard is taken, it first tries again in a few later turns.
 
 use crate::execute::commit::access_of;
 use crate::execute::engine::Engine;
+use crate::execute::hindrance::Hindrance;
 use crate::execute::pause::Pause;
 use crate::execute::programs::run_series;
 use crate::net::output::Output;
@@ -15,10 +17,19 @@ use crate::shared::slow_log::excerpt;
 use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::dispatch::log_if_slow;
 use annulus_command::spec::{CommandId, entry};
+use annulus_core::config::program::TRIES_ON_WORKER_MAX;
 use annulus_core::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
 use annulus_core::metrics::ErrorKind;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_store::Access;
+
+/// What has become of the requests that could form a series.
+pub(super) enum Series {
+    /// So many have run, and have asked this pause.
+    Ran(usize, Option<Box<Pause>>),
+    /// They are left for the next turn.
+    Waits,
+}
 
 /// The command of a request that may be a part of a series.
 fn command_of(request: &Request) -> Option<CommandId> {
@@ -57,16 +68,15 @@ impl Ran<'_> {
         (count > 1).then(|| &requests[..count])
     }
 
-    /// Runs the series of a plain session that begins at this index. Returns the number of its requests, and the pause
-    /// that it has asked; `None` if nothing was done.
+    /// Runs the series of a plain session that begins at this index. Returns `None` if its requests must run alone.
     #[inline(never)]
     pub(super) fn run_series(
         &self,
         engine: &mut Engine,
-        session: &Session,
+        session: &mut Session,
         output: &mut Output,
         index: usize,
-    ) -> Option<(usize, Option<Box<Pause>>)> {
+    ) -> Option<Series> {
         let series = self.series_at(engine, session, index)?;
         self.alone_until.set(index + series.len());
         let (started, first) = (engine.time.now(), &series[0]);
@@ -76,13 +86,25 @@ impl Ran<'_> {
         let only_reads =
             series.iter().filter_map(command_of).all(|id| access_of(entry(id)) == Access::Shared);
         let access = if only_reads { Access::Shared } else { Access::Exclusive };
-        run_series(engine, session, (hashes, commands), access, output, |engine, number, error| {
-            engine.recorder.error_reply(ErrorKind::Command, Some(operation(&series[number])), error);
-        })?;
+        let result =
+            run_series(engine, session, (hashes, commands), access, output, |engine, number, error| {
+                engine.recorder.error_reply(ErrorKind::Command, Some(operation(&series[number])), error);
+            });
+        // Alone, each request would meet the taken shard too, and make a commit of its own.
+        let waits =
+            result == Err(Some(Hindrance::Taken)) && u32::from(session.series_tries) < TRIES_ON_WORKER_MAX;
+        seeded_bug!(TakenShardEndsSeries => let waits = false);
+        session.series_tries = if waits { session.series_tries + 1 } else { 0 };
+        if result.is_err() {
+            return waits.then_some(Series::Waits);
+        }
         series.iter().for_each(|request| engine.recorder.count(operation(request)));
         // A series is small work, so a slow one has waited, as its first request would have.
         let spent_us = engine.time.now().nanos_since(started) / 1000;
         log_if_slow(engine, session, operation(first), spent_us, || excerpt(&self.arguments(first)));
-        Some((series.len(), engine.room_after_program().map(|query| Box::new(Pause::Channels(query)))))
+        Some(Series::Ran(
+            series.len(),
+            engine.room_after_program().map(|query| Box::new(Pause::Channels(query))),
+        ))
     }
 }

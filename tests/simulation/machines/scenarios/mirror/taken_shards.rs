@@ -7,12 +7,13 @@ use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
 use super::stalls::{Stalled, Stalls};
-use super::{copying, crash, mirror, post, reply_within, roles, watch, write};
+use super::{copying, crash, member, mirror, post, reply_within, roles, watch, write};
 use crate::machines::cluster::{Cluster, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::scenarios::{Scenario, ensure};
 use crate::machines::system::MachineId;
 
+const ONE_BY_ONE: &str = "the requests of a series were committed one by one";
 const MISSED: &str = "a scan has missed a key";
 
 fn set_taken(cluster: &Cluster, node: MachineId, are_taken: bool) {
@@ -90,4 +91,33 @@ fn a_read_that_waits_on_a_follower_is_not_answered_from_an_emptied_store() {
     Scenario(copying(Durability::Always), scan_until_a_copy)
         .holds()
         .finds(SeededBug::ReadOutlastsStore, MISSED);
+}
+
+/// Pipelines change one hash, whose shard is taken at most tries.
+fn change_a_contended_hash(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, ..] = roles(cluster)?;
+    write(cluster, primary)?;
+    for (percent, round) in [85; 10].into_iter().chain([100]).zip(0..) {
+        cluster.machine(primary, |machine| machine.taken_shards_percent = percent);
+        let before = member(cluster, primary).position;
+        let mut client = cluster.post(primary, &[&["HINCRBY", "hash", "field", "1"][..]; 20])?;
+        for count in 1..=20 {
+            ensure(
+                client.reply().is_ok_and(|it| it == Reply::Integer(20 * round + count)),
+                "a count is wrong",
+            )?;
+        }
+        cluster.sleep_ms(60);
+        // A series that never gets its shard ends one by one, on helpers.
+        let groups = member(cluster, primary).position - before;
+        ensure(percent == 100 || groups <= 10, &format!("{ONE_BY_ONE}: {groups} groups"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_series_stays_one_commit_although_its_shard_is_often_taken() {
+    Scenario(mirror(Durability::None), change_a_contended_hash)
+        .holds()
+        .finds(SeededBug::TakenShardEndsSeries, ONE_BY_ONE);
 }
