@@ -171,7 +171,7 @@ impl<B: AsRef<[u8]>> Leaf<B> {
         )
     }
 
-    /// The offset of the record that was removed when the leaf last had one more, if so many bytes are still free there.
+    /// The offset of the record that was removed when the leaf last had one more, if so many bytes are free there.
     #[inline]
     fn last_gap(&self, bytes: usize) -> Option<usize> {
         let start = u16_at(self.0.as_ref(), slot_offset(self.len())).ok()? % (1 << OFFSET_BITS);
