@@ -19,6 +19,7 @@ use crate::worker::dispatch::log_if_slow;
 use annulus_command::spec::{CommandId, entry};
 use annulus_core::config::program::TRIES_ON_WORKER_MAX;
 use annulus_core::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
+use annulus_core::config::work::STEPS_PER_TAKEN_SHARD;
 use annulus_core::metrics::ErrorKind;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_store::Access;
@@ -79,6 +80,12 @@ impl Ran<'_> {
     ) -> Option<Series> {
         let series = self.series_at(engine, session, index)?;
         self.alone_until.set(index + series.len());
+        let may_wait = u32::from(session.series_tries) < TRIES_ON_WORKER_MAX;
+        // However many clients wait for a taken shard, their tries end with the budget of the turn.
+        if may_wait && session.series_tries > 0 && engine.budget.is_spent() {
+            session.series_tries += 1;
+            return Some(Series::Waits);
+        }
         let (started, first) = (engine.time.now(), &series[0]);
         let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;
         let commands = series.iter().map(|request| self.arguments(request));
@@ -91,11 +98,11 @@ impl Ran<'_> {
                 engine.recorder.error_reply(ErrorKind::Command, Some(operation(&series[number])), error);
             });
         // Alone, each request would meet the taken shard too, and make a commit of its own.
-        let waits =
-            result == Err(Some(Hindrance::Taken)) && u32::from(session.series_tries) < TRIES_ON_WORKER_MAX;
+        let waits = result == Err(Some(Hindrance::Taken)) && may_wait;
         seeded_bug!(TakenShardEndsSeries => let waits = false);
         session.series_tries = if waits { session.series_tries + 1 } else { 0 };
         if result.is_err() {
+            engine.budget.charge(if waits { STEPS_PER_TAKEN_SHARD } else { 0 });
             return waits.then_some(Series::Waits);
         }
         series.iter().for_each(|request| engine.recorder.count(operation(request)));
