@@ -12,11 +12,10 @@ use std::sync::{Barrier, LazyLock};
 use std::time::{Duration, Instant};
 
 use annulus::command::string;
-use annulus::config::work::REQUESTS_PER_SAMPLE;
 use annulus::config::{Eviction, ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::{Condition, ExpiryChange};
-use annulus::store::{LiveCell, RecentShards, Store};
+use annulus::store::{LiveCell, Store};
 use annulus::types::{KeyHash, WallTime, WriterId};
 use criterion::{Bencher, Criterion, Throughput, criterion_group, criterion_main};
 use dashmap::DashMap;
@@ -122,9 +121,10 @@ fn get_batch<const N: usize>(store: &Store, mut next_key: impl FnMut() -> [u8; 1
     let keys: [_; N] = std::array::from_fn(|_| next_key());
     let hashes = keys.map(|key| {
         let hash = store.hash(&key);
-        store.prefetch_slot(hash);
+        store.prefetch_slot_to_read(hash);
         hash
     });
+    let _pinned = store.pin();
     for hash in hashes {
         store.prefetch_cell(hash);
     }
@@ -232,16 +232,9 @@ fn contended(criterion: &mut Criterion) {
             let shard = |key: &[u8; 16]| store.shard_of(store.hash(key));
             let keys: Vec<_> =
                 (0..*STORED).map(key).filter(|it| shard(it) == shard(&key(0))).take(count).collect();
-            // This ends the lease of an earlier case.
-            put(store, &mut HybridClock::new(WriterId(0)), &key(0));
             measure(bencher, threads, |_, operations| {
                 let (mut keys, mut out) = (keys.iter().cycle(), [0; 64]);
-                let mut recent = RecentShards::default();
-                for batch in 0..operations.div_ceil(16) {
-                    // As the workers of a node do, if there are several.
-                    if threads > 1 && batch % (REQUESTS_PER_SAMPLE as u64).div_ceil(16) == 0 {
-                        store.note_sample(store.hash(keys.next().expect("it cycles")), &mut recent);
-                    }
+                for _ in 0..operations.div_ceil(16) {
                     get_batch::<16>(store, || *keys.next().expect("it cycles"), &mut out);
                 }
             });
@@ -261,12 +254,8 @@ fn hot(criterion: &mut Criterion) {
             measure(bencher, threads, |thread, operations| {
                 let mut clock = HybridClock::new(WriterId(thread as u32));
                 let (mut random, mut out) = (Random::new(thread), [0; 64]);
-                let mut recent = RecentShards::default();
                 for operation in 0..operations {
                     let key = random.hot_key();
-                    if threads > 1 && operation % REQUESTS_PER_SAMPLE as u64 == 0 {
-                        store.note_sample(store.hash(&key), &mut recent);
-                    }
                     if operation % 10 == 0 {
                         put(store, &mut clock, &key);
                     } else {

@@ -5,6 +5,5 @@
 mod decoders;
 mod durability;
 mod history;
-mod leases;
 mod mailbox;
 mod protocol;

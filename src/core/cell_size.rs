@@ -3,12 +3,11 @@
 //! Invariant: sizes are rounded up to the size classes of the store's slabs or of the allocator, so a value can change
 //! its length within its class. `store::cell` allocates; this file only computes.
 
-/// Values up to this many bytes are copied out of the store under the shard's lock; longer ones are shared by
-/// reference.
+/// Values up to this many bytes are copied out of the store; longer ones are shared by reference.
 pub const INLINE_VALUE_BYTES_MAX: usize = 1024;
 
 /// Keys up to this many bytes have their length in the header.
-pub(crate) const NARROW_KEY_BYTES_MAX: usize = u8::MAX as usize;
+pub const NARROW_KEY_BYTES_MAX: usize = u8::MAX as usize;
 
 /// The parts of a cell before the key: always the first one, the second one for a long key or value, the third one with
 /// an expiry time.

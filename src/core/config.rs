@@ -23,6 +23,7 @@ pub mod monitor;
 pub mod passing;
 pub mod process;
 pub mod program;
+pub mod retired;
 pub mod script;
 pub mod sentinel;
 pub mod settings;
@@ -404,12 +405,6 @@ pub mod store {
 
     /// Number of parts in which the cells of the whole store are counted, so that workers rarely write the same one.
     pub const COUNTED_STRIPES: usize = 32;
-
-    /// A shard gets a lease if a worker samples it twice among so many samples.
-    pub const RECENT_SAMPLES: usize = 8;
-
-    /// Number of threads that can read leased shards without sharing a cache line.
-    pub const LEASE_READERS: usize = 64;
 
     /// An event loop tries the lock of a shard so often, with so many pauses of the processor in between: for about 20
     /// microseconds, which is longer than most commands hold it.

@@ -101,7 +101,12 @@ impl Difference<'_> {
 
     /// Changes a base that was already cut or filled to the new length.
     pub fn overwrite(self, value: &mut [u8]) {
-        let write = |(offset, part): (usize, &[u8])| value[offset..offset + part.len()].copy_from_slice(part);
+        self.for_each_range(|(offset, part)| value[offset..offset + part.len()].copy_from_slice(part));
+    }
+
+    /// Passes the bytes that it writes to `write`, each range with its offset.
+    #[inline]
+    pub fn for_each_range(self, write: impl FnMut((usize, &[u8]))) {
         match self {
             Self::Patch(patch) => patch.ranges().for_each(write),
             Self::Edits(edits) => edits.ranges().for_each(write),

@@ -826,4 +826,10 @@ pub enum SeededBug {
     OutdatedUserChangeRefused,
     /// The requests of a series run one by one as soon as it has found a shard taken.
     TakenShardEndsSeries,
+    /// MGET and EXISTS do not check that the keys which they have read without locks were so at one moment.
+    KeysReadOnce,
+    /// Nor does a program that only reads.
+    ProgramReadsOnce,
+    /// A key that is absent at both looks counts as absent in between.
+    AbsenceUncounted,
 }

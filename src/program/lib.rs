@@ -223,7 +223,7 @@ impl Outcome {
     }
 
     /// Whether it has an event for keyspace notifications.
-    pub(crate) fn announces(&self) -> bool {
+    pub fn announces(&self) -> bool {
         self.effects.iter().any(|(_, effect)| matches!(effect, Effect::Announce { .. }))
     }
 

@@ -1,7 +1,8 @@
 //! The events of a store that has all keys, until a worker publishes them as keyspace notifications.
 //!
-//! Invariant: an event is added under the lock of its key's shard, after the journal has its change. So the events
-//! of a key have the order of its changes, and a message that waits for all changes so far waits for its own.
+//! Invariant: an event is added under the lock of its key's shard, after the journal has its change, and at the moment
+//! at which that takes effect. So events have the order of their changes, and a message that waits for all changes so
+//! far waits for its own.
 
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -24,7 +25,7 @@ struct Waiting {
 }
 
 impl Announcements {
-    pub fn set(&self, classes: EventClasses) {
+    pub(crate) fn set(&self, classes: EventClasses) {
         self.setting.store(classes.bits(), Ordering::Relaxed);
         self.in_effect.store(classes.in_effect().bits(), Ordering::Relaxed);
     }
@@ -49,19 +50,29 @@ impl Announcements {
         self.waiting.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds an event of a stored key, if its class is published.
+    /// Adds the event of a change that has taken effect, or of an expired cell, which is read under its lock.
     #[inline]
     pub fn add(&self, key: &[u8], event: KeyEvent) {
-        if self.classes().include(event) {
-            self.push(key, event);
-        }
+        self.add_showing(key, [Some(event)], || ());
     }
 
-    #[inline(never)]
-    fn push(&self, key: &[u8], event: KeyEvent) {
-        let mut events = self.events();
-        events.push(key, event, None);
-        self.waiting.is_filled.store(true, Ordering::Release);
+    /// Adds the events of a stored key whose classes are published. If there are any, it calls `show` before anybody
+    /// can take them, or add later ones.
+    #[inline]
+    pub(crate) fn add_showing<const N: usize>(
+        &self,
+        key: &[u8],
+        events: [Option<KeyEvent>; N],
+        show: impl FnOnce(),
+    ) {
+        let classes = self.classes();
+        let mut events = events.into_iter().flatten().filter(|event| classes.include(*event)).peekable();
+        if events.peek().is_some() {
+            let mut waiting = self.events();
+            events.for_each(|event| waiting.push(key, event, None));
+            self.waiting.is_filled.store(true, Ordering::Release);
+            show();
+        }
     }
 
     /// Whether events wait.

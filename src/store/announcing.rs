@@ -34,7 +34,7 @@ impl Store {
         self.remove_expired(&mut locked, hash, key, clock.catch_up(self.time()));
         let updated = self.update_entry(locked.entry(hash, key), key, clock, decide);
         if updated.is_ok() {
-            events.get().into_iter().flatten().for_each(|event| self.announcements().add(key, event));
+            self.announcements().add_showing(key, events.get(), || locked.show_before_messages());
         }
         Ok(updated)
     }

@@ -12,7 +12,8 @@ use crate::capture::{Capture, CaptureKind, Captures, Names, Overrun, Owed, Shard
 use crate::cell::Cell;
 use crate::claims::{read, write};
 use crate::observers::Observers;
-use crate::table::{Patience, Shard, ShardTaken, Table, cells_of, slept};
+use crate::shard::Shard;
+use crate::table::{Patience, ShardTaken, Table, slept};
 use crate::{CellPage, Store};
 use annulus_core::config::capture::{CAPTURES_MAX, HELD_BYTES_LEAST, HELD_SHARE};
 use annulus_core::protocol::record::Record;
@@ -23,12 +24,12 @@ impl Owed {
     /// Passes the owed keys of these spaces to `give`, with their cells in a locked shard.
     fn each(&self, table: &Table, shard: &Shard, spaces: Spaces, mut give: impl FnMut(&[u8], Option<&Cell>)) {
         match self {
-            Self::AllBut(given) => cells_of(shard)
+            Self::AllBut(given) => shard
+                .cells()
                 .filter(|cell| spaces.contains(cell.space()) && !given.contains(cell.key()))
-                .for_each(|cell| give(cell.key(), Some(cell))),
+                .for_each(|cell| give(cell.key(), Some(&cell))),
             Self::Only(owed) => owed.iter().filter(|key| spaces.contains(Space::of(key).0)).for_each(|key| {
-                let found = shard.get(KeyHash::of(key, table.seed).0, |(cell, _)| cell.has_key(key));
-                give(key, found.map(|(cell, _)| cell));
+                give(key, shard.get(KeyHash::of(key, table.seed), key).as_deref());
             }),
         }
     }

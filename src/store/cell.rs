@@ -2,7 +2,8 @@
 //!
 //! Invariant: the flags and lengths in the header and in the wide part determine the size of the allocation and the
 //! offsets of key and value. They are written before the cell becomes visible, and never changed while it is shared. A
-//! cell is changed in place only through `&mut`, which the table returns under a shard's exclusive lock.
+//! cell is changed in place only through `&mut`, which the table returns under a shard's exclusive lock. Readers without
+//! that lock [copy](copying) a narrow cell in atomic words, and share a wide one unless it is *sealed*.
 //!
 //! ```text
 //! header 16 | wide: references, lengths 16 | expires_at 8 | key | value
@@ -12,18 +13,22 @@
 //! This file does not know hashes, locks or memory accounting.
 #![allow(unsafe_code)]
 
-mod in_place;
+pub(crate) mod copying;
+pub(crate) mod in_place;
 pub(crate) mod relocating;
 mod shape;
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
-use std::hash::{Hash, Hasher};
+use std::marker::PhantomData;
+use std::mem::ManuallyDrop;
 use std::num::NonZeroUsize;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU32, Ordering, fence};
 
 use bytes::Bytes;
 
+use crate::lock_free::slots::ADDRESS_BITS;
+use crate::lock_free::word::{address, pointer};
 use crate::segments::HeldValue;
 use crate::sharing::Shareable;
 use crate::slabs;
@@ -56,10 +61,20 @@ const PREFIXED_TAG: usize = 4;
 const TAGS: usize = EXPIRES_TAG | DEAD_TAG | PREFIXED_TAG;
 const _: () = assert!(TAGS < ALIGNMENT);
 
-/// The top bits of the pointer, which no address of a process has, count the uses of the key in cache mode.
+/// The bits of the pointer above the address belong to its slot. The top ones count the uses of the key in cache mode.
 const USES_SHIFT: u32 = 61;
 pub(crate) const USES_MAX: u8 = (usize::MAX >> USES_SHIFT) as u8;
-const BELOW_USES: usize = (1 << USES_SHIFT) - 1;
+const ADDRESS: usize = ((1 << ADDRESS_BITS) - 1) & !TAGS;
+
+/// A bit of a wide cell's references, which is never cleared: it may be changed in place, so only a thread that holds
+/// its shard's lock adds a reference.
+const SEALED: u32 = 1 << 31;
+
+/// The word of a cell with another count of uses.
+#[inline]
+pub(crate) const fn with_uses(word: u64, uses: u8) -> u64 {
+    word & ((1 << USES_SHIFT) - 1) | (uses as u64) << USES_SHIFT
+}
 
 /// Why a cell has no value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,9 +112,15 @@ const _: () = assert!(EXPIRY_BYTES == size_of::<u64>() && align_of::<HeldValue>(
 const _: () = assert!(INLINE_VALUE_BYTES_MAX <= u16::MAX as usize);
 const _: () = assert!(LONG_VALUE_BYTES_MIN > INLINE_VALUE_BYTES_MAX);
 
+/// A memory checker sees the end of a cell only if that has an allocation of its own.
+#[inline]
+const fn is_in_slab(bytes: usize) -> bool {
+    bytes <= SLAB_BLOCK_BYTES_MAX && !cfg!(feature = "memory-checker")
+}
+
 #[inline]
 fn allocate(bytes: usize) -> NonNull<u8> {
-    if bytes <= SLAB_BLOCK_BYTES_MAX {
+    if is_in_slab(bytes) {
         return slabs::allocate(bytes);
     }
     let layout = layout(bytes);
@@ -113,7 +134,7 @@ fn allocate(bytes: usize) -> NonNull<u8> {
 /// `allocate` returned it for as many bytes, and nothing uses it any more.
 #[inline]
 unsafe fn free(base: NonNull<u8>, bytes: usize) {
-    if bytes <= SLAB_BLOCK_BYTES_MAX {
+    if is_in_slab(bytes) {
         // SAFETY: the caller's promises are passed on.
         unsafe { slabs::free(base, bytes) }
     } else {
@@ -133,6 +154,7 @@ fn space_tag(key: &[u8]) -> usize {
 }
 
 /// One entry.
+#[repr(transparent)]
 pub(crate) struct Cell {
     tagged: NonNull<u8>,
 }
@@ -159,6 +181,11 @@ impl Cell {
         // SAFETY: the allocation holds the whole shape, is aligned for its parts, and is ours alone until it is
         // returned; `shape` gives offsets within it, and the sources cannot overlap fresh memory.
         unsafe {
+            if !shape.wide {
+                // Readers copy whole words, and the value may grow in place.
+                let unused = (shape.value_offset() + shape.value_bytes) / 8..shape.allocated_bytes() / 8;
+                unused.for_each(|word| base.cast::<u64>().add(word).write_volatile(0));
+            }
             base.cast::<Header>().write(Header {
                 stamp: version.stamp.0,
                 writer: version.writer.0,
@@ -234,7 +261,41 @@ impl Cell {
     pub(crate) fn of_type(self, value_type: ValueType) -> Self {
         // SAFETY: a header begins every cell, and this one is owned and in no table: no other reference exists.
         unsafe { self.base().cast::<Header>().as_mut() }.flags |= (value_type as u8) << TYPE_SHIFT;
+        if value_type.is_collection() { self.edited() } else { self }
+    }
+
+    /// Seals a long cell that was just made, because it is likely to be changed in place.
+    #[inline]
+    pub(crate) fn edited(self) -> Self {
+        if self.shape().value_bytes > INLINE_VALUE_BYTES_MAX {
+            self.wide().references.store(1 | SEALED, Ordering::Relaxed);
+        }
         self
+    }
+
+    /// The cell for a slot, which then owns it.
+    #[inline]
+    pub(crate) fn into_word(self) -> u64 {
+        let cell = ManuallyDrop::new(self);
+        assert!(
+            cell.tagged.addr().get() << (u64::BITS - USES_SHIFT) >> (u64::BITS - USES_SHIFT + ADDRESS_BITS)
+                == 0
+        );
+        cell.lend().word()
+    }
+
+    /// # Safety
+    /// The word came from [`into_word`](Self::into_word), apart from the bits above the address, and nothing else owns
+    /// its cell any more.
+    #[inline(always)]
+    pub(crate) unsafe fn of_word(word: u64) -> Self {
+        // SAFETY: no cell is at address 0.
+        Self { tagged: unsafe { NonNull::new_unchecked(pointer(word)) } }
+    }
+
+    #[inline(always)]
+    pub(crate) const fn lend(&self) -> CellRef<'_> {
+        CellRef { tagged: self.tagged, cell: PhantomData }
     }
 
     #[inline]
@@ -322,18 +383,15 @@ impl Cell {
     /// Sets that count. Writes only the pointer.
     #[inline]
     pub(crate) fn set_uses(&mut self, uses: u8) {
-        let counted = |address: NonZeroUsize| {
-            NonZeroUsize::new(address.get() & BELOW_USES).expect("an allocation is not at 0")
-                | usize::from(uses) << USES_SHIFT
-        };
-        self.tagged = self.tagged.map_addr(counted);
+        let counted =
+            |address: NonZeroUsize| NonZeroUsize::new(with_uses(address.get() as u64, uses) as usize);
+        self.tagged = self.tagged.map_addr(|address| counted(address).expect("an allocation is not at 0"));
     }
 
     #[inline(always)]
     fn base(&self) -> NonNull<u8> {
-        // The compiler takes a GET for a rare branch of the worker, and would call a closure there.
-        let untagged = NonZeroUsize::new(self.tagged.addr().get() & BELOW_USES & !TAGS);
-        self.tagged.with_addr(untagged.expect("an aligned allocation is not at 1"))
+        // SAFETY: an aligned allocation is not at 1, and its address has no bit above those of the mask.
+        self.tagged.with_addr(unsafe { NonZeroUsize::new_unchecked(self.tagged.addr().get() & ADDRESS) })
     }
 
     /// The address of the cell, to prefetch it.
@@ -447,7 +505,7 @@ impl Cell {
         Shape { held: false, ..self.shape() }.allocated_bytes()
     }
 
-    /// A handle that keeps a long value alive after the lock is released; `None` if the value should be copied.
+    /// A handle that keeps a long value alive after its read; `None` if the value should be copied.
     #[inline]
     pub(crate) fn share(&self) -> Option<SharedCell> {
         let shape = self.shape();
@@ -457,7 +515,7 @@ impl Cell {
         let before = self.wide().references.fetch_add(1, Ordering::Relaxed);
         // Each reference except the table's belongs to a reply in flight of more than 1 KiB, and the limits of buffers
         // allow far fewer of these.
-        assert!(before < u32::MAX / 2, "two billion references to one value");
+        assert!(before & !SEALED < SEALED / 2, "a billion references to one value");
         Some(SharedCell(Self { tagged: self.tagged }))
     }
 }
@@ -467,7 +525,7 @@ impl Drop for Cell {
     fn drop(&mut self) {
         let shape = self.shape();
         if shape.wide {
-            if self.wide().references.fetch_sub(1, Ordering::Release) != 1 {
+            if self.wide().references.fetch_sub(1, Ordering::Release) & !SEALED != 1 {
                 return;
             }
             fence(Ordering::Acquire);
@@ -479,6 +537,64 @@ impl Drop for Cell {
         // SAFETY: the last owner, and the size class is the one it was allocated with: the lengths of a wide cell
         // change only if its value lies elsewhere, those of a narrow one only within the same class.
         unsafe { free(self.base(), shape.allocated_bytes()) }
+    }
+}
+
+/// A borrowed cell, as a copy of its pointer.
+#[derive(Clone, Copy)]
+#[repr(transparent)]
+pub(crate) struct CellRef<'c> {
+    tagged: NonNull<u8>,
+    cell: PhantomData<&'c Cell>,
+}
+
+// SAFETY: it is a shared reference to a cell.
+unsafe impl Send for CellRef<'_> {}
+// SAFETY: as above.
+unsafe impl Sync for CellRef<'_> {}
+
+impl<'c> CellRef<'c> {
+    /// # Safety
+    /// The word is that of a cell, which is neither freed nor changed by another thread while it is read.
+    #[inline(always)]
+    pub(crate) unsafe fn of_word(word: u64) -> Self {
+        // SAFETY: no cell is at address 0.
+        Self { tagged: unsafe { NonNull::new_unchecked(pointer(word)) }, cell: PhantomData }
+    }
+
+    #[inline(always)]
+    pub(crate) fn word(self) -> u64 {
+        address(self.tagged.as_ptr())
+    }
+
+    /// # Safety
+    /// The caller holds the exclusive lock of its shard, and has no other reference into the cell.
+    #[inline(always)]
+    pub(crate) const unsafe fn as_mut(&mut self) -> &mut Cell {
+        // SAFETY: both are the pointer alone.
+        unsafe { &mut *std::ptr::from_mut(self).cast() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn key(self) -> &'c [u8] {
+        // SAFETY: the bytes belong to the cell, and not to this copy of its pointer.
+        unsafe { &*std::ptr::from_ref(Cell::key(&self)) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn value(self) -> &'c [u8] {
+        // SAFETY: as above.
+        unsafe { &*std::ptr::from_ref(Cell::value(&self)) }
+    }
+}
+
+impl std::ops::Deref for CellRef<'_> {
+    type Target = Cell;
+
+    #[inline(always)]
+    fn deref(&self) -> &Cell {
+        // SAFETY: both are the pointer alone.
+        unsafe { &*std::ptr::from_ref(self).cast() }
     }
 }
 
@@ -495,7 +611,7 @@ impl SharedCell {
     /// Number of references to the value, including that of the table; at least 1.
     #[must_use]
     pub fn references(&self) -> u32 {
-        self.0.wide().references.load(Ordering::Relaxed)
+        self.0.wide().references.load(Ordering::Relaxed) & !SEALED
     }
 }
 
@@ -515,20 +631,6 @@ impl std::fmt::Debug for SharedCell {
 fn pointer_to(bytes: &[u8]) -> NonNull<u8> {
     NonNull::from(bytes).cast()
 }
-
-impl Hash for Cell {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write(self.key());
-    }
-}
-
-impl PartialEq for Cell {
-    fn eq(&self, other: &Self) -> bool {
-        self.key() == other.key()
-    }
-}
-
-impl Eq for Cell {}
 
 #[cfg(test)]
 mod tests {
@@ -608,7 +710,7 @@ mod tests {
                 assert_eq!((cell.dead_kind(), cell.version()), (Some(dead_kind), version(9)));
                 assert_eq!((cell.key(), cell.value()), (&key[..], &b""[..]));
                 assert!(!cell.never_expires() && !cell.expires());
-                assert!(!cell.change_in_place(version(10), None, ValueType::String, 0, b""));
+                assert!(!cell.change_in_place((version(10), None), ValueType::String, (0, b""), |_| ()));
             }
         }
         let cell = Cell::new(version(9), None, b"key", b"", b"");

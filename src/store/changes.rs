@@ -1,7 +1,7 @@
 //! The feed of changes: the names of the keys that have changed, for clients that cache.
 //!
-//! Invariant: while the feed is followed, every change of a key in a database is added to it under the lock of the
-//! key's shard. A change that a read has not seen is therefore added after that read. A list that grows too long says
+//! Invariant: while the feed is followed, every change of a key in a database is added to it at the moment at which it
+//! takes effect. A change that a read has not seen is therefore added after that read. A list that grows too long says
 //! that everything has changed.
 
 use std::mem;
@@ -51,6 +51,24 @@ impl Changes {
         *self = Self { is_everything: true, ..Self::default() };
     }
 
+    /// Removes all changes, and keeps the memory of so many short ones.
+    pub(crate) fn clear(&mut self, kept_max: usize) {
+        self.names.clear();
+        self.names.shrink_to(kept_max * NAME_BYTES);
+        self.entries.clear();
+        self.entries.shrink_to(kept_max);
+        self.is_everything = false;
+    }
+
+    /// Adds the change of a stored key, if that belongs to a database.
+    #[inline(never)]
+    pub(crate) fn add(&mut self, key: &[u8], version: Option<Version>, author: Option<u64>) {
+        let (space, name) = Space::of(key);
+        if space.is_database() {
+            self.push(KeyChange { name, version, author });
+        }
+    }
+
     /// Adds the changes of another list.
     pub fn append(&mut self, others: &Self) {
         if others.is_everything {
@@ -95,14 +113,6 @@ pub(crate) struct PendingChanges {
 const _: () = assert!(DOMAINS <= u32::BITS as usize);
 
 impl PendingChanges {
-    #[inline(never)]
-    pub(crate) fn add(&self, key: &[u8], version: Option<Version>, author: Option<u64>) {
-        let (space, name) = Space::of(key);
-        if space.is_database() {
-            self.fill(|changes| changes.push(KeyChange { name, version, author }));
-        }
-    }
-
     pub(crate) fn fill(&self, add: impl FnOnce(&mut Changes)) {
         let domain = own_domain();
         let mut changes = self.domains[domain].lock().unwrap_or_else(PoisonError::into_inner);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::cell::Cell;
 use crate::claims::{Claim, ClaimId, read, write};
 use crate::observers::Observers;
 use crate::table::{Patience, ShardTaken, Table, slept};
@@ -148,7 +149,7 @@ impl Store {
     ) -> R {
         self.table.read(hash, key, |cell| {
             self.table.tell_claims_of_read(hash, key, Some(claim.id));
-            read(live(cell, now))
+            read(live(cell.map(Cell::lend), now))
         })
     }
 
@@ -174,6 +175,6 @@ impl Store {
         patience: Patience,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Result<R, ShardTaken> {
-        self.table.try_read(key, patience, |cell| read(live(cell, now)))
+        self.table.try_read(key, patience, |cell| read(live(cell.map(Cell::lend), now)))
     }
 }

@@ -4,17 +4,17 @@
 //! notes about the shard are updated with every change.
 #![allow(unsafe_code)]
 
-use std::mem;
-use std::ops::DerefMut;
+use std::sync::atomic::AtomicU64;
 
-use dashmap::{RwLockWriteGuard, SharedValue};
-use hashbrown::raw::Bucket;
-
-use crate::cell::Cell;
+use crate::cell::in_place::Renewal;
+use crate::cell::{Cell, CellRef};
+use crate::lock_free::slots::bytes_of;
 use crate::observers::{Fate, Observers};
 use crate::peer_cell::describe;
-use crate::table::{Element, Shard, Table, signed, table_bytes};
-use annulus_core::cell_size::SLOT_BYTES;
+use crate::segments::HeldValue;
+use crate::shard::{Found, Shard};
+use crate::table::{Table, Writing};
+use crate::writer::{Exclusive, Writer, signed};
 use annulus_core::patch::{Difference, PATCHED_BYTES_ABOVE};
 use annulus_core::protocol::record::Record;
 use annulus_core::types::{KeyHash, Stamp, ValueType, Version};
@@ -23,57 +23,103 @@ use annulus_value::hash::times;
 /// The version from which a cell was made and the difference, if it was patched.
 type Patched<'p> = Option<&'p (Version, Difference<'p>)>;
 
-/// The slot of a key in its shard, occupied or not. It holds the shard's lock, or borrows from the holder.
-pub(crate) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
-    table: &'t Table,
-    shard: G,
-    index: usize,
+/// Keeps a cell readable while it is changed in place.
+struct Saver<'w> {
+    writer: Writer<'w>,
     hash: KeyHash,
-    bucket: Option<Bucket<Element>>,
+    cell: CellRef<'w>,
 }
 
-impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
-    #[inline]
-    pub(crate) fn find(table: &'t Table, shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
+impl Saver<'_> {
+    #[inline(always)]
+    fn save(mut self, words: &[AtomicU64]) {
+        self.writer.save(self.hash, self.cell, words);
+    }
+}
+
+/// The slot of a key in its shard, occupied or not. It holds the shard's lock, or borrows from the holder.
+pub(crate) struct Entry<'t, G = Writing<'t>> {
+    table: &'t Table,
+    lock: G,
+    /// Neither of these is lent beyond a borrow of the entry.
+    shard: &'t Shard,
+    found: Option<Found<'t>>,
+    index: usize,
+    hash: KeyHash,
+}
+
+/// What a removal frees, in bytes.
+#[derive(Default)]
+pub(crate) struct Freed {
+    pub(crate) values: i64,
+    pub(crate) dead: i64,
+}
+
+impl<'t, G: Exclusive> Entry<'t, G> {
+    #[inline(always)]
+    pub(crate) fn find(table: &'t Table, mut lock: G, hash: KeyHash, key: &[u8]) -> Self {
+        let writer = lock.writer();
+        // SAFETY: the shard belongs to the table, and the entry keeps its lock.
+        let (shard, index) = (unsafe { &*std::ptr::from_ref(writer.shard()) }, writer.index);
         if table.has(Observers::OF_LOOKUPS) {
-            table.tell_of_entry(&shard, hash, key);
+            table.tell_of_entry(shard, hash, key);
         }
-        let bucket = shard.find(hash.0, |(cell, _)| cell.has_key(key));
-        Self { table, shard, index, hash, bucket }
+        Self { table, lock, shard, found: shard.find(hash, key), index, hash }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn cell(&self) -> Option<&Cell> {
-        // SAFETY: the bucket was found under the lock still held, and any change consumes the entry.
-        self.bucket.as_ref().map(|bucket| unsafe { &bucket.as_ref().0 })
+        self.found.as_ref().map(|found| &*found.cell)
     }
 
-    #[inline]
-    pub(crate) fn cell_mut(&mut self) -> Option<&mut Cell> {
-        // SAFETY: as in `cell`; the lock is exclusive and `&mut self` excludes a second borrow.
-        self.bucket.as_ref().map(|bucket| unsafe { &mut bucket.as_mut().0 })
+    /// Passes the cell to `change`, with what saves its words for readers.
+    #[inline(always)]
+    fn in_place<R>(&mut self, change: impl FnOnce(&mut Cell, Saver<'_>) -> R) -> Option<R> {
+        let (mut cell, hash) = (self.found?.cell, self.hash);
+        let saver = Saver { writer: self.lock.writer(), hash, cell };
+        // SAFETY: the lock is exclusive, and `&mut self` excludes references into the cell.
+        Some(change(unsafe { cell.as_mut() }, saver))
+    }
+
+    /// Does what [`Cell::change_in_place`] does, if there is a cell. The caller then [records](Self::record_change) it.
+    #[inline(always)]
+    pub(crate) fn overwrite(
+        &mut self,
+        renewal: Renewal,
+        value_type: ValueType,
+        value: (usize, &[u8]),
+    ) -> bool {
+        self.in_place(
+            #[inline(always)]
+            |cell, saver| cell.change_in_place(renewal, value_type, value, |words| saver.save(words)),
+        ) == Some(true)
+    }
+
+    /// Does what [`Cell::patch_in_place`] does. The caller then [records](Self::record_patch) it.
+    pub(crate) fn patch_in_place(&mut self, renewal: Renewal, difference: Difference<'_>) -> Option<usize> {
+        self.in_place(|cell, saver| cell.patch_in_place(renewal, difference, |words| saver.save(words)))?
+    }
+
+    /// Applies a difference to a value outside the cell, and takes that away. The caller then replaces the cell.
+    pub(crate) fn take_patched(&mut self, difference: Difference<'_>) -> Option<(usize, HeldValue)> {
+        self.in_place(|cell, _| {
+            let value = cell.held_value_mut()?;
+            Some((value.patch(difference)?, std::mem::take(value)))
+        })?
     }
 
     /// Bytes by which the table would grow if a cell were stored here.
-    ///
-    /// hashbrown doubles a table without free slots, unless enough of its slots are only marked as deleted and can be
-    /// reclaimed in place. A slot marked as deleted may also be reused as it is.
     #[inline]
     pub(crate) fn growth_bytes(&self) -> i64 {
-        if self.bucket.is_some() || self.shard.len() < self.shard.capacity() {
+        if self.found.is_some() || self.shard.view().is_some_and(|view| view.vacancy(self.hash.0).is_some()) {
             return 0;
         }
-        let buckets = self.shard.buckets();
-        let full = if buckets < 8 { buckets - 1 } else { buckets / 8 * 7 };
-        if self.shard.len() < full / 2 {
-            return 0;
-        }
-        signed(if buckets == 1 { 4 } else { 2 * buckets } * SLOT_BYTES) - signed(table_bytes(&self.shard))
+        signed(bytes_of(self.shard.grown_buckets())) - signed(self.shard.bytes())
     }
 
-    /// Stores `cell`; returns the cell that it replaces, and the growth of the table in bytes.
+    /// Stores `cell`; returns the growth of the table in bytes.
     #[inline]
-    pub(crate) fn put(self, mut cell: Cell) -> (Option<Cell>, i64) {
+    pub(crate) fn put(mut self, mut cell: Cell) -> i64 {
         if self.table.has(Observers::ALL) {
             cell = self.tell_of_new_cell(cell, None);
         }
@@ -86,36 +132,22 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         self.cell().into_iter().for_each(|cell| self.table.count_if_timed(cell, -1));
     }
 
-    /// Stores a `cell` that `patch` has made of the present one, which has the version `base`, and returns that.
-    pub(crate) fn put_patched(self, mut cell: Cell, base: Version, patch: Difference<'_>) -> Option<Cell> {
+    /// Stores a `cell` that `patch` has made of the present one, which has the version `base`.
+    pub(crate) fn put_patched(mut self, mut cell: Cell, base: Version, patch: Difference<'_>) {
         self.note_fields(cell.value_type(), cell.value());
         if self.table.has(Observers::ALL) {
             cell = self.tell_of_new_cell(cell, Some(&(base, patch)));
         }
-        self.replace(cell).0
+        self.replace(cell);
     }
 
     #[inline]
-    fn replace(mut self, cell: Cell) -> (Option<Cell>, i64) {
-        let present = self.cell();
-        let expiring = i32::from(cell.expires()) - i32::from(present.is_some_and(Cell::expires));
-        let dead = i32::from(cell.is_dead()) - i32::from(present.is_some_and(Cell::is_dead));
-        self.table.notes.count(self.index, expiring, dead);
+    fn replace(mut self, cell: Cell) -> i64 {
         self.note_expiry(&cell);
-        self.table.notes.spaces.exchange(self.index, present, &cell);
         self.table.notes.note_size(self.index, cell.charged_bytes());
-        if let Some(present) = self.cell_mut() {
-            return (Some(mem::replace(present, cell)), 0);
-        }
-        let before = table_bytes(&self.shard);
-        let seed = self.table.seed;
-        let element = (cell, SharedValue::new(()));
-        self.shard.insert(self.hash.0, element, |(cell, _)| KeyHash::of(cell.key(), seed).0);
-        let growth = signed(table_bytes(&self.shard)) - signed(before);
-        if growth != 0 {
-            self.table.publish(self.index, &self.shard);
-        }
-        (None, growth)
+        let Some(found) = self.found else { return self.lock.writer().insert(self.hash, cell) };
+        self.lock.writer().replace(self.hash, found, cell);
+        0
     }
 
     #[inline]
@@ -156,12 +188,12 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
 
     /// Tells the observers of a `cell` that is about to be stored here, and returns it with its count of uses.
     #[cold]
-    fn tell_of_new_cell(&self, mut cell: Cell, patched: Patched<'_>) -> Cell {
+    fn tell_of_new_cell(&mut self, mut cell: Cell, patched: Patched<'_>) -> Cell {
         if self.table.has(Observers::USES) {
             self.table.uses.count_stored(self.hash, self.cell(), &mut cell);
         }
         self.tell_of_stored(&cell, patched);
-        if self.bucket.is_none() {
+        if self.found.is_none() {
             self.table.absences.count_creation(self.hash);
         } else if patched.is_none() {
             self.uncount();
@@ -172,16 +204,21 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
 
     #[cold]
     fn tell_of_change_in_place(&mut self, patched: Patched<'_>) {
-        let (table, hash) = (self.table, self.hash);
-        if table.has(Observers::USES) {
-            self.cell_mut().into_iter().for_each(|cell| table.uses.count(hash, cell));
+        let Some(found) = self.found else { return };
+        if self.table.has(Observers::USES) {
+            self.table.uses.count(self.hash, found);
         }
-        self.cell().into_iter().for_each(|cell| self.tell_of_stored(cell, patched));
+        self.tell_of_stored(&found.cell, patched);
+    }
+
+    /// Tells of a key that a program removes, and may have created too.
+    pub(crate) fn tell_of_fleeting_key(&mut self, key: &[u8]) {
+        self.table.tell_of_fleeting_key(self.lock.writer().commit, self.hash, key, self.found.is_some());
     }
 
     #[inline(always)]
-    fn tell_of_stored(&self, cell: &Cell, patched: Patched<'_>) {
-        self.table.tell_observers(cell, Fate::Stored);
+    fn tell_of_stored(&mut self, cell: &Cell, patched: Patched<'_>) {
+        self.table.tell_observers(self.lock.writer().commit, cell, Fate::Stored);
         let journal = &self.table.journal;
         if !journal.is_on() {
             return;
@@ -216,22 +253,23 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         }
     }
 
-    /// Removes the cell, if there is one, at `stamp`; returns it with the change in the table's size.
+    /// Removes the cell, if there is one, at `stamp`.
     #[inline]
-    pub(crate) fn remove(mut self, stamp: Stamp) -> (Option<Cell>, i64) {
+    pub(crate) fn remove(mut self, stamp: Stamp) -> Freed {
         self.table.notes.note_removed(self.index, stamp);
-        let Some(bucket) = self.bucket.take() else { return (None, 0) };
-        // SAFETY: the bucket was found under the lock still held.
-        let ((cell, _), _) = unsafe { self.shard.remove(bucket) };
+        let Some(found @ Found { cell, .. }) = self.found else { return Freed::default() };
+        let mut writer = self.lock.writer();
         if self.table.has(Observers::ALL) {
-            self.table.tell_observers(&cell, Fate::Removed);
+            self.table.tell_observers(writer.commit, &cell, Fate::Removed);
             if self.table.journal.is_on() {
                 self.table.journal.record_dropped(self.hash, cell.key(), stamp);
             }
         }
-        self.table.notes.count(self.index, -i32::from(cell.expires()), -i32::from(cell.is_dead()));
-        self.table.notes.spaces.subtract(self.index, &cell);
-        let change = self.table.shrink_if_sparse(self.index, &mut self.shard);
-        (Some(cell), change)
+        writer.remove(self.hash, found);
+        let (bytes, table_bytes) = (signed(cell.charged_bytes()), -writer.shrink_if_sparse());
+        match cell.is_dead() {
+            true => Freed { values: table_bytes, dead: bytes },
+            false => Freed { values: table_bytes + bytes, dead: 0 },
+        }
     }
 }

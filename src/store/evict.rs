@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam::utils::CachePadded;
 
-use crate::memory::{Exchange, Memory, OutOfMemory};
+use crate::memory::{Exchange, Memory, OutOfMemory, own_domain};
 use crate::table::{Evictable, Table};
 use annulus_core::cells::Source;
 use annulus_core::config::Eviction;
-use annulus_core::config::store::LUMP_BYTES;
+use annulus_core::config::store::{DOMAINS, LUMP_BYTES};
 use annulus_core::types::{KeyHash, Version};
 
 /// One write makes room for at most the limit divided by this, so that it does not remove most other keys.
@@ -55,13 +55,21 @@ pub struct Victim {
     pub expires: bool,
 }
 
+/// What the threads of one domain have done.
+#[derive(Debug, Default)]
+struct Counts {
+    /// It determines their next sample. Each domain begins at a number of its own, far from those of the others.
+    samples: AtomicU64,
+    evicted: AtomicU64,
+}
+
 /// The policy and its effects.
 #[derive(Debug, Default)]
 pub struct Evictor {
     policy: AtomicU8,
-    /// Number of samples that were taken; determines the next one.
-    samples: CachePadded<AtomicU64>,
-    evicted: CachePadded<AtomicU64>,
+    counts: Box<[CachePadded<Counts>; DOMAINS]>,
+    /// The number of domains that have taken a sample.
+    samplers: AtomicU64,
     /// Size of the largest write that this replica has refused for memory and that no worker evicts for yet.
     refused_bytes: AtomicUsize,
 }
@@ -87,17 +95,17 @@ impl Evictor {
     /// Number of keys that were removed to make room.
     #[must_use]
     pub fn evicted(&self) -> u64 {
-        self.evicted.load(Ordering::Relaxed)
+        self.counts.iter().map(|counts| counts.evicted.load(Ordering::Relaxed)).sum()
     }
 
     /// Counts a key that was removed to make room.
     pub fn note_evicted(&self) {
-        self.evicted.fetch_add(1, Ordering::Relaxed);
+        self.counts[own_domain()].evicted.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts the removed keys from 0 again.
     pub fn forget(&self) {
-        self.evicted.store(0, Ordering::Relaxed);
+        self.counts.iter().for_each(|counts| counts.evicted.store(0, Ordering::Relaxed));
     }
 
     pub(crate) fn note_refused(&self, bytes: usize) {
@@ -167,11 +175,7 @@ impl Evictor {
 
     /// Removes the least used of a few cells; returns the freed bytes, or `None` if no shard has a suitable cell.
     pub(crate) fn evict_one(&self, table: &Table, memory: &Memory) -> Option<i64> {
-        let (cell, table_change) =
-            table.evict(table.choose(self.evictable(), self.random(), |_| true, &mut 0)?);
-        let bytes = cell.charged_bytes() as i64 - table_change;
-        // Long values are freed here, without the lock.
-        drop(cell);
+        let bytes = table.evict(table.choose(self.evictable(), self.random(), |_| true, &mut 0)?);
         memory.release_at_once(bytes);
         self.note_evicted();
         Some(bytes)
@@ -180,7 +184,13 @@ impl Evictor {
     /// A pseudo-random number (`SplitMix64`; Steele, Lea and Flood, 2014).
     pub(crate) fn random(&self) -> u64 {
         const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
-        let mut mixed = self.samples.fetch_add(1, Ordering::Relaxed).wrapping_add(1).wrapping_mul(GAMMA);
+        let samples = &self.counts[own_domain()].samples;
+        let number = 1 + match samples.load(Ordering::Relaxed) {
+            0 => self.samplers.fetch_add(1, Ordering::Relaxed) << 48,
+            number => number,
+        };
+        samples.store(number, Ordering::Relaxed);
+        let mut mixed = number.wrapping_mul(GAMMA);
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)

@@ -1,8 +1,10 @@
 //! The store: versioned cells in memory.
 //!
-//! Invariants: every cell has a version, and the versions of a key only rise. An operation locks one shard, once (or
-//! all shards of its keys, in order), and decides by a pure function (`command`) while it holds the lock. No
-//! operation raises the charged memory above the limit. `get` and `update` never see an expired value; `inspect`, for
+//! Invariants: every cell has a version, and the versions of a key only rise. A write locks one shard, once (or
+//! all shards of its keys, in order), and decides by a pure function (`command`) while it holds the lock. Most reads
+//! take no lock. No operation raises the charged memory above the limit.
+//!
+//! `get` and `update` never see an expired value; `inspect`, for
 //! replicas, does. The store opens no socket, starts no thread and reads no clock: `now` is an argument.
 //! `get` and `update` take the store's own [time](Store::time) instead if that is later.
 //!
@@ -22,18 +24,20 @@ mod cell_page;
 mod changes;
 mod claiming;
 mod claims;
+mod commit;
 mod compare;
 pub mod durability;
 mod entry;
 mod evict;
 pub mod expired_fields;
 mod floors;
+mod grace;
 mod holdings;
 mod journal;
 mod largest;
-#[doc(hidden)]
-pub mod leases;
 mod load;
+#[doc(hidden)]
+pub mod lock_free;
 mod locked_shards;
 mod mappings;
 mod memory;
@@ -45,10 +49,13 @@ mod pressure;
 mod promises;
 mod put_all;
 pub mod read_shards;
+pub mod reading;
 mod replica;
 mod reserve;
+mod retired;
 mod scan;
 mod segments;
+mod shard;
 mod shard_notes;
 mod sharing;
 pub mod sharing_cells;
@@ -65,8 +72,8 @@ mod unresolved;
 mod unsaved_keys;
 mod uses;
 mod watch;
+mod writer;
 
-use std::ops::DerefMut;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -78,10 +85,12 @@ pub use allocator::Allocator;
 pub use annulus_core::protocol::record::Generation;
 pub use capture::{Capture, CaptureKind, Overrun};
 pub use cell::SharedCell;
+pub use cell::copying::Need;
 pub use cell_page::CellPage;
 pub use changes::{Changes, KeyChange};
 pub use claims::{Claim, ClaimId};
 pub use evict::{Evictor, Pressure, Victim};
+pub use grace::Pinned;
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub use journal::swap_thread_state;
 pub use journal::{Journal, Records};
@@ -96,26 +105,27 @@ pub use slabs::SlabUsage;
 pub use space_counts::CellCounts;
 pub use sweep::{Garbage, Sweeper};
 pub use table::defragmenting::{Defragmented, Defragmenter};
-pub use table::{Access, Patience, RecentShards, ShardTaken};
+pub use table::{Access, Patience, ShardTaken};
 
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::Source;
+use annulus_core::config::retired::FREED_BATCHES_MAX;
 use annulus_core::config::{Eviction, PROMISES_MAX, StoreConfig};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::patch::PATCHED_BYTES_ABOVE;
-use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Spaces;
 use annulus_core::types::{KeyHash, Stamp, ValueType, Version, WallTime};
 use annulus_value::demand::Portion;
 use annulus_value::mutation::{Current, Mutation, NewValue};
-use cell::Cell;
-use entry::Entry;
+use cell::{Cell, CellRef};
+use entry::{Entry, Freed};
 use floors::Floors;
 use memory::{Exchange, Memory};
 use observers::Observers;
 use promises::Promises;
-use table::{Shard, Table, slept};
+use table::{Table, slept};
 use unresolved::Unresolved;
+use writer::Exclusive;
 
 /// A store of cells, shared by all workers.
 pub struct Store {
@@ -131,9 +141,9 @@ pub struct Store {
     time_ms: CachePadded<AtomicU64>,
 }
 
-/// A live cell, borrowed under its shard's lock.
+/// A live cell, borrowed under its shard's lock or from a reader's copy.
 #[derive(Clone, Copy)]
-pub struct LiveCell<'a>(&'a Cell);
+pub struct LiveCell<'a>(CellRef<'a>);
 
 impl<'a> LiveCell<'a> {
     /// Its version.
@@ -164,7 +174,7 @@ impl<'a> LiveCell<'a> {
         self.0.value()
     }
 
-    /// A handle of a value that is too long to copy under the lock; `None` if it should be copied.
+    /// A handle of a value that is too long to copy; `None` if it should be copied.
     #[inline]
     #[must_use]
     pub fn share_cell(self) -> Option<SharedCell> {
@@ -178,7 +188,8 @@ impl<'a> LiveCell<'a> {
         UnreadValue::of(self.0.held_value()?)
     }
 
-    /// Whether a change of its value must copy that, because another key, a reply or a message shares it.
+    /// Whether the change of its value that the caller is about to make must copy that, because another key, a reply
+    /// or a message shares it.
     #[must_use]
     pub fn is_shared(self) -> bool {
         self.0.is_shared()
@@ -241,6 +252,7 @@ impl Store {
             time_ms: CachePadded::default(),
         };
         store.set_eviction(config.eviction);
+        store.table.outlets.retired.follow_limit(config.memory_bytes_max);
         store
     }
 
@@ -289,9 +301,16 @@ impl Store {
         self.seed
     }
 
-    /// Prefetches the cache lines of the key's slot; takes no lock.
+    /// Prefetches the cache lines of the key's slot, and of its shard's lock.
     #[inline]
     pub fn prefetch_slot(&self, hash: KeyHash) {
+        self.table.prefetch_lock(hash);
+        self.table.prefetch_slot(hash);
+    }
+
+    /// The same for a read that takes no lock, and so leaves that line to the writers.
+    #[inline]
+    pub fn prefetch_slot_to_read(&self, hash: KeyHash) {
         self.table.prefetch_slot(hash);
     }
 
@@ -307,74 +326,10 @@ impl Store {
         self.table.prefetch_cell::<5>(hash);
     }
 
-    /// Notes a request that a worker has sampled. A shard that comes up again soon gets a lease, until it is written.
-    pub fn note_sample(&self, hash: KeyHash, recent: &mut RecentShards) {
-        self.table.note_sample(self.table.shard_of(hash.token()), recent);
-    }
-
     /// Prefetches the promises for this hash.
     #[inline]
     pub fn prefetch_promise(&self, hash: KeyHash) {
         self.promises.prefetch(hash);
-    }
-
-    /// Passes the key's live cell to `read`, under the shard's shared lock. A cache counts that as a use. `read`
-    /// must not use the store.
-    #[inline]
-    pub fn get<R>(
-        &self,
-        hash: KeyHash,
-        key: &[u8],
-        now: WallTime,
-        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
-    ) -> R {
-        // Fetches the cache lines of shard and slot together, not one after the other.
-        self.table.prefetch_slot(hash);
-        self.get_prefetched(hash, key, now, read)
-    }
-
-    /// The same for a key whose slot was prefetched. Inlined, `read` is specialised for its command.
-    #[inline(always)]
-    pub fn get_prefetched<R>(
-        &self,
-        hash: KeyHash,
-        key: &[u8],
-        now: WallTime,
-        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
-    ) -> R {
-        slept(self.try_get((hash, key), now, Patience::Sleeps, read))
-    }
-
-    /// Does what [`get_prefetched`](Self::get_prefetched) does, with any patience.
-    ///
-    /// # Errors
-    /// [`ShardTaken`].
-    #[inline(always)]
-    pub fn try_get<R>(
-        &self,
-        key: (KeyHash, &[u8]),
-        now: WallTime,
-        patience: Patience,
-        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
-    ) -> Result<R, ShardTaken> {
-        self.table.read_counted(
-            key,
-            patience,
-            #[inline(always)]
-            |cell| {
-                read(match cell {
-                    Some(cell) if cell.never_expires() || self.is_live_now(cell, now) => Some(LiveCell(cell)),
-                    _ => None,
-                })
-            },
-        )
-    }
-
-    /// Whether a cell is live at `now`, and at the store's time.
-    #[inline]
-    fn is_live_now(&self, cell: &Cell, now: WallTime) -> bool {
-        seeded_bug!(ExpiryByTimeOfTurn => return is_live(cell, now));
-        is_live(cell, self.time().max(now))
     }
 
     /// Passes the key's live cell to `decide`, and carries out the effect that it returns, all under one exclusive
@@ -411,17 +366,17 @@ impl Store {
     }
 
     #[inline]
-    fn update_entry<'v, R, G: DerefMut<Target = Shard>>(
+    fn update_entry<'v, R, G: Exclusive>(
         &self,
         entry: Entry<'_, G>,
         key: &[u8],
         clock: &mut HybridClock,
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
     ) -> Result<Updated<R>, OutOfMemory> {
-        let (mutation, answer) = decide(live(entry.cell(), clock.wall()));
+        let (mutation, answer) = decide(live(entry.cell().map(Cell::lend), clock.wall()));
         let mut copied_bytes = 0;
         let version = match mutation {
-            Mutation::Keep => live(entry.cell(), clock.wall()).map(LiveCell::version),
+            Mutation::Keep => live(entry.cell().map(Cell::lend), clock.wall()).map(LiveCell::version),
             Mutation::Remove => {
                 let version = clock.issue_above(entry.last_stamp());
                 self.remove(entry, version.stamp);
@@ -465,6 +420,7 @@ impl Store {
     /// Sets the memory limit. Memory in use beyond it stays, and nothing is added.
     pub fn set_memory_bytes_max(&self, bytes_max: Option<u64>) {
         self.memory.set_bytes_max(bytes_max);
+        self.table.outlets.retired.follow_limit(bytes_max);
     }
 
     /// Keeps also to the lowest limit of the other members of a mirror.
@@ -486,6 +442,7 @@ impl Store {
     /// Records the resident bytes of cells, tables and unused memory of the allocator; returns how many bytes the
     /// allocator holds unused. If they are too many, the limit of values is lowered for the time being.
     pub fn note_resident_bytes(&self, bytes: u64, is_replica: bool) -> u64 {
+        let bytes = bytes.saturating_sub(self.retired_bytes());
         self.memory.note_resident_bytes(bytes, is_replica && self.evictor.policy() != Eviction::Never)
     }
 
@@ -498,6 +455,24 @@ impl Store {
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.memory.used_bytes()
+    }
+
+    /// Bytes of the cells and tables that were replaced or removed, and that readers without locks may still have.
+    #[must_use]
+    pub fn retired_bytes(&self) -> u64 {
+        self.table.outlets.retired.bytes() as u64
+    }
+
+    /// Takes a short step of the periodic work for readers without locks: frees some of the memory that they can no
+    /// longer have, and lets them go on after a listener was switched on. Returns whether more may be free.
+    pub fn attend_readers(&self) -> bool {
+        self.pass_shards();
+        let mut batches = 0;
+        while batches < FREED_BATCHES_MAX {
+            let freed @ 1.. = self.table.outlets.retired.free_some() else { return false };
+            batches += freed;
+        }
+        true
     }
 
     /// Bytes of dead cells.
@@ -574,20 +549,15 @@ impl Store {
         charged.or_else(|error| self.evictor.make_room(&self.table, &self.memory, exchange, error))
     }
 
-    fn remove<G: DerefMut<Target = Shard>>(&self, entry: Entry<'_, G>, stamp: Stamp) {
-        let (cell, table_growth) = entry.remove(stamp);
-        self.memory.release(-table_growth);
-        let Some(cell) = cell else { return };
-        if cell.is_dead() {
-            self.memory.release_dead(charged(&cell));
-        } else {
-            self.memory.release(charged(&cell));
-        }
+    fn remove<G: Exclusive>(&self, entry: Entry<'_, G>, stamp: Stamp) {
+        let Freed { values, dead } = entry.remove(stamp);
+        self.memory.release(values);
+        self.memory.release_dead(dead);
     }
 
     /// Stores a value; returns how many of its bytes were copied.
     #[inline]
-    fn store<G: DerefMut<Target = Shard>>(
+    fn store<G: Exclusive>(
         &self,
         mut entry: Entry<'_, G>,
         key: &[u8],
@@ -614,9 +584,7 @@ impl Store {
                 return self.store_changed(entry, key, version, expires_at, value);
             }
         };
-        if let Some(cell) = entry.cell_mut()
-            && cell.change_in_place(version, expires_at, value_type, kept_bytes, added)
-        {
+        if entry.overwrite((version, expires_at), value_type, (kept_bytes, added)) {
             entry.record_change();
             return Ok(added.len());
         }
@@ -639,13 +607,10 @@ impl Store {
         Ok(copied_bytes)
     }
 
-    /// Puts a cell into its slot, and releases what was charged beyond the actual growth of the table. The old cell is
-    /// dropped after the shard is unlocked.
+    /// Puts a cell into its slot, and releases what was charged beyond the actual growth of the table.
     #[inline]
-    fn put_cell<G: DerefMut<Target = Shard>>(&self, entry: Entry<'_, G>, cell: Cell, charged_growth: i64) {
-        let (replaced, grown) = entry.put(cell);
-        self.memory.release(charged_growth - grown);
-        drop(replaced);
+    fn put_cell<G: Exclusive>(&self, entry: Entry<'_, G>, cell: Cell, charged_growth: i64) {
+        self.memory.release(charged_growth - entry.put(cell));
     }
 }
 
@@ -655,9 +620,8 @@ fn charged(cell: &Cell) -> i64 {
 }
 
 #[inline]
-fn live(cell: Option<&Cell>, now: WallTime) -> Option<LiveCell<'_>> {
-    let cell = cell?;
-    if is_live(cell, now) { Some(LiveCell(cell)) } else { None }
+fn live(cell: Option<CellRef<'_>>, now: WallTime) -> Option<LiveCell<'_>> {
+    cell.filter(|cell| is_live(cell, now)).map(LiveCell)
 }
 
 /// Whether the cell has a value that has not expired.

@@ -327,10 +327,9 @@ impl<'s> Loader<'s> {
         if let Content::Value { value, value_type, .. } = cell.content {
             entry.note_fields(value_type, value);
         }
-        if let (Content::Value { value, expires_at, value_type }, Some(present)) =
-            (cell.content, entry.cell_mut())
+        if let Content::Value { value, expires_at, value_type } = cell.content
             && !is_unresolved(key, expires_at)
-            && present.change_in_place(cell.version, expires_at, value_type, 0, value)
+            && entry.overwrite((cell.version, expires_at), value_type, (0, value))
         {
             return entry.record_change();
         }

@@ -6,7 +6,6 @@
 use crate::cell::Cell;
 use crate::memory::Exchange;
 use crate::observers::Observers;
-use crate::space_counts::Commit;
 use crate::table::{Access, Locked, Patience, ShardTaken, slept};
 use crate::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
 use annulus_core::cell_size::cell_bytes;
@@ -18,8 +17,6 @@ use annulus_value::mutation::{Edited, Mutation};
 /// The locked shards of several keys.
 pub struct LockedShards<'s> {
     pub(crate) store: &'s Store,
-    /// `None` under shared locks. It ends before the shards are unlocked.
-    commit: Option<Commit<'s>>,
     pub(crate) locked: Locked<'s>,
 }
 
@@ -50,24 +47,20 @@ impl Store {
         access: Access,
         patience: Patience,
     ) -> Result<LockedShards<'_>, ShardTaken> {
-        let counts_uses = self.table.has(Observers::USES);
-        if counts_uses && access == Access::Shared {
-            hashes.clone().for_each(|hash| self.table.count_use(hash));
-        }
-        let mut locked = self.table.lock_all(hashes.clone(), access, patience)?;
-        if counts_uses && access == Access::Exclusive {
+        let locked = self.table.lock_all(hashes.clone(), access, patience)?;
+        if self.table.has(Observers::USES) {
             hashes.for_each(|hash| locked.count_use(hash));
         }
         Ok(self.holding(locked))
     }
 
     #[inline]
-    fn holding<'s>(&'s self, locked: Locked<'s>) -> LockedShards<'s> {
-        let commit = (locked.access == Access::Exclusive).then(|| {
+    fn holding<'s>(&'s self, mut locked: Locked<'s>) -> LockedShards<'s> {
+        if locked.access == Access::Exclusive {
             self.table.journal.begin_together();
-            self.table.notes.spaces.begin_commit()
-        });
-        LockedShards { store: self, commit, locked }
+            locked.begin_counting();
+        }
+        LockedShards { store: self, locked }
     }
 
     /// Number of shards, a power of two.
@@ -92,8 +85,8 @@ impl Store {
 impl Drop for LockedShards<'_> {
     #[inline]
     fn drop(&mut self) {
-        // The shards are unlocked after this.
-        if self.commit.is_some() {
+        // The changes take effect after this.
+        if self.locked.access == Access::Exclusive {
             self.store.table.journal.end_together();
         }
     }
@@ -107,20 +100,29 @@ impl LockedShards<'_> {
         self.locked.covers(hash)
     }
 
+    /// Whether no shard is locked.
+    #[must_use]
+    #[inline]
+    pub const fn is_empty(&self) -> bool {
+        self.locked.is_empty()
+    }
+
     /// Locks the shard of a further key, which is not locked yet.
     ///
     /// # Errors
     /// [`ShardTaken`]. The other shards stay locked.
     pub fn add(&mut self, hash: KeyHash) -> Result<(), ShardTaken> {
-        let (counts_uses, access) = (self.store.table.has(Observers::USES), self.locked.access);
-        if counts_uses && access == Access::Shared {
-            self.store.table.count_use(hash);
-        }
         self.locked.add(hash)?;
-        if counts_uses && access == Access::Exclusive {
+        if self.store.table.has(Observers::USES) {
             self.locked.count_use(hash);
         }
         Ok(())
+    }
+
+    /// Has readers wait for the changes that are made under these locks, instead of reading the state before them.
+    /// Returns whether a reader could still do that just now.
+    pub fn bar_readers(&mut self) -> bool {
+        self.locked.bar_readers()
     }
 
     /// A scanner of these shards, if they are all.
@@ -160,16 +162,14 @@ impl LockedShards<'_> {
             let version = clock.issue_above(entry.last_stamp());
             let Some(new @ &Edited { ref edits, expires_at, value_type, .. }) = new else {
                 if store.table.has(Observers::ALL) {
-                    store.table.tell_of_fleeting_key(hash, key, entry.cell().is_some());
+                    entry.tell_of_fleeting_key(key);
                 }
                 store.remove(entry, version.stamp);
                 continue;
             };
             store.table.note_issued(version.stamp);
             if let Some(value) = edits.whole()
-                && entry
-                    .cell_mut()
-                    .is_some_and(|it| it.change_in_place(version, expires_at, value_type, 0, value))
+                && entry.overwrite((version, expires_at), value_type, (0, value))
             {
                 entry.note_fields(value_type, value);
                 entry.record_change();
@@ -215,7 +215,7 @@ impl LockedShards<'_> {
         for (hash, key, new) in writes {
             let size =
                 |new: &Edited| cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some());
-            let before = self.locked.cell(hash, key).map(Cell::charged_bytes);
+            let before = self.locked.cell(hash, key).map(|cell| cell.charged_bytes());
             growth += new.map_or(0, size) as i64 - before.unwrap_or(0) as i64;
             if before.is_none() && new.is_some() {
                 let table = self.locked.entry(hash, key).growth_bytes();
@@ -261,9 +261,15 @@ impl LockedShards<'_> {
         charged.or_else(|error| self.store.charge_reserve(bytes, entitlement.share, error))
     }
 
-    /// Passes the changes to the journal before the shards are unlocked, so that their group is known.
-    pub fn end_changes(&mut self) {
+    /// Has the changes take effect before the shards are unlocked, so that messages can follow them and wait for their
+    /// group. If there are events, readers wait instead: one who has seen a change must not add a later event first.
+    pub fn end_changes(&mut self, has_events: bool) {
         self.store.table.journal.end_together();
+        if has_events {
+            self.locked.bar_readers();
+        } else {
+            self.locked.show_before_messages();
+        }
     }
 
     /// Changes a key as [`Store::update`] does.

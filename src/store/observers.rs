@@ -1,6 +1,6 @@
 //! Which observers of the store are on. They share a byte, so one test tells an operation that none of them is.
 //!
-//! Invariant: an operation reads the byte under its shard's lock. An observer that locks a shard after it was switched
+//! Invariant: a write reads the byte under its shard's lock. An observer that locks a shard after it was switched
 //! on therefore learns of every later change there. [`observing`](crate::observing) tells the observers.
 
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -20,12 +20,17 @@ impl Observers {
     pub(crate) const CAPTURES: Self = Self(16);
     pub(crate) const ABSENCES: Self = Self(32);
     pub(crate) const TIMED_HASHES: Self = Self(64);
+    /// No observer: one was switched on, and some writer may not know that yet. Reads take locks meanwhile.
+    pub(crate) const NEW_LISTENER: Self = Self(128);
 
     /// Those that learn of a key as soon as a command looks at it.
     pub(crate) const OF_LOOKUPS: Self =
         Self(Self::JOURNAL.0 | Self::USES.0 | Self::CLAIMS.0 | Self::CAPTURES.0);
     /// A value that is overwritten in place creates no key, and neither gains nor loses its expiring fields.
     pub(crate) const OF_OVERWRITES: Self = Self(Self::OF_LOOKUPS.0 | Self::TRACKING.0);
+    /// Those that concern a read without a lock.
+    pub(crate) const OF_UNLOCKED_READS: Self =
+        Self(Self::JOURNAL.0 | Self::USES.0 | Self::CLAIMS.0 | Self::NEW_LISTENER.0);
     pub(crate) const ALL: Self = Self(u8::MAX);
 }
 

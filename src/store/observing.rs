@@ -3,13 +3,17 @@
 //! Whoever changes a cell records it in the journal, because the record depends on how the change was made.
 
 use std::cell::Cell as ThreadCell;
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use crate::Store;
 use crate::cell::{Cell, DeadCellKind};
 use crate::changes::Changes;
+use crate::commit::Commit;
 use crate::observers::{Fate, Observers};
-use crate::table::{Shard, Table};
+use crate::shard::Shard;
+use crate::table::Table;
+use annulus_core::message::notification::EventClasses;
 use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
 
@@ -34,7 +38,7 @@ impl Table {
     }
 
     #[inline]
-    pub(crate) fn tell_observers(&self, cell: &Cell, fate: Fate) {
+    pub(crate) fn tell_observers(&self, commit: &mut Commit, cell: &Cell, fate: Fate) {
         // An expiry mark has the version of its value, and so is no new state of the key.
         let is_mark =
             || fate == Fate::Stored && cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone);
@@ -46,7 +50,7 @@ impl Table {
         }
         if self.has(Observers::TRACKING) {
             let version = (fate == Fate::Stored && !is_mark()).then(|| cell.version());
-            self.changes.add(cell.key(), version, AUTHOR.get().filter(|_| fate != Fate::Lost));
+            commit.changes().add(cell.key(), version, AUTHOR.get().filter(|_| fate != Fate::Lost));
         }
         if fate != Fate::Stored {
             self.count_if_timed(cell, -1);
@@ -55,22 +59,29 @@ impl Table {
 
     /// Tells of a key that a program removes, and may have created too. That is a change for those who watch or cache
     /// its absence.
-    pub(crate) fn tell_of_fleeting_key(&self, hash: KeyHash, key: &[u8], has_cell: bool) {
+    pub(crate) fn tell_of_fleeting_key(
+        &self,
+        commit: &mut Commit,
+        hash: KeyHash,
+        key: &[u8],
+        has_cell: bool,
+    ) {
         self.absences.count_creation(hash);
         if !has_cell && self.has(Observers::TRACKING) {
-            self.changes.add(key, None, AUTHOR.get());
+            commit.changes().add(key, None, AUTHOR.get());
         }
     }
 
     /// Tells of a flush of these spaces, while all `shards` are locked and still have their cells.
     pub(crate) fn tell_of_flush<'s>(
         &self,
+        commit: &mut Commit,
         shards: &(impl Iterator<Item = &'s Shard> + Clone),
         spaces: Spaces,
     ) {
         self.tell_claims_of_flush();
         if self.has(Observers::TRACKING) && !spaces.intersection(Spaces::DATABASES).is_empty() {
-            self.changes.fill(Changes::push_everything);
+            commit.changes().push_everything();
         }
         self.keep_flushed(shards, spaces);
         self.notes.timed.forget(spaces);
@@ -80,7 +91,37 @@ impl Table {
 impl Store {
     /// Switches the feed of changes on or off.
     pub fn set_followed(&self, is_followed: bool) {
-        self.table.journal.observers.set(Observers::TRACKING, is_followed);
+        let is_new = is_followed && !self.is_followed();
+        self.switch_listener(is_new, || self.table.journal.observers.set(Observers::TRACKING, is_followed));
+    }
+
+    /// Sets which keyspace notifications are published.
+    pub fn set_announced(&self, classes: EventClasses) {
+        self.switch_listener(!classes.is_empty(), || self.table.announcements.set(classes));
+    }
+
+    /// A commit that is under way tells a new listener nothing, and a read without a lock would not show it either. So
+    /// reads take locks until each shard has been found unlocked.
+    fn switch_listener(&self, is_new: bool, switch: impl FnOnce()) {
+        let mut unpassed = self.table.unpassed.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_new {
+            *unpassed = 0..self.table.shards();
+            self.table.journal.observers.set(Observers::NEW_LISTENER, true);
+        }
+        switch();
+        drop(unpassed);
+        self.pass_shards();
+    }
+
+    /// Passes through the locks of the shards for a new listener, up to the first one that is taken.
+    pub(crate) fn pass_shards(&self) {
+        if !self.table.has(Observers::NEW_LISTENER) {
+            return;
+        }
+        let mut unpassed = self.table.unpassed.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = unpassed.clone().find(|shard| self.table.try_reading(*shard).is_none());
+        unpassed.start = taken.unwrap_or(unpassed.end);
+        self.table.journal.observers.set(Observers::NEW_LISTENER, taken.is_some());
     }
 
     /// Whether the feed of changes is on.
@@ -105,11 +146,11 @@ impl Store {
     /// that this call has missed.
     #[must_use]
     pub fn changes_mark(&self) -> u64 {
-        self.table.changes.mark()
+        self.table.outlets.changes.mark()
     }
 
     /// Empties the feed, and passes its lists to `take`.
     pub fn take_changes(&self, take: impl FnMut(&Changes)) {
-        self.table.changes.take(take);
+        self.table.outlets.changes.take(take);
     }
 }

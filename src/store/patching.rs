@@ -1,19 +1,17 @@
 //! Changes a part of a stored value, at the cost of that part.
 //!
 //! Invariant: a value is changed in place unless a reply or a message shares it whole; then it is copied once. For a
-//! reader of [segments](crate::segments), only those that change are saved. The journal gets the patch, unless the
-//! value is short.
-
-use std::mem;
-use std::ops::DerefMut;
+//! reader of [segments](crate::segments), only those that change are saved. A long string that was written whole gets a
+//! new cell for a new expiry time, and so stays readable without a lock. The journal gets the patch, unless the value
+//! is short.
 
 use crate::cell::Cell;
 use crate::entry::Entry;
 use crate::memory::{Exchange, OutOfMemory};
 use crate::segments::{HeldValue, changes_value, resize};
-use crate::table::Shard;
+use crate::writer::Exclusive;
 use crate::{Store, is_long};
-use annulus_core::cell_size::cell_bytes;
+use annulus_core::cell_size::{INLINE_VALUE_BYTES_MAX, cell_bytes};
 use annulus_core::patch::{Difference, Draft, Edits};
 use annulus_core::types::{ValueType, Version, WallTime};
 use annulus_value::mutation::NewValue;
@@ -21,7 +19,7 @@ use annulus_value::mutation::NewValue;
 impl Store {
     /// Stores a value that is made from the present one, for a client; returns how many bytes were copied.
     #[inline(never)]
-    pub(crate) fn store_changed<G: DerefMut<Target = Shard>>(
+    pub(crate) fn store_changed<G: Exclusive>(
         &self,
         entry: Entry<'_, G>,
         key: &[u8],
@@ -55,20 +53,33 @@ impl Store {
 
     /// Applies a difference from the value in `entry`, and returns how many bytes of that were copied. The type stays.
     /// The caller has charged the memory of the new cell.
-    pub(crate) fn patch<G: DerefMut<Target = Shard>>(
+    pub(crate) fn patch<G: Exclusive>(
         mut entry: Entry<'_, G>,
         version: Version,
         expires_at: Option<WallTime>,
         patch: Difference<'_>,
     ) -> usize {
         entry.uncount();
-        let cell = entry.cell_mut().expect("a patch has a base");
-        let base = cell.version();
-        if let Some(saved_bytes) = cell.patch_in_place(version, expires_at, patch) {
+        let cell = entry.cell().expect("a patch has a base");
+        let (base, is_long_string) =
+            (cell.version(), cell.value().len() > INLINE_VALUE_BYTES_MAX && !cell.is_sealed());
+        let stays_whole = is_long_string
+            && !changes_value(patch, cell.value().len())
+            && !cell.held_value().is_some_and(HeldValue::has_readers);
+        if stays_whole {
+            let (new, copied_bytes) = match cell.held_value() {
+                Some(value) => (Cell::taking_over(version, expires_at, cell.key(), value.twin()), 0),
+                None => (Cell::new(version, expires_at, cell.key(), &[], cell.value()), cell.value().len()),
+            };
+            entry.put_patched(new, base, patch);
+            return copied_bytes;
+        }
+        if let Some(saved_bytes) = entry.patch_in_place((version, expires_at), patch) {
             entry.record_patch(base, patch);
             return saved_bytes;
         }
-        let taken = cell.held_value_mut().and_then(|value| Some((value.patch(patch)?, mem::take(value))));
+        let taken = entry.take_patched(patch);
+        let cell = entry.cell().expect("a patch has a base");
         let (copied_bytes, value) = taken.unwrap_or_else(|| {
             if let Some(held) = cell.held_value().filter(|held| !changes_value(patch, held.bytes().len())) {
                 return (0, held.bytes().clone().into());
@@ -84,8 +95,8 @@ impl Store {
             true => Cell::taking_over(version, expires_at, cell.key(), value),
             false => Cell::new(version, expires_at, cell.key(), &[], value.bytes()),
         };
-        let new = new.of_type(cell.value_type());
-        drop(entry.put_patched(new, base, patch));
+        let new = new.of_type(cell.value_type()).edited();
+        entry.put_patched(new, base, patch);
         copied_bytes
     }
 }

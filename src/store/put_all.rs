@@ -28,7 +28,7 @@ impl Store {
                 self.try_lock_shards(pairs.clone().map(|(hash, ..)| hash), Access::Exclusive, patience)?;
             // What a key gives up does not count, because it may be listed several times.
             let growth = |(hash, key, value): (KeyHash, &[u8], &[u8])| {
-                let before = shards.locked.cell(hash, key).map_or(0, Cell::charged_bytes);
+                let before = shards.locked.cell(hash, key).map_or(0, |cell| cell.charged_bytes());
                 cell_bytes(key.len(), value.len(), false).saturating_sub(before)
             };
             let bytes: usize = pairs.clone().map(growth).sum();
@@ -46,10 +46,7 @@ impl Store {
             let mut entry = shards.locked.entry(hash, key);
             let version = clock.issue_above(entry.last_stamp());
             self.table.note_issued(version.stamp);
-            if entry
-                .cell_mut()
-                .is_some_and(|it| it.change_in_place(version, None, ValueType::String, 0, value))
-            {
+            if entry.overwrite((version, None), ValueType::String, (0, value)) {
                 entry.record_change();
                 continue;
             }

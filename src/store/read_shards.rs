@@ -38,16 +38,6 @@ impl Store {
         self.read_shards(self.table.every_shard(), patience)
     }
 
-    /// Prefetches the cell of a key that is about to be read among others. A cache counts that as a use.
-    #[inline]
-    pub fn prepare_read(&self, hash: KeyHash) {
-        if self.table.has(Observers::USES) {
-            self.table.count_use(hash);
-        } else {
-            self.prefetch_cell(hash);
-        }
-    }
-
     /// The number of keys that a space of a node with all keys has at one moment, for a client. It locks the shards
     /// only if other threads change that number all the time, or are in the middle of a commit.
     ///
@@ -80,13 +70,16 @@ impl ReadShards<'_> {
         self.now
     }
 
-    /// The live cell of a key.
+    /// The live cell of a key. A cache counts that as a use.
     ///
     /// # Panics
     /// If its shard is not locked.
     #[must_use]
     pub fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<LiveCell<'_>> {
         self.store.note_read(hash, key);
+        if self.store.table.has(Observers::USES) {
+            self.locked.count_use(hash);
+        }
         live(self.locked.cell(hash, key), self.now)
     }
 

@@ -4,8 +4,6 @@
 //! arrive, so merging is idempotent and commutative. A removed or expired key leaves a dead cell. This file does not
 //! know epochs, consistency levels or senders.
 
-use std::ops::DerefMut;
-
 use bytes::Bytes;
 
 use crate::cell::{Cell, DeadCellKind};
@@ -14,9 +12,9 @@ use crate::memory::{Allowance, Exchange, OutOfMemory};
 use crate::peer_cell::{describe, rank};
 use crate::promises::Bounds;
 use crate::sharing::{Shareable, is_long};
-use crate::table::Shard;
 use crate::table::{Patience, slept};
 use crate::unresolved::{is_locked, is_unresolved};
+use crate::writer::Exclusive;
 use crate::{LiveCell, Store, is_live};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
@@ -254,12 +252,12 @@ impl Store {
     pub fn value_of_version(&self, hash: KeyHash, key: &[u8], version: Version) -> Option<Bytes> {
         self.table.read(hash, key, |cell| {
             let cell = cell.filter(|cell| cell.version() == version && !cell.is_dead())?;
-            Some(LiveCell(cell).share_whole())
+            Some(LiveCell(cell.lend()).share_whole())
         })
     }
 
     /// The result of accepting `version`, if it is known without storing the cell.
-    fn accepted<G: DerefMut<Target = Shard>>(
+    fn accepted<G: Exclusive>(
         &self,
         entry: &Entry<'_, G>,
         hash: KeyHash,
@@ -466,7 +464,7 @@ impl Store {
     /// Prepares the storing of a cell of this kind; returns whose memory limit applies to it. That is nobody's if the
     /// cell `keeps_value`: a proposer has left the value as it is, so the cell may take the reserve.
     #[inline]
-    fn admit<G: DerefMut<Target = Shard>>(
+    fn admit<G: Exclusive>(
         &self,
         entry: &Entry<'_, G>,
         key: &[u8],
@@ -505,7 +503,7 @@ impl Store {
 
     /// Applies a patch to the present value, which it fits, for the version and expiry time of `cell`. If there is
     /// enough space, calls `sure` under the same lock.
-    fn put_patch<G: DerefMut<Target = Shard>>(
+    fn put_patch<G: Exclusive>(
         &self,
         entry: Entry<'_, G>,
         key: &[u8],
@@ -528,7 +526,7 @@ impl Store {
 
     /// Replaces the present cell by `cell`. If there is enough space, calls `sure` under the same lock. Returns
     /// whether a live value was replaced.
-    fn put<G: DerefMut<Target = Shard>>(
+    fn put<G: Exclusive>(
         &self,
         mut entry: Entry<'_, G>,
         key: &[u8],
@@ -554,10 +552,7 @@ impl Store {
             Content::Tombstone => (&[][..], None, Some(DeadCellKind::Tombstone)),
         };
         entry.note_fields(value_type, value);
-        if dead_kind.is_none()
-            && let Some(present) = entry.cell_mut()
-            && present.change_in_place(cell.version, expires_at, value_type, 0, value)
-        {
+        if dead_kind.is_none() && entry.overwrite((cell.version, expires_at), value_type, (0, value)) {
             entry.record_change();
             sure();
             return Ok(existed);

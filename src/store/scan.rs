@@ -139,7 +139,7 @@ impl<'s> Scanner<'s> {
             let is_held = || cell.expires_at().is_some_and(|at| at.unheld() != at);
             is_live(cell, now) && (is_held() || times::are_in(cell.value_type(), cell.value()))
         };
-        self.walk(spaces, cursor, count, wants, |cell| visit(LiveCell(cell)))
+        self.walk(spaces, cursor, count, wants, |cell| visit(LiveCell(cell.lend())))
     }
 
     /// Visits about `count` live cells of these spaces from `cursor` on; 0 begins. `visit` returns whether to continue.
@@ -152,7 +152,7 @@ impl<'s> Scanner<'s> {
         now: WallTime,
         mut visit: impl FnMut(LiveCell<'_>) -> bool,
     ) -> ScannedPage {
-        self.walk(spaces, cursor, count, |_, cell| is_live(cell, now), |cell| visit(LiveCell(cell)))
+        self.walk(spaces, cursor, count, |_, cell| is_live(cell, now), |cell| visit(LiveCell(cell.lend())))
     }
 
     /// Visits about `count` of the cells from `cursor` on for which `wants` returns `true`.
@@ -262,7 +262,7 @@ impl<'s> Scanner<'s> {
         let held = own.as_ref().map(|own| own as &dyn HeldShards).or(self.held);
         let cells_seen = table.for_each_in(shard, held, spaces, |cells| {
             let mut places: Vec<_> = cells
-                .filter(|&(token, cell)| token.0 >> CURSOR_SHIFT >= cursor && wants(token, cell))
+                .filter(|&(token, cell)| token.0 >> CURSOR_SHIFT >= cursor && wants(token, &cell))
                 .map(|(token, cell)| (token.0 >> CURSOR_SHIFT, cell))
                 .collect();
             if places.len() > wanted {
@@ -279,7 +279,7 @@ impl<'s> Scanner<'s> {
                     break;
                 }
                 visited += 1;
-                if !visit(cell) {
+                if !visit(&cell) {
                     (last, more) = (place, false);
                 }
             }

@@ -90,6 +90,16 @@ impl HeldValue {
         &self.bytes
     }
 
+    /// Whether a snapshot, a capture or a reply reads it in segments.
+    pub(crate) fn has_readers(&self) -> bool {
+        self.source.get().is_some_and(|source| !lock(source).readers.is_empty())
+    }
+
+    /// The same bytes for another cell, which takes the place of one without readers.
+    pub(crate) fn twin(&self) -> Self {
+        Self { bytes: self.bytes.clone(), source: OnceLock::new(), is_edited: self.is_edited }
+    }
+
     /// Begins to read the present value. What is kept for the reader is charged to `account`.
     pub(crate) fn reader(&self, account: &Arc<Account>, segment_bytes: usize) -> ValueReader {
         let shared = self.source.get_or_init(Arc::default);

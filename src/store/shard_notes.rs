@@ -1,8 +1,7 @@
-//! What is known of each shard without looking at its cells: where its slots are, and whether a walk over them is
-//! worthwhile.
+//! What is known of each shard without looking at its cells, such as whether a walk over them is worthwhile.
 //!
 //! Invariant: notes are changed under the shard's lock. A walk that must not miss a cell reads them under that lock
-//! too; others may miss what is stored meanwhile. Addresses are never dereferenced.
+//! too; others may miss what is stored meanwhile.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
@@ -13,31 +12,8 @@ use crate::timed_hashes::TimedHashes;
 use annulus_core::config::store::LARGE_BYTES_MIN;
 use annulus_core::types::{Stamp, WallTime};
 
-/// Address and number of a shard's slots in one atomic, to prefetch them and to skip empty shards. Never dereferenced.
-#[derive(Default)]
-pub(crate) struct Hint(AtomicU64);
-
-/// Bits of a hint for the logarithm of the number of buckets.
-const HINT_LOG_BITS: u32 = 6;
-
-impl Hint {
-    /// Records the address behind the slots, and their number, a power of two.
-    pub(crate) fn publish(&self, address: u64, buckets: usize) {
-        self.0.store(address << HINT_LOG_BITS | u64::from(buckets.trailing_zeros()), Ordering::Release);
-    }
-
-    /// The address of the control bytes, which follow the slots, and the mask for bucket numbers.
-    #[inline]
-    pub(crate) fn guess(&self) -> (usize, usize) {
-        let packed = self.0.load(Ordering::Acquire);
-        let log = (packed & ((1 << HINT_LOG_BITS) - 1)) as u32;
-        ((packed >> HINT_LOG_BITS) as usize, (1usize << log) - 1)
-    }
-}
-
 /// The notes of all shards, each kind in an array of its own, so that what is only read stays in every core's cache.
 pub(crate) struct ShardNotes {
-    pub(crate) hints: Box<[Hint]>,
     pub(crate) spaces: SpaceCounts,
     pub(crate) timed: CachePadded<TimedHashes>,
     /// Number of fields that were removed because they had expired.
@@ -54,6 +30,8 @@ pub(crate) struct ShardNotes {
     dead: Box<[AtomicU32]>,
     /// The highest stamp of all cells that were removed: new keys get higher ones.
     removed: Box<[AtomicU64]>,
+    /// How often cells were removed. It wraps around.
+    removals: Box<[AtomicU32]>,
     /// Whether a replica has stored anything since the last comparison walked over the shard.
     written: Box<[AtomicBool]>,
     /// The highest stamp that the last comparison found.
@@ -70,7 +48,6 @@ impl ShardNotes {
         let counts = || (0..shards).map(|_| AtomicU32::new(0)).collect();
         let flags = || (0..shards).map(|_| AtomicBool::new(false)).collect();
         Self {
-            hints: (0..shards).map(|_| Hint::default()).collect(),
             spaces: SpaceCounts::new(shards),
             timed: CachePadded::default(),
             expired_fields: CachePadded::default(),
@@ -80,6 +57,7 @@ impl ShardNotes {
             had_expiring: AtomicBool::new(false),
             dead: counts(),
             removed: numbers(),
+            removals: counts(),
             written: flags(),
             highest: numbers(),
             changed: flags(),
@@ -164,6 +142,18 @@ impl ShardNotes {
     pub(crate) fn note_removed(&self, shard: usize, stamp: Stamp) {
         self.note_issued(shard, stamp);
         self.note_changed(shard);
+    }
+
+    /// A reader that finds a key absent twice, with the same number here, knows that it was absent in between.
+    #[inline]
+    pub(crate) fn removals(&self, shard: usize) -> u32 {
+        self.removals[shard].load(Ordering::Relaxed)
+    }
+
+    /// Counts a removal of any kind, while the shard's mark is open.
+    #[inline]
+    pub(crate) fn count_removal(&self, shard: usize) {
+        self.removals[shard].store(self.removals(shard).wrapping_add(1), Ordering::Relaxed);
     }
 
     /// Has new keys of a shard get stamps above this one.

@@ -2,8 +2,8 @@
 //!
 //! Invariant: counts are changed under the lock of their shard. A key is always counted in the same stripe of the
 //! totals, so a sum never has its removal without its creation. A space that never had a cell has no counts of shards.
-//! Each change raises the word of its total, and is either in the journal already or a part of a [`Commit`]. So a
-//! reader that finds the same words twice, and no commit, has the counts of one moment without a lock.
+//! Each change raises the word of its total, and a change of the number of values is a part of a counted commit. So a
+//! reader that finds the same words twice, and no commit, has that number of one moment without a lock.
 
 use std::iter::Sum;
 use std::ops::Sub;
@@ -63,16 +63,6 @@ type Totals = [AtomicU64; 3];
 /// The low half of a total is the number, and each change adds this.
 const CHANGE: u64 = 1 << 32;
 
-/// Changes of several keys that are under way, or changes that the journal has yet to get.
-pub(crate) struct Commit<'c>(&'c AtomicU64);
-
-impl Drop for Commit<'_> {
-    #[inline]
-    fn drop(&mut self) {
-        self.0.fetch_add(CHANGE - 1, Ordering::SeqCst);
-    }
-}
-
 /// The counts of a store.
 pub(crate) struct SpaceCounts {
     shards: usize,
@@ -96,11 +86,17 @@ impl SpaceCounts {
         }
     }
 
+    /// Begins changes that readers or the journal have yet to get; returns the domain in which they are counted.
     #[inline]
-    pub(crate) fn begin_commit(&self) -> Commit<'_> {
-        let own = &self.commits[own_domain()];
-        own.fetch_add(CHANGE + 1, Ordering::SeqCst);
-        Commit(own)
+    pub(crate) fn begin_commit(&self) -> u8 {
+        let domain = own_domain();
+        self.commits[domain].fetch_add(CHANGE + 1, Ordering::SeqCst);
+        domain as u8
+    }
+
+    #[inline]
+    pub(crate) fn end_commit(&self, domain: u8) {
+        self.commits[usize::from(domain)].fetch_add(CHANGE - 1, Ordering::SeqCst);
     }
 
     /// The number of values that a space has had at one moment; `None` if writers leave no such moment.

@@ -4,7 +4,7 @@
 //! shard after another, each only while its cells are visited. It may leave out cells of which the receiver has
 //! shown by a digest that it holds the same versions.
 
-use crate::cell::Cell;
+use crate::cell::{Cell, CellRef};
 use crate::compare::hash_of;
 use crate::memory::hollow_bytes;
 use crate::peer_cell::describe;
@@ -193,15 +193,16 @@ impl Store {
             let mut enough_at = None;
             reached = self.table.last_token(shard).min(last);
             self.table.for_each(shard, |cells| {
-                let wanted = |(token, _): &(Token, &Cell)| (from..=last).contains(token) && wants(*token);
-                let mut cells: Vec<(Token, &Cell)> = cells.inspect(|_| seen += 1).filter(wanted).collect();
+                let wanted =
+                    |(token, _): &(Token, CellRef<'_>)| (from..=last).contains(token) && wants(*token);
+                let mut cells: Vec<_> = cells.inspect(|_| seen += 1).filter(wanted).collect();
                 cells.sort_unstable_by_key(|&(token, _)| token);
                 for (token, cell) in cells {
                     if enough_at.is_some_and(|enough_at| enough_at < token) {
                         reached = Token(token.0 - 1);
                         break;
                     }
-                    if !visit(token, cell) {
+                    if !visit(token, &cell) {
                         enough_at.get_or_insert(token);
                     }
                 }

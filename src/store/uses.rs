@@ -5,12 +5,13 @@
 //! probation equals the share of new keys that are used there. Where new keys are rarely used, this keeps the most
 //! frequent keys, as LFU does. Where they mostly are, up to half of the cache is for them, and it acts like LRU.
 //!
-//! Invariant: a count is only a hint. It is not saved or sent, and a use may go uncounted. A key whose count is at its
-//! maximum is read under the shared lock alone. This file takes no locks and removes nothing.
+//! Invariant: a count is only a hint. It is not saved or sent, and a use may go uncounted. The read of a key whose
+//! count is at its maximum writes nothing. This file takes no locks and removes nothing.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use crate::cell::{Cell, USES_MAX};
+use crate::shard::Found;
 use annulus_core::config::cache::{
     AGED_SAMPLE_INTERVAL, OBSERVED_EVENTS, OBSERVED_KEY_INTERVAL, SAMPLE_STEPS_MAX, SAMPLED_CELLS,
     SAMPLED_UNUSED_MIN,
@@ -35,24 +36,26 @@ impl Uses {
         cell.uses() < USES_MAX && !cell.is_dead()
     }
 
-    /// Counts a use of a cell.
-    pub(crate) fn count(&self, hash: KeyHash, cell: &mut Cell) {
-        if Self::would_count(cell) {
-            if cell.uses() == 0 {
-                self.observe(hash, WHOLE);
-            }
-            cell.set_uses(cell.uses() + 1);
+    /// The count of a cell after a use, if that raises it.
+    #[inline]
+    fn raised(&self, hash: KeyHash, cell: &Cell) -> Option<u8> {
+        if cell.uses() == 0 && !cell.is_dead() {
+            self.observe(hash, WHOLE);
         }
+        Self::would_count(cell).then(|| cell.uses() + 1)
+    }
+
+    /// Counts a use of a cell. It reads only the slot.
+    #[inline]
+    pub(crate) fn count(&self, hash: KeyHash, found: Found<'_>) {
+        self.raised(hash, &found.cell).into_iter().for_each(|uses| found.set_uses(uses));
     }
 
     /// Counts that `new` takes the place of `present`.
     pub(crate) fn count_stored(&self, hash: KeyHash, present: Option<&Cell>, new: &mut Cell) {
         match present.filter(|present| !present.is_dead()) {
             _ if new.is_dead() => {}
-            Some(present) => {
-                new.set_uses(present.uses());
-                self.count(hash, new);
-            }
+            Some(present) => new.set_uses(self.raised(hash, present).unwrap_or(USES_MAX)),
             None => self.observe(hash, 0),
         }
     }
@@ -81,7 +84,9 @@ impl Uses {
     pub(crate) fn conclude(&self, sample: &Sample) {
         // A cache with few keys has small samples.
         let is_due = sample.unused * SAMPLED_CELLS < sample.unused_wanted * sample.cells;
-        self.is_aging_due.store(is_due, Ordering::Relaxed);
+        if self.is_aging_due.load(Ordering::Relaxed) != is_due {
+            self.is_aging_due.store(is_due, Ordering::Relaxed);
+        }
     }
 }
 
@@ -102,12 +107,12 @@ pub(crate) struct Sample {
 impl Sample {
     /// Adds a cell, and returns whether it is the best one so far: the least used that `may_go`, and of those on
     /// probation the oldest. For most cells, only the pointer is read.
-    pub(crate) fn add(&mut self, cell: &mut Cell, may_go: impl Fn(&Cell) -> bool) -> bool {
-        let uses = cell.uses();
+    pub(crate) fn add(&mut self, found: Found<'_>, may_go: impl Fn(&Cell) -> bool) -> bool {
+        let (cell, uses) = (&*found.cell, found.cell.uses());
         self.cells += 1;
         self.unused += u32::from(uses == 0);
-        if self.ages {
-            cell.set_uses(uses * 3 / 4);
+        if self.ages && uses > 0 {
+            found.overwrite_uses(uses * 3 / 4);
         }
         let is_better = |(least, version)| uses < least || uses == 0 && cell.version() < version;
         let is_best = self.best.is_none_or(is_better) && may_go(cell);

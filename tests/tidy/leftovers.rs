@@ -16,17 +16,26 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 14] = [
+const UNSAFE_FILES: [&str; 23] = [
     "src/program/script/state.rs",
     "src/store/allocator.rs",
     "src/store/cell.rs",
+    "src/store/cell/copying.rs",
     "src/store/cell/in_place.rs",
     "src/store/cell/relocating.rs",
     "src/store/entry.rs",
+    "src/store/lock_free/reader.rs",
+    "src/store/lock_free/slots.rs",
+    "src/store/lock_free/undo.rs",
     "src/store/mappings.rs",
+    "src/store/shard.rs",
     "src/store/slabs.rs",
     "src/store/table.rs",
     "src/store/table/locks.rs",
+    "src/store/table/several.rs",
+    "src/store/table/spaces.rs",
+    "src/store/table/unlocked.rs",
+    "src/store/writer.rs",
     "src/server/machine/huge_pages.rs",
     "src/server/machine/purge.rs",
     "src/server/machine/sockets.rs",

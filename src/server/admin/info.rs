@@ -238,6 +238,7 @@ fn memory(text: &mut String, node: &Facts<'_>) {
     line(text, "unused_memory_slabs", node.shared.freeing.defragmentation.hole_bytes());
     line(text, "unused_memory_mappings", annulus_store::MAPPINGS.retired_bytes());
     line(text, "used_memory_background", store.background_bytes());
+    line(text, "used_memory_retired", store.retired_bytes());
     line(text, "maxmemory", store.memory_bytes_max().unwrap_or(0));
     line(text, "maxmemory_policy", node.shared.kept_settings.eviction_name(store.evictor().policy()));
     // Dead cells have a separate limit, and are not part of `used_memory`.

@@ -3,12 +3,14 @@
 //! Invariant: all that happens while the shards of its keys are locked, and its time is read under these locks. If it
 //! uses a key in another shard, it locks that too. If that shard is taken, if the time has advanced meanwhile, or if it
 //! scans the keys, its result is dropped, and it runs again with more locks. One that is large or
-//! [hindered](super::hindrance) is left undone.
+//! [hindered](super::hindrance) is left undone. Commands that only read begin without locks, and take
+//! [copies](super::copies) of short values; they lock only the shards of the other keys.
 
 use std::sync::MutexGuard;
 
 use bytes::Bytes;
 
+use crate::execute::copies::Copies;
 use crate::execute::engine::Engine;
 use crate::execute::environment::Node;
 use crate::execute::hindrance::Hindrance;
@@ -18,10 +20,11 @@ use crate::session::transaction::{Watched, Watches};
 use crate::shared::Shared;
 use crate::shared::time::Moment;
 use annulus_command::CommandError;
-use annulus_command::spec::{Flags, Spec, entry, find};
+use annulus_command::spec::{Flags, Spec, Subject, entry, find};
 use annulus_core::config::program::{
     HELD_KEYS_MAX, KEPT_BYTES_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX,
 };
+use annulus_core::config::retired::{UNLOCKED_KEYS_MAX, UNLOCKED_TRIES};
 use annulus_core::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::protocol::resp::request::Arguments;
@@ -73,6 +76,8 @@ impl<'e> Manner<'e> {
 /// What keeps a pass from being the last one.
 #[derive(Clone, Copy)]
 enum Again {
+    /// A key that it has read without a lock has changed, or the time has.
+    Outdated,
     MoreShards,
     AllShards,
     /// It writes, although it was taken for a program that only reads.
@@ -93,6 +98,9 @@ struct Locked<'a, 's> {
     heeds: Option<Manner<'a>>,
     /// The keys whose shards are to be locked; those that are missing are added.
     hashes: &'a mut Vec<KeyHash>,
+    /// What it has read without locks, if it may do so, and whether the time has advanced before that.
+    copies: Option<(&'a mut Copies, Manner<'a>)>,
+    is_outdated: bool,
     looks: usize,
     lacks: bool,
     /// The microseconds that TIME has told.
@@ -104,7 +112,14 @@ struct Locked<'a, 's> {
 impl Source for Locked<'_, '_> {
     fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         self.looks += 1;
+        if let Some(place) = self.copy(hash, key) {
+            return self.copies.as_ref()?.0.cell(place).map(Found::from);
+        }
         if self.shards.covers(hash) || self.lock_further(hash) {
+            if let Some((_, manner)) = self.copies {
+                // The shard was not locked when the pass began.
+                self.heeds = self.shared.may_hinder().then_some(manner);
+            }
             if let (Some(manner), None) = (self.heeds, self.hindered) {
                 self.hindered = manner.hindrance(self.shared, (hash, key), false).map(|it| (it, Some(hash)));
             }
@@ -117,6 +132,11 @@ impl Source for Locked<'_, '_> {
     }
 
     fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
+        if let Some((copies, _)) = &self.copies
+            && let Some(place) = copies.find(hash, key)
+        {
+            return copies.cell(place).map(Found::from);
+        }
         let cell = self.shards.covers(hash).then(|| self.shards.cell(hash, key, self.now));
         cell.flatten().map(|cell| cell.current().into())
     }
@@ -134,6 +154,9 @@ impl Source for Locked<'_, '_> {
     }
 
     fn time(&mut self) -> Option<(WallTime, u16)> {
+        // A reader who is told a later time must not find the keys as they were before this program.
+        let is_late = self.shards.bar_readers() && self.shared.store.time() > self.now;
+        self.lacks |= is_late || self.copies.is_some();
         Some((self.now, *self.told.insert(self.shared.time.next_micros(self.now))))
     }
 
@@ -186,6 +209,10 @@ struct Pass<'a> {
     has_made_room: bool,
     /// Whether it keeps others from publishing before it reads the time.
     is_in_order: bool,
+    /// Whether it keeps others from reading its keys before it reads the time, because it calls TIME.
+    bars_readers: bool,
+    /// How many more passes may begin without locks.
+    unlocked_tries: u32,
 }
 
 /// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed. After a
@@ -216,11 +243,20 @@ pub(crate) fn carry_out(
         return Ok(Some(Hindrance::Large));
     }
     prefetch(store, hashes);
-    let access_to = |words: Arguments<'_>| words.get(0).and_then(find).map(entry).map(access_of);
-    let only_reads = program.commands.iter().all(|words| access_to(words) == Some(Access::Shared));
-    let access = if only_reads { Access::Shared } else { Access::Exclusive };
-    let pass = Pass { program, watches, manner, access, locks_all, has_made_room: false, is_in_order: false };
-    run_passes(engine, pass, outcome)
+    let mut has_script = false;
+    let reads = |words: Arguments<'_>| {
+        let spec = words.get(0).and_then(find).map(entry);
+        has_script |= spec.is_some_and(|spec| matches!(spec.subject, Subject::Program(_)));
+        spec.map(access_of) == Some(Access::Shared)
+    };
+    let access = if program.commands.iter().all(reads) { Access::Shared } else { Access::Exclusive };
+    // A script could run long on keys of different moments.
+    let needs_locks = has_script
+        || watches.is_some_and(|watches| !watches.is_empty())
+        || hashes.len() > UNLOCKED_KEYS_MAX
+        || matches!(manner, Manner::Whole { .. } | Manner::Evaluated(_));
+    let pass = Pass::new(program, access, needs_locks);
+    run_passes(engine, Pass { watches, manner, locks_all, ..pass }, outcome)
 }
 
 /// The locks that a command needs.
@@ -251,10 +287,7 @@ pub(super) fn carry_out_at(
     engine.workbench.hashes.clear();
     engine.workbench.hashes.extend(hashes);
     prefetch(&engine.shared.store, &mut engine.workbench.hashes);
-    let (watches, manner) = (None, Manner::First);
-    let pass =
-        Pass { program, watches, manner, access, locks_all: false, has_made_room: false, is_in_order: false };
-    run_passes(engine, pass, outcome)
+    run_passes(engine, Pass::new(program, access, false), outcome)
 }
 
 fn run_passes(
@@ -267,8 +300,12 @@ fn run_passes(
         let passed = pass.run(engine, outcome);
         engine.workbench.evaluator.writes.clear();
         engine.wake_receivers();
-        match passed? {
+        let passed = passed?;
+        pass.unlocked_tries =
+            if matches!(passed, Some(Again::Outdated)) { pass.unlocked_tries - 1 } else { 0 };
+        match passed {
             None => return Ok(None),
+            Some(Again::Outdated) => {}
             Some(Again::Hindered(hindrance)) => return Ok(Some(hindrance)),
             Some(Again::MoreShards) => {
                 misses += 1;
@@ -292,11 +329,29 @@ fn run_passes(
     }
 }
 
-impl Pass<'_> {
+impl<'a> Pass<'a> {
+    /// The first pass of a program without watches. One that may block needs its locks to become a waiter.
+    #[inline(always)]
+    fn new(program: &'a mut Program, access: Access, needs_locks: bool) -> Self {
+        let is_unlocked = access == Access::Shared && !needs_locks && program.blocking.is_none();
+        Self {
+            program,
+            watches: None,
+            manner: Manner::First,
+            access,
+            locks_all: false,
+            has_made_room: false,
+            is_in_order: false,
+            bars_readers: false,
+            unlocked_tries: if is_unlocked { UNLOCKED_TRIES } else { 0 },
+        }
+    }
+
     /// Evaluates the program once, under the locks of the shards that it is known to need.
     fn run(&mut self, engine: &mut Engine, outcome: &mut Outcome) -> Result<Option<Again>, CommandError> {
         let Engine { shared, clock, time, budget, ends_turn, workbench, notices, publishing, .. } = engine;
-        let (Workbench { evaluator, hashes, key: buffer, .. }, store) = (&mut **workbench, &shared.store);
+        let (Workbench { evaluator, hashes, copies, key: buffer, .. }, store) =
+            (&mut **workbench, &shared.store);
         let Ok(mut shards) = self.lock(store, hashes, engine.patience) else {
             return Ok(Some(Again::Hindered(Hindrance::Taken)));
         };
@@ -323,6 +378,7 @@ impl Pass<'_> {
             let mut node = Node::with_all_keys(shared, *time);
             node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
             let mut source = Locked::new(shared, &mut shards, now, heeds, hashes);
+            source.copies = (self.unlocked_tries > 0).then(|| (copies.cleared(), self.manner));
             let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
             let bytes = outcome.reply.len() + evaluator.writes.bytes();
             budget.charge(source.looks * STEPS_PER_KEY + bytes / BYTES_PER_STEP);
@@ -331,7 +387,8 @@ impl Pass<'_> {
             }
             *ends_turn |= node.is_slow() || budget.is_spent();
             let moment = Moment::of(now, source.told);
-            if let Some(again) = source.again(result)? {
+            self.bars_readers |= source.told.is_some();
+            if let Some(again) = source.again(result, outcome)? {
                 return Ok(Some(again));
             }
             (&evaluator.writes, moment)
@@ -355,7 +412,7 @@ impl Pass<'_> {
         shared.waiters.note_program(program, outcome.blocked.is_some(), writes, store, engine.now, notices);
         publishing.set_due(publishing.is_due() || !notices.is_empty());
         if !outcome.effects.is_empty() {
-            post_and_unlock(shared, shards, order, program, || {
+            post_and_unlock(shared, shards, order, (program, outcome.announces()), || {
                 publishing.post_effects(shared, *time, budget, &mut outcome.effects);
             });
             publishing.take_calls(shared, *time, &mut outcome.effects);
@@ -370,10 +427,15 @@ impl Pass<'_> {
         hashes: &[KeyHash],
         patience: Patience,
     ) -> Result<LockedShards<'s>, ShardTaken> {
-        match self.locks_all {
+        let hashes = if self.unlocked_tries > 0 { &[] } else { hashes };
+        let mut shards = match self.locks_all {
             true => store.lock_all_shards(self.access, patience),
             false => store.try_lock_shards(hashes.iter().copied(), self.access, patience),
+        };
+        if self.bars_readers {
+            shards.iter_mut().for_each(|shards| _ = shards.bar_readers());
         }
+        shards
     }
 
     /// Why these writes cannot be stored now, if they cannot. The key that hinders them is added to the `hashes`.
@@ -454,10 +516,10 @@ fn post_and_unlock(
     shared: &Shared,
     mut shards: LockedShards<'_>,
     order: Option<MutexGuard<'_, Moment>>,
-    program: &Program,
+    (program, has_events): (&Program, bool),
     post: impl FnOnce(),
 ) {
-    shards.end_changes();
+    shards.end_changes(has_events);
     if program.setting.durable {
         shared.store.journal().note_all_relied_on();
     }
@@ -479,7 +541,42 @@ impl<'a, 's> Locked<'a, 's> {
         heeds: Option<Manner<'a>>,
         hashes: &'a mut Vec<KeyHash>,
     ) -> Self {
-        Self { shared, shards, now, heeds, hashes, looks: 0, lacks: false, told: None, hindered: None }
+        let (copies, told, hindered) = (None, None, None);
+        Self {
+            shared,
+            shards,
+            now,
+            heeds,
+            hashes,
+            copies,
+            is_outdated: false,
+            looks: 0,
+            lacks: false,
+            told,
+            hindered,
+        }
+    }
+
+    /// The place of a key among the copies, if it is read without a lock.
+    #[inline]
+    fn copy(&mut self, hash: KeyHash, key: &[u8]) -> Option<usize> {
+        let (copies, Shared { store, waiters, .. }) = (&mut self.copies.as_mut()?.0, self.shared);
+        copies.find(hash, key).or_else(|| {
+            let is_free = || !waiters.reservations.has(hash);
+            let place = (!self.shards.covers(hash))
+                .then(|| copies.add((store, self.now), (hash, key), is_free))??;
+            // Another thread may have used the key at that later time.
+            self.is_outdated |= store.time() > self.now;
+            Some(place)
+        })
+    }
+
+    /// Whether the copies and the locked keys are those of one moment.
+    #[inline]
+    fn is_of_one_moment(&self) -> bool {
+        let Some((copies, _)) = &self.copies else { return true };
+        let is_alone = copies.len() == 1 && self.shards.is_empty();
+        !self.is_outdated && (is_alone || copies.are_unchanged(&self.shared.store))
     }
 
     /// Tries to lock the shard of a further key, and returns whether it has. The next pass locks it in any case.
@@ -500,7 +597,7 @@ impl<'a, 's> Locked<'a, 's> {
 
     /// Why an evaluation with this result cannot be stored, if it cannot.
     #[inline]
-    fn again(self, result: Result<(), Unfinished>) -> Result<Option<Again>, CommandError> {
+    fn again(self, result: Result<(), Unfinished>, outcome: &Outcome) -> Result<Option<Again>, CommandError> {
         Ok(Some(match (result, self.hindered) {
             (Err(Unfinished::Large), _) => Again::Hindered(Hindrance::Large),
             (_, Some((hindrance, hash))) => {
@@ -509,6 +606,9 @@ impl<'a, 's> Locked<'a, 's> {
             }
             (Err(Unfinished::Listing(..)), None) => Again::AllShards,
             _ if self.lacks => Again::MoreShards,
+            // An event must have its place among those of its key.
+            _ if !outcome.effects.is_empty() && self.copies.is_some() => Again::MoreShards,
+            _ if !self.is_of_one_moment() => Again::Outdated,
             (Err(Unfinished::Failed(error)), None) => return Err(error.into()),
             (Ok(()), None) => return Ok(None),
         }))

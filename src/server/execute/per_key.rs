@@ -1,8 +1,9 @@
 //! Commands that do the same with each of several keys, on a node with all keys.
 //!
-//! Invariant: such a command is one step, under the locks of all its shards, and its changes are in one group of the
-//! commit log. Only one with more than [`work::KEYS_AT_ONCE_MAX`] keys takes many steps. If that fails half way, the
-//! error says how many keys were done. A helper runs a command with many keys or bytes.
+//! Invariant: such a command is one step, and its changes are in one group of the commit log. It changes its keys under
+//! the locks of all their shards. It reads them without locks, and twice, unless they keep changing. Only one with more
+//! than [`work::KEYS_AT_ONCE_MAX`] keys takes many steps. If that fails half way, the error says how many keys were
+//! done. A helper runs a command with many keys or bytes.
 
 use std::mem;
 use std::ops::Range;
@@ -15,13 +16,14 @@ use crate::execute::hindrance::taken;
 use crate::execute::reads;
 use crate::net::output::Output;
 use annulus_command::{CommandError, Dialect, PerKey, Read};
+use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::config::turn::KEYS_AHEAD;
 use annulus_core::config::work;
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::KeyHash;
-use annulus_store::{Access, LiveCell, Shareable};
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_store::{Access, LiveCell, Need, Shareable};
 use annulus_value::mutation::Mutation;
 
 /// The operation and its progress.
@@ -51,15 +53,20 @@ impl Act {
             hashes.push(store.hash(key));
         }
         for group in hashes.chunks(KEYS_AHEAD) {
-            group.iter().for_each(|hash| store.prefetch_slot(*hash));
             for hash in group {
-                if each.changes() { store.prefetch_cell(*hash) } else { store.prepare_read(*hash) }
+                if each.changes() { store.prefetch_slot(*hash) } else { store.prefetch_slot_to_read(*hash) }
             }
+            let _pinned = store.pin();
+            group.iter().for_each(|hash| store.prefetch_cell(*hash));
         }
         let (keys, before) = (hashes.iter().copied().zip(keys()), out.waiting_bytes());
         let values = words.iter_from(each.place(numbers.start) + 1, 2);
         let result = match each {
-            PerKey::Get | PerKey::Count => self.read(engine, keys, out),
+            PerKey::Get | PerKey::Count => {
+                let tries = if numbers.len() <= work::KEYS_ON_WORKER_MAX { UNLOCKED_TRIES } else { 0 };
+                let is_read = (0..tries).find_map(|_| self.read_unlocked(engine, keys.clone(), out));
+                if is_read == Some(true) { Ok(()) } else { self.read(engine, keys, out) }
+            }
             PerKey::Remove => self.remove(engine, keys),
             PerKey::Put => {
                 bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
@@ -75,6 +82,52 @@ impl Act {
         hashes.shrink_to(work::KEYS_PER_STEP);
         engine.workbench.hashes = hashes;
         result
+    }
+
+    /// Returns whether it has read the keys, or else needs their locks; `None` if one has changed meanwhile.
+    fn read_unlocked<'k>(
+        &mut self,
+        Engine { shared, clock, recorder, workbench, .. }: &mut Engine,
+        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
+        out: &mut Output,
+    ) -> Option<bool> {
+        let (store, sightings, mark) = (&shared.store, &mut workbench.sightings, out.mark());
+        let (now, bytes_max, _pinned) = (clock.wall(), shared.settings.output_bytes_max(), store.pin());
+        let need = if self.each == PerKey::Get { Need::Value } else { Need::Head };
+        let (mut hits, mut lasts_until) = (0, WallTime(u64::MAX));
+        sightings.clear();
+        let are_read = keys.clone().all(|key| {
+            let answer = |cell: Option<LiveCell<'_>>| {
+                hits += u64::from(cell.is_some());
+                lasts_until =
+                    cell.and_then(LiveCell::expires_at).map_or(lasts_until, |at| at.min(lasts_until));
+                if need == Need::Value {
+                    reads::answer(
+                        out,
+                        self.dialect,
+                        &Read::ValueOrNil.evaluate(cell.map(LiveCell::current), now),
+                        cell,
+                    );
+                }
+            };
+            let sighting = store.sight(key, (now, need), || true, answer);
+            sighting.map(|((), sighting)| sightings.push(sighting)).is_some()
+                && out.waiting_bytes() <= bytes_max
+        });
+        // The moment of the command lies between the two reads.
+        let is_live = are_read && store.time() < lasts_until;
+        let mut twice = keys.zip(sightings.iter());
+        let is_steady =
+            is_live && (sightings.len() == 1 || twice.all(|(key, seen)| store.is_unchanged(key, *seen)));
+        seeded_bug!(KeysReadOnce => let is_steady = is_live);
+        if !is_steady {
+            out.rewind(mark);
+            return (!is_live).then_some(false);
+        }
+        recorder.totals.hits += hits;
+        recorder.totals.misses += sightings.len() as u64 - hits;
+        self.count += hits as i64;
+        Some(true)
     }
 
     fn read<'k>(

@@ -1,7 +1,7 @@
 //! Commands that read one key, on a node with all keys.
 //!
-//! Invariant: the reply is written while the key's shard is locked; a long value is shared with the store, not copied.
-//! [`Read`] computes the reply.
+//! Invariant: the reply is written from one state of the key, which is mostly read without a lock. A long value is
+//! shared with the store, not copied. [`Read`] computes the reply.
 
 use crate::execute::engine::Engine;
 use crate::execute::hindrance::taken;
@@ -15,7 +15,7 @@ use annulus_core::config::work::BYTES_PER_STEP;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version};
-use annulus_store::{LiveCell, Patience, ShardTaken, is_long};
+use annulus_store::{LiveCell, Need, Patience, ShardTaken, is_long};
 
 /// Writes a reply that was computed from `view`; returns how many bytes of a long value were copied.
 #[inline(always)]
@@ -88,9 +88,14 @@ pub(crate) fn read_one(
         return read_versioned(engine, hash, key, dialect.into(), out);
     }
     let (now, store) = (engine.clock.wall(), &engine.shared.store);
+    let need = if matches!(read, Read::Exists | Read::Type | Read::Expiry { .. }) {
+        Need::Head
+    } else {
+        Need::Value
+    };
     let (found, bytes) = store.try_get(
         (hash, key),
-        now,
+        (now, need),
         engine.patience,
         #[inline(always)]
         |view| {
@@ -127,7 +132,8 @@ pub(super) fn leave_if_large(
         return Ok(());
     }
     let (store, now) = (&engine.shared.store, engine.clock.wall());
-    let is_large = store.try_peek((hash, key), now, engine.patience, |cell| cell.is_some_and(is_large));
+    let is_large =
+        store.try_get((hash, key), (now, Need::Value), engine.patience, |it| it.is_some_and(is_large));
     engine.leave_if(is_large.map_err(taken)?)
 }
 
@@ -140,8 +146,11 @@ fn read_versioned(
     dialect: Dialect,
     out: &mut Output,
 ) -> Result<(), ShardTaken> {
-    let (found, copied_bytes) =
-        engine.shared.store.try_get((hash, key), engine.clock.wall(), engine.patience, |view| {
+    let (found, copied_bytes) = engine.shared.store.try_get(
+        (hash, key),
+        (engine.clock.wall(), Need::Value),
+        engine.patience,
+        |view| {
             let Some(cell) = view else { return (false, answer(out, dialect, &Reply::Nil, None)) };
             if cell.value_type().is_collection() {
                 return (true, answer(out, dialect, &Reply::Error(WRONG_TYPE), None));
@@ -150,7 +159,8 @@ fn read_versioned(
             let copied_bytes = answer(out, dialect, &Reply::Value(cell.value()), view);
             reply::bulk(out.bytes(), versions::text(cell.version()).as_bytes());
             (true, copied_bytes)
-        })?;
+        },
+    )?;
     engine.recorder.found(found);
     if copied_bytes > 0 {
         engine.charge_bytes(copied_bytes);

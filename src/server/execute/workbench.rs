@@ -1,10 +1,12 @@
 //! What a worker keeps from one program to the next, so that a program allocates little.
 
+use crate::execute::copies::Copies;
 use annulus_command::words::Words;
 use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::types::KeyHash;
 use annulus_program::evaluate::Evaluator;
 use annulus_program::{Microseconds, Outcome, Program};
+use annulus_store::reading::Sighting;
 
 /// The state of one worker for programs. Its buffers serve one program after the other.
 #[derive(Default)]
@@ -13,6 +15,9 @@ pub(crate) struct Workbench {
     /// In a box, because every command of a collection takes them out and puts them back.
     buffers: Option<Box<Buffers>>,
     pub(super) hashes: Vec<KeyHash>,
+    /// What a program, and what MGET or EXISTS, has read without locks.
+    pub(super) copies: Copies,
+    pub(super) sightings: Vec<Sighting>,
     pub(super) key: Vec<u8>,
     /// For the stored keys of a command outside database 0.
     pub(crate) words: Option<Box<Words>>,

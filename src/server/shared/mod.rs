@@ -236,7 +236,7 @@ impl Shared {
 
     /// Sets which keyspace notifications are published. While any are, no command takes a shortcut.
     pub(crate) fn set_notifications(&self, classes: EventClasses) {
-        self.store.announcements().set(classes);
+        self.store.set_announced(classes);
         self.holds.set_diverting(self.store.announcements().are_on());
     }
 

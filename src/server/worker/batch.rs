@@ -104,6 +104,13 @@ pub(crate) struct Request {
     pub(crate) is_followed: bool,
 }
 
+impl Request {
+    #[inline(always)]
+    pub(super) const fn is_get(&self) -> bool {
+        matches!(self.kind, Kind::Command(GET))
+    }
+}
+
 /// The requests of one turn.
 #[derive(Default)]
 pub(crate) struct Batch {

@@ -30,7 +30,7 @@ use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{PREFIX_BYTES, Space};
 use annulus_core::types::{KeyHash, Level};
-use annulus_store::{LiveCell, is_long};
+use annulus_store::{LiveCell, Need, is_long};
 
 /// With this backoff, which falls in each turn, a pipeline of refused SELECTs is parsed only a few times in all.
 const PARSE_BACKOFF: u8 = 7;
@@ -44,8 +44,12 @@ pub(super) fn looks_here(engine: &Engine, session: &Session) -> bool {
 /// Prefetches the slot of a request's key if the local store is used. In a cluster, replicas prefetch themselves.
 #[inline]
 pub(super) fn prefetch_slot(engine: &Engine, request: &Request, here: bool) {
-    if let Some(hash) = request.hash.filter(|_| here) {
-        engine.shared.store.prefetch_slot(hash);
+    match request.hash.filter(|_| here) {
+        Some(hash) if request.is_get() && engine.has_all_keys => {
+            engine.shared.store.prefetch_slot_to_read(hash)
+        }
+        Some(hash) => engine.shared.store.prefetch_slot(hash),
+        None => {}
     }
 }
 
@@ -96,9 +100,11 @@ impl Ran<'_> {
             _ => native::key(&self.input[request.start..], &self.batch.frame_limits),
         };
         let is_long = |view: Option<LiveCell<'_>>| view.is_some_and(|view| is_long(view.value()));
-        let peek =
-            |key| engine.shared.store.try_peek((hash, key), engine.clock.wall(), engine.patience, is_long);
-        key.is_some_and(|key| peek(key).unwrap_or(true))
+        let (store, now) = (&engine.shared.store, engine.clock.wall());
+        let sight =
+            |key| engine.has_all_keys.then(|| store.sight((hash, key), (now, Need::Value), || true, is_long));
+        let peek = |key| store.try_peek((hash, key), now, engine.patience, is_long).unwrap_or(true);
+        key.is_some_and(|key| sight(key).flatten().map_or_else(|| peek(key), |(is_long, _)| is_long))
     }
 
     /// Runs the requests. Returns the offset of the first one that did not run, if any, and the pause that a request
@@ -153,7 +159,7 @@ impl Ran<'_> {
         let here = looks_here(engine, &connection.session);
         // No short request changes this, and what another worker does after the requests have arrived is concurrent.
         let mut runs_short = allows_short(engine);
-        let mut indexes = first..self.requests.end;
+        let (mut indexes, mut pinned) = (first..self.requests.end, None);
         while let Some(index) = indexes.next() {
             let request = &requests[index];
             if !is_runnable(&connection.session, request) {
@@ -171,6 +177,12 @@ impl Ran<'_> {
             }
             let pause = match self.admit(engine, layout, &mut connection.session, request) {
                 Admission::Run if connection.session.is_plain() => {
+                    // GETs in a row share one pin.
+                    match request.is_get() && runs_short {
+                        true if pinned.is_some() => {}
+                        true => pinned = engine.shared.store.pin(),
+                        false => pinned = None,
+                    }
                     if request.is_short
                         && runs_short
                         && self.run_short(engine, &connection.session, output, request)
@@ -189,6 +201,7 @@ impl Ran<'_> {
                     }
                 }
                 admission => {
+                    pinned = None;
                     let served = self.serve(engine, layout, connection, output, request, admission);
                     let Ok(pause) = served.map_err(|later| later.begin(engine, &mut connection.session))
                     else {

@@ -73,6 +73,7 @@ impl Housekeeping {
         if sweeps {
             engine.shared.freeing.step();
         }
+        engine.shared.store.attend_readers();
         let defragments = self.defragment(engine);
         let idle_until = engine.now.after(turn::HOUSEKEEPING_INTERVAL);
         self.next_at = if sweeps || looks || defragments {

@@ -15,7 +15,6 @@ use crate::layout::Layout;
 use crate::net::input::Input;
 use crate::session::readiness::{PauseEnd, Readiness};
 use crate::session::{ConnectionId, Protocol};
-use crate::shared::Shared;
 use crate::worker::batch::{Batch, Behind, Failure, Kind, Ran, Source, Span};
 use crate::worker::connection::{Connection, Received, output_bytes_max};
 use crate::worker::connections::Connections;
@@ -24,7 +23,6 @@ use annulus_core::config::Limits;
 use annulus_core::config::turn::{self, CELLS_AHEAD, SLOTS_AHEAD, SPARES_MAX};
 use annulus_core::protocol::resp::request::ParseProgress;
 use annulus_core::types::Timestamp;
-use annulus_store::RecentShards;
 
 /// A connection's buffer while its requests run.
 enum Own {
@@ -50,7 +48,6 @@ pub(crate) struct Intake {
     read_long_at: Timestamp,
     pub(crate) batch: Batch,
     spare_inputs: Vec<Vec<u8>>,
-    recent_shards: RecentShards,
     /// Queries of this turn.
     pub(super) asked: Vec<Asked>,
 }
@@ -63,7 +60,6 @@ impl Intake {
             read_long_at: Timestamp::default(),
             batch: Batch::new(limits),
             spare_inputs: Vec::new(),
-            recent_shards: RecentShards::default(),
             asked: Vec::new(),
         }
     }
@@ -166,15 +162,7 @@ impl Intake {
         for request in self.batch.requests.iter().take(CELLS_AHEAD) {
             prefetch_cell(engine, request, here);
         }
-        let Shared { store, mailboxes, .. } = &*engine.shared;
-        let hash_of = |index: usize| {
-            let hash = self.batch.requests[index].hash?;
-            if mailboxes.len() > 1 {
-                store.note_sample(hash, &mut self.recent_shards);
-            }
-            Some(hash)
-        };
-        engine.key_samples.count(self.batch.requests.len(), hash_of);
+        engine.key_samples.count(self.batch.requests.len(), |index| self.batch.requests[index].hash);
         for index in 0..self.batch.spans.len() {
             self.execute_span(engine, layout, connections, index);
         }

@@ -1,36 +1,101 @@
 //! Changes cells in place.
 //!
-//! Invariant: the caller has exclusive access to the cell. A value that a reply or message shares is not changed.
+//! Invariant: the caller holds the exclusive lock of the cell's shard. What readers without that lock may look at is
+//! saved for them first, and is then written in atomic words: all of a narrow cell, and the version and expiry time of
+//! a wide one. The value of a wide cell is changed only when that is sealed, and no reply or message shares it.
 #![allow(unsafe_code)]
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{Cell, HEADER_BYTES, Header, Shape, Wide, pointer_to};
+use super::copying::{Details, WORD_BYTES};
+use super::{Cell, HEADER_BYTES, SEALED, Shape, Wide};
 use crate::segments::HeldValue;
+use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::patch::Difference;
 use annulus_core::types::{ValueType, Version, WallTime};
 use annulus_value::hash::times;
 
+/// The new version and expiry time of a cell.
+pub(crate) type Renewal = (Version, Option<WallTime>);
+
+/// Replaces 1 to 7 bytes of a word, from the byte `first` on.
+#[inline(always)]
+fn merge(word: &AtomicU64, first: usize, part: &[u8]) {
+    let (last, byte) = (part.len() - 1, |at: usize| u64::from(part[at]) << (8 * at));
+    let bytes = match (part.first_chunk(), part.last_chunk()) {
+        (Some(low), Some(high)) => {
+            u64::from(u32::from_le_bytes(*low)) | u64::from(u32::from_le_bytes(*high)) << (8 * (last - 3))
+        }
+        _ => byte(0) | byte(last / 2) | byte(last),
+    };
+    let mask = ((1 << (8 * part.len())) - 1) << (8 * first);
+    let kept = u64::from_le(word.load(Ordering::Relaxed)) & !mask;
+    word.store((kept | bytes << (8 * first)).to_le(), Ordering::Relaxed);
+}
+
+/// Writes bytes at any offset of these words.
+#[inline(always)]
+fn store_bytes(words: &[AtomicU64], offset: usize, bytes: &[u8]) {
+    let (head, rest) = bytes.split_at((offset.wrapping_neg() % WORD_BYTES).min(bytes.len()));
+    if !head.is_empty() {
+        merge(&words[offset / WORD_BYTES], offset % WORD_BYTES, head);
+    }
+    let ((whole, tail), first) = (rest.as_chunks(), offset.div_ceil(WORD_BYTES));
+    for (word, bytes) in words[first..][..whole.len()].iter().zip(whole) {
+        word.store(u64::from_ne_bytes(*bytes), Ordering::Relaxed);
+    }
+    if !tail.is_empty() {
+        merge(&words[first + whole.len()], 0, tail);
+    }
+}
+
 impl Cell {
+    /// Saves a narrow cell, and gives it the header of a shape with the same size and offsets. Returns its words.
+    #[inline(always)]
+    fn renew_narrow(
+        &mut self,
+        (before, after): (Shape, Shape),
+        renewal: Renewal,
+        save: impl FnOnce(&[AtomicU64]),
+    ) -> &[AtomicU64] {
+        // SAFETY: all words of a narrow cell were written when it was made, and `&mut self` excludes plain reads.
+        let words = unsafe {
+            std::slice::from_raw_parts(self.base().cast().as_ptr(), before.allocated_bytes() / WORD_BYTES)
+        };
+        save(&words[..(before.value_offset() + before.value_bytes).div_ceil(WORD_BYTES)]);
+        self.write_header(before, renewal, after.value_bytes as u16);
+        words
+    }
+
+    #[inline(always)]
+    fn write_header(&self, shape: Shape, (version, expires_at): Renewal, value_bytes: u16) {
+        // SAFETY: every cell has the first two words, and one with an expiry time has that. Callers have `&mut self`.
+        let word = |index| unsafe { self.lend().word_at(index) };
+        let details = Details::of(word(1).load(Ordering::Relaxed));
+        word(0).store(version.stamp.0, Ordering::Relaxed);
+        word(1).store(Details { writer: version.writer.0, value_bytes, ..details }.word(), Ordering::Relaxed);
+        if let Some(at) = expires_at {
+            word(shape.expiry_offset() / WORD_BYTES).store(at.0, Ordering::Relaxed);
+        }
+    }
+
     /// Replaces version, expiry time and value in place; the new value is the first `kept_bytes` of the old one
     /// followed by `added`. Returns `false`, with nothing changed, if this needs another allocation, if a reader may
     /// share the cell, or if a hash gains or loses its expiry times, which the table counts.
     #[inline(always)]
     pub(crate) fn change_in_place(
         &mut self,
-        version: Version,
-        expires_at: Option<WallTime>,
+        renewal @ (_, expires_at): Renewal,
         value_type: ValueType,
-        kept_bytes: usize,
-        added: &[u8],
+        (kept_bytes, added): (usize, &[u8]),
+        save: impl FnOnce(&[AtomicU64]),
     ) -> bool {
         let before = self.shape();
         assert!(kept_bytes <= before.value_bytes, "no more can be kept than there is");
         let after = Shape::new(before.key_bytes, kept_bytes + added.len(), expires_at.is_some());
         let fits = after.allocated_bytes() == before.allocated_bytes() && value_type == self.value_type();
-        if before.wide || after.wide || after.expires != before.expires || !fits || self.dead_kind().is_some()
-        {
+        if before.wide || after.wide || after.expires != before.expires || !fits || self.is_dead() {
             return false;
         }
         if value_type == ValueType::Hash
@@ -38,81 +103,124 @@ impl Cell {
         {
             return false;
         }
-        let base = self.base();
-        // SAFETY: `&mut self`, and a narrow cell is never shared. Both shapes have the same size and the same
-        // offsets, so the writes stay within the allocation; `added` borrows from elsewhere.
-        unsafe {
-            let header = base.cast::<Header>().as_mut();
-            header.stamp = version.stamp.0;
-            header.writer = version.writer.0;
-            header.value_bytes = after.value_bytes as u16;
-            if let Some(at) = expires_at {
-                base.add(after.expiry_offset()).cast::<u64>().write(at.0);
-            }
-            let tail = base.add(after.value_offset() + kept_bytes);
-            tail.copy_from_nonoverlapping(pointer_to(added), added.len());
-        }
+        store_bytes(
+            self.renew_narrow((before, after), renewal, save),
+            after.value_offset() + kept_bytes,
+            added,
+        );
         true
     }
 
-    /// Whether no reply or message shares the cell.
-    fn is_alone(&self) -> bool {
-        !self.shape().wide || self.wide().references.load(Ordering::Acquire) == 1
+    /// Whether readers must take the lock of its shard for its value.
+    #[inline]
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.shape().wide && self.wide().references.load(Ordering::Relaxed) & SEALED != 0
     }
 
-    /// Whether a change of its value must copy that, because another key, a reply or a message shares it.
+    /// Seals a wide cell, and returns whether no reader, reply or message shares it.
+    #[inline]
+    fn seal(&self) -> bool {
+        let references = &self.wide().references;
+        match references.load(Ordering::Acquire) {
+            count if count & SEALED != 0 => count == 1 | SEALED,
+            _ => references.fetch_or(SEALED, Ordering::Acquire) == 1,
+        }
+    }
+
+    /// Whether the change of its value that the caller is about to make must copy that, because another key, a reply
+    /// or a message shares it. No reader without a lock can begin to share it in between.
     pub(crate) fn is_shared(&self) -> bool {
-        !self.is_alone() || self.held_value().is_some_and(HeldValue::is_shared)
+        self.shape().value_bytes > INLINE_VALUE_BYTES_MAX
+            && (!self.seal() || self.held_value().is_some_and(HeldValue::is_shared))
     }
 
     /// The value, if it lies outside the cell and no reply or message shares the cell. If the caller changes its
     /// length, the cell must be replaced.
     pub(crate) fn held_value_mut(&mut self) -> Option<&mut HeldValue> {
-        let shape = Some(self.shape()).filter(|shape| shape.held && self.is_alone())?;
-        // SAFETY: the shape says that a handle was written there; `&mut self` is the only reference to the cell.
+        let shape = Some(self.shape()).filter(|shape| shape.held && self.seal())?;
+        // SAFETY: the shape says that a handle was written there. Readers without a reference do not look at it.
         Some(unsafe { self.base().add(shape.handle_offset()).cast().as_mut() })
     }
 
+    /// Frees the value of a retired cell if that lies outside it and nobody shares it. Returns the bytes that are left.
+    #[inline]
+    pub(crate) fn give_up_value(&mut self) -> usize {
+        match self.held_value_mut() {
+            Some(value) => {
+                *value = HeldValue::default();
+                self.shape().allocated_bytes()
+            }
+            None => self.charged_bytes(),
+        }
+    }
+
     /// Replaces version and expiry time, and applies a difference from the value, in place. Returns how many bytes
-    /// were saved for readers; `None`, with nothing changed, if this needs another cell, or a copy of the value.
+    /// were saved for readers of segments; `None`, with nothing changed, if this needs another cell, or a copy of the
+    /// value. A short value beside a long key is never changed in place, so that it stays readable without a lock.
     pub(crate) fn patch_in_place(
         &mut self,
-        version: Version,
-        expires_at: Option<WallTime>,
+        renewal @ (_, expires_at): Renewal,
         difference: Difference<'_>,
+        save: impl FnOnce(&[AtomicU64]),
     ) -> Option<usize> {
         let (before, length) = (self.shape(), difference.new_bytes());
         let after = Shape { held: before.held, ..Shape::new(before.key_bytes, length, expires_at.is_some()) };
         let fits = (after.wide, after.expires, after.allocated_bytes())
             == (before.wide, before.expires, before.allocated_bytes());
-        if !fits || before.held != (length >= LONG_VALUE_BYTES_MIN) || !self.is_alone() || self.is_dead() {
+        if !fits || before.held != (length >= LONG_VALUE_BYTES_MIN) || self.is_dead() {
+            return None;
+        }
+        if !before.wide {
+            let (words, value) = (self.renew_narrow((before, after), renewal, save), after.value_offset());
+            // A value grows by less than the step between two size classes.
+            store_bytes(
+                words,
+                value + before.value_bytes,
+                &[0; 32][..length.saturating_sub(before.value_bytes)],
+            );
+            difference.for_each_range(|(offset, part)| {
+                assert!(offset + part.len() <= length, "a range lies within its value");
+                store_bytes(words, value + offset, part);
+            });
+            return Some(0);
+        }
+        if before.value_bytes.min(length) <= INLINE_VALUE_BYTES_MAX || !self.seal() {
             return None;
         }
         let (base, mut saved_bytes) = (self.base(), 0);
         if before.held {
             saved_bytes = self.held_value_mut()?.patch(difference)?;
         } else {
-            // SAFETY: `&mut self` is the only reference to the cell. Both shapes have the same size and offsets, so the
-            // new value lies within the allocation, and what it adds is written before it is read. `difference` borrows
-            // from elsewhere.
+            // SAFETY: no other thread reads the value of a sealed cell. Both shapes have the same size and offsets, so
+            // the new value lies within the allocation, and what it adds is written before it is read. `difference`
+            // borrows from elsewhere.
             unsafe {
                 let value = base.add(before.value_offset());
                 value.add(before.value_bytes).write_bytes(0, length.saturating_sub(before.value_bytes));
                 difference.overwrite(std::slice::from_raw_parts_mut(value.as_ptr(), length));
             }
         }
-        // SAFETY: as above; the cell has a wide part and an expiry time if its shape says so.
+        // SAFETY: the cell is wide, and no other thread reads the length of a sealed one.
         unsafe {
-            let header = base.cast::<Header>().as_mut();
-            (header.stamp, header.writer) = (version.stamp.0, version.writer.0);
-            match before.wide {
-                true => base.add(HEADER_BYTES).cast::<Wide>().as_mut().value_bytes = length as u32,
-                false => header.value_bytes = length as u16,
-            }
-            if let Some(at) = expires_at {
-                base.add(before.expiry_offset()).cast::<u64>().write(at.0);
-            }
+            save(&self.lend().head_of_wide().map(AtomicU64::new));
+            (&raw mut (*base.add(HEADER_BYTES).cast::<Wide>().as_ptr()).value_bytes).write(length as u32);
         }
+        self.write_header(before, renewal, 0);
         Some(saved_bytes)
+    }
+}
+
+#[test]
+fn bytes_are_stored_at_any_offset_and_leave_their_neighbours() {
+    for (offset, length) in (0..17).flat_map(|offset| (0..23).map(move |length| (offset, length))) {
+        let (words, mut model) = ([u64::MAX; 5].map(AtomicU64::new), [u8::MAX; 40]);
+        let bytes: Vec<u8> = (1..=length).collect();
+        store_bytes(&words, offset, &bytes);
+        model[offset..][..bytes.len()].copy_from_slice(&bytes);
+        assert_eq!(
+            words.map(|word| word.into_inner().to_ne_bytes()).as_flattened(),
+            model,
+            "{offset} {length}"
+        );
     }
 }

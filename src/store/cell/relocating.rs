@@ -1,49 +1,55 @@
 //! Moves a cell out of a sparse slab.
 //!
-//! Invariant: only the address of the cell changes. Its bytes do not refer to their own address, and a value outside
-//! the cell stays where it is. A cell that a reply or message shares is not moved.
+//! Invariant: the new cell differs only in its address, and a value outside the cell stays where it is. The old cell is
+//! left as it is, for readers without a lock. A cell that a reply, a message or a snapshot shares is not moved.
 #![allow(unsafe_code)]
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::Cell;
+use super::{Cell, HEADER_BYTES, SEALED, Wide, is_in_slab};
 use crate::memory::in_domain;
+use crate::segments::HeldValue;
 use crate::slabs::{self, InUse};
-use annulus_core::cell_size::SLAB_BLOCK_BYTES_MAX;
 
-/// What became of a cell that could have been moved.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// What should become of a cell.
 pub(crate) enum Relocation {
     /// It is not in a sparse slab, or there is no better one.
     Stays,
-    /// It is in a sparse slab, but a reply or message refers to it.
+    /// It is in a sparse slab, but others refer to it.
     Shared,
-    /// So many bytes were moved.
-    Moved(usize),
+    /// This copy of so many bytes should take its place.
+    Moved(Cell, usize),
 }
 
 impl Cell {
-    /// Moves the cell if that helps to empty a sparse slab.
-    pub(crate) fn relocate(&mut self) -> Result<Relocation, InUse> {
+    /// Copies the cell if that helps to empty a sparse slab.
+    pub(crate) fn relocate(&self) -> Result<Relocation, InUse> {
         let (shape, old) = (self.shape(), self.base());
         let bytes = shape.allocated_bytes();
-        if bytes > SLAB_BLOCK_BYTES_MAX {
+        if !is_in_slab(bytes) {
             return Ok(Relocation::Stays);
         }
         // SAFETY: a cell of this size is a block of the slabs.
         let Some(domain) = (unsafe { slabs::destination(old, bytes) })? else { return Ok(Relocation::Stays) };
-        if shape.wide && self.wide().references.load(Ordering::Acquire) != 1 {
+        let references = if shape.wide { self.wide().references.load(Ordering::Relaxed) } else { 1 };
+        if references & !SEALED != 1 || self.held_value().is_some_and(HeldValue::has_readers) {
             return Ok(Relocation::Shared);
         }
-        let new = in_domain(domain, || slabs::allocate(bytes));
-        let tags = self.tagged.addr().get() ^ old.addr().get();
-        self.tagged = new.map_addr(|address| address | tags);
-        // SAFETY: both blocks have so many bytes, and `&mut self` was the only reference to the old one. The copy takes
-        // over the handle of a value outside the cell, which is therefore not dropped.
+        let (new, rest) = (in_domain(domain, || slabs::allocate(bytes)), shape.expiry_offset());
+        // SAFETY: both blocks have so many bytes and this shape. The references, which readers may change just now, and
+        // the handle of a value are made anew.
         unsafe {
-            new.copy_from_nonoverlapping(old, bytes);
-            slabs::free(old, bytes);
+            new.copy_from_nonoverlapping(old, HEADER_BYTES);
+            new.add(rest).copy_from_nonoverlapping(old.add(rest), bytes - rest);
+            if shape.wide {
+                let references = AtomicU32::new(references);
+                new.add(HEADER_BYTES).cast().write(Wide { references, ..*self.wide() });
+            }
+            if let Some(value) = self.held_value() {
+                new.add(shape.handle_offset()).cast().write(value.twin());
+            }
         }
-        Ok(Relocation::Moved(bytes))
+        let tags = self.lend().word() as usize & (super::TAGS | !0 << super::USES_SHIFT);
+        Ok(Relocation::Moved(Self { tagged: new.map_addr(|address| address | tags) }, bytes))
     }
 }

@@ -93,7 +93,7 @@ impl Store {
         let (shard, mut digest) = (shard % self.table.shards(), 0);
         let is_read = self.table.try_for_each(shard, |cells| {
             while_locked();
-            digest = cells.fold(0, |digest, (token, cell)| and_cell(digest, token, cell));
+            digest = cells.fold(0, |digest, (token, cell)| and_cell(digest, token, &cell));
         });
         is_read.then(|| {
             (TokenSpan { first: self.table.first_token(shard), last: self.table.last_token(shard) }, digest)
@@ -107,7 +107,7 @@ impl Store {
         let mut page = self.empty_page();
         let unread = (self.table.shard_of(first)..self.table.shards()).find(|shard| {
             page.bytes() >= bytes_max
-                || !self.table.try_for_each(*shard, |cells| cells.for_each(|(_, cell)| page.push_cell(cell)))
+                || !self.table.try_for_each(*shard, |cells| cells.for_each(|(_, cell)| page.push_cell(&cell)))
         });
         (page, unread.map(|shard| self.table.first_token(shard)))
     }
@@ -119,7 +119,7 @@ impl Store {
         for shard in self.table.shard_of(span.first)..=self.table.shard_of(span.last) {
             self.table.for_each(shard, |cells| {
                 let within = cells.filter(|(token, _)| (span.first..=span.last).contains(token));
-                digest = within.fold(digest, |digest, (token, cell)| and_cell(digest, token, cell));
+                digest = within.fold(digest, |digest, (token, cell)| and_cell(digest, token, &cell));
             });
         }
         digest

@@ -4,13 +4,15 @@
 //! addresses change, so no observer is told, and no account changes. A pass may miss cells whose table is rebuilt
 //! between two steps, which costs only memory. The caller decides when a pass is worthwhile.
 
-use super::{Shard, Table, cell_at, cells_from, prefetch};
+use super::Table;
 use crate::allocator::table_destination;
 use crate::cell::relocating::Relocation;
+use crate::lock_free::slots::OwnedView;
 use crate::memory::in_domain;
+use crate::shard::prefetch;
 use crate::slabs::{self, IDLE_SLABS_MAX, InUse};
+use crate::writer::{Exclusive, Writer};
 use annulus_core::config::defragmentation::{STEP_BYTES, STEP_SLOTS, TRIES_MAX};
-use annulus_core::types::KeyHash;
 
 /// The state of one pass.
 #[derive(Default, Debug)]
@@ -48,6 +50,7 @@ impl Table {
     /// Takes the next step of a pass.
     pub(crate) fn defragment(&self, pass: &mut Defragmenter) -> Defragmented {
         if pass.shard >= self.shards() {
+            self.outlets.retired.free_some();
             // The data has shrunk, so the slabs that are kept for reuse will hardly be needed.
             let goes_on = pass.purged < IDLE_SLABS_MAX && slabs::purge_idle();
             pass.purged += usize::from(goes_on);
@@ -58,7 +61,7 @@ impl Table {
             return Defragmented::Partly;
         }
         let shard = self.try_write(pass.shard).ok_or(InUse);
-        if shard.and_then(|mut shard| self.relocate_some(&mut shard, pass)).is_ok() {
+        if shard.and_then(|mut shard| relocate_some(shard.writer(), pass)).is_ok() {
             return Defragmented::Partly;
         }
         pass.tries += 1;
@@ -68,46 +71,41 @@ impl Table {
         }
         Defragmented::Blocked
     }
+}
 
-    /// Visits the next slots of a shard, or after the last one its table.
-    fn relocate_some(&self, shard: &mut Shard, pass: &mut Defragmenter) -> Result<(), InUse> {
-        if pass.slot >= shard.buckets() {
-            pass.moved += u64::from(self.relocate_slots(pass.shard, shard)?);
-            pass.leave_shard();
+/// Visits the next slots of a shard, or after the last one its table.
+fn relocate_some(mut writer: Writer<'_>, pass: &mut Defragmenter) -> Result<(), InUse> {
+    let shard = writer.shard();
+    if pass.slot >= shard.places() {
+        if let Some(view) = shard.view()
+            && let Some(domain) = table_destination(view.settled())?
+        {
+            writer.renew(Some(in_domain(domain, || OwnedView::copy_of(view))));
+            pass.moved += 1;
+        }
+        pass.leave_shard();
+        return Ok(());
+    }
+    let (first, places, mut moved_bytes) = (pass.slot, STEP_SLOTS.min(shard.places() - pass.slot), 0);
+    shard.slots_from(first, places).for_each(|(_, found)| prefetch(found.cell.address()));
+    for (number, found) in shard.slots_from(first, places) {
+        if moved_bytes >= STEP_BYTES {
+            pass.slot = number / 2;
             return Ok(());
         }
-        let (slots, mut moved_bytes) = (pass.slot..shard.buckets().min(pass.slot + STEP_SLOTS), 0);
-        slots.clone().filter_map(|slot| cell_at(shard, slot)).for_each(|cell| prefetch(cell.address()));
-        for (slot, cell) in cells_from(shard, slots.start).take_while(|(slot, _)| slots.contains(slot)) {
-            match cell.relocate()? {
-                Relocation::Stays => {}
-                Relocation::Shared => pass.has_skipped = true,
-                Relocation::Moved(bytes) => {
-                    pass.moved += 1;
-                    moved_bytes += bytes.max(STEP_BYTES / 16);
-                }
-            }
-            (pass.slot, pass.tries) = (slot + 1, 0);
-            if moved_bytes >= STEP_BYTES {
-                return Ok(());
+        match found.cell.relocate()? {
+            Relocation::Stays => {}
+            Relocation::Shared => pass.has_skipped = true,
+            Relocation::Moved(cell, bytes) => {
+                writer.replace(writer.hash_of(&cell), found, cell);
+                pass.moved += 1;
+                moved_bytes += bytes.max(STEP_BYTES / 16);
             }
         }
-        (pass.slot, pass.tries) = (slots.end, 0);
-        Ok(())
-    }
-
-    /// Rebuilds a table that lies in a sparse slab, with as many slots; returns whether it did. Such a table has at
-    /// most 512 of them.
-    fn relocate_slots(&self, index: usize, shard: &mut Shard) -> Result<bool, InUse> {
-        let Some(domain) = table_destination(shard)? else { return Ok(false) };
-        let mut new = in_domain(domain, || Shard::with_capacity(shard.buckets() / 8 * 7));
-        assert_eq!(new.buckets(), shard.buckets(), "the table is charged by its slots");
-        let hash = |(cell, _): &super::Element| KeyHash::of(cell.key(), self.seed).0;
-        for element in shard.drain() {
-            new.insert(hash(&element), element, hash);
+        if number / 2 > pass.slot {
+            (pass.slot, pass.tries) = (number / 2, 0);
         }
-        *shard = new;
-        self.publish(index, shard);
-        Ok(true)
     }
+    (pass.slot, pass.tries) = (first + places, 0);
+    Ok(())
 }

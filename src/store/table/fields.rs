@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use super::{Patience, Table, cells_of};
+use super::{Patience, Table};
 use crate::cell::{Cell, DeadCellKind};
 use crate::is_live;
 use crate::observers::Observers;
@@ -40,7 +40,8 @@ impl Table {
         let (Ok(shard), mut soonest) = (self.shared(index, Patience::Spins), WallTime(u64::MAX)) else {
             return 0;
         };
-        for (earlier, cell) in cells_of(&shard).enumerate() {
+        for (earlier, cell) in shard.cells().enumerate() {
+            let cell = &*cell;
             if cell.is_dead()
                 || cell.value_type() != ValueType::Hash
                 || !is_live(cell, now)
@@ -74,7 +75,8 @@ impl Table {
         let (Ok(shard), mut soonest) = (self.shared(index, Patience::Spins), WallTime(u64::MAX)) else {
             return 0;
         };
-        for (earlier, cell) in cells_of(&shard).enumerate() {
+        for (earlier, cell) in shard.cells().enumerate() {
+            let cell = &*cell;
             let at = match cell.dead_kind() {
                 None => cell.expires_at(),
                 Some(DeadCellKind::Tombstone) => None,

@@ -1,33 +1,19 @@
-//! Locks the shards of the table, and reads those that have a [lease](crate::leases) without their locks.
+//! Locks the shards of the table.
 //!
-//! Invariant: every exclusive lock is taken here, because it would wait for a lease for ever. A thread that holds a
-//! [`Reading`] takes no other lock of a shard, so ending a lease waits only briefly. Only a caller whose [`Patience`]
-//! allows it sleeps on a lock.
+//! Invariant: only a caller whose [`Patience`] allows it sleeps on a lock. An exclusive lock has a [`Commit`], which
+//! takes effect before the lock is released, and retires what it has unlinked afterwards.
 #![allow(unsafe_code)]
 
-use std::cell::Cell;
-use std::mem;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicU32, Ordering};
 
-use dashmap::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use dashmap::{RwLockReadGuard, RwLockWriteGuard};
 
-use super::{Shard, Table};
-use crate::leases::Visit;
-use annulus_core::config::store::{LOCK_TRIES, PAUSES_PER_LOCK_TRY, RECENT_SAMPLES};
-
-thread_local! {
-    /// The number of this thread among the readers of leased shards; 0 until it has one.
-    static READER: Cell<u32> = const { Cell::new(0) };
-}
-
-fn own_reader() -> u32 {
-    static READERS: AtomicU32 = AtomicU32::new(1);
-    if READER.get() == 0 {
-        READER.set(READERS.fetch_add(1, Ordering::Relaxed));
-    }
-    READER.get()
-}
+use super::Table;
+use crate::commit::Commit;
+use crate::shard::{Settled, Shard};
+use crate::writer::{Exclusive, Parts, Writer};
+use annulus_core::config::retired::WRITER_PAUSE;
+use annulus_core::config::store::{LOCK_TRIES, PAUSES_PER_LOCK_TRY};
 
 /// What a thread does if another one holds a shard that it needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,30 +44,91 @@ pub enum Access {
 }
 
 /// The lock of a shard, of either kind.
-pub(crate) enum Guard<'t> {
-    Shared(RwLockReadGuard<'t, Shard>),
-    Exclusive(RwLockWriteGuard<'t, Shard>),
+pub(super) enum Guard<'t> {
+    Shared(#[expect(dead_code, reason = "it is only held")] RwLockReadGuard<'t, Settled>),
+    Exclusive(RwLockWriteGuard<'t, Settled>),
 }
 
-impl Guard<'_> {
-    #[inline]
-    pub(super) fn shard_mut(&mut self) -> &mut Shard {
-        match self {
-            Self::Exclusive(shard) => shard,
-            Self::Shared(_) => unreachable!("only an exclusive lock allows a change"),
-        }
-    }
+/// A shard under a shared lock.
+pub(crate) struct Reading<'t> {
+    shard: &'t Shard,
+    _lock: RwLockReadGuard<'t, Settled>,
 }
 
-impl Deref for Guard<'_> {
+impl Deref for Reading<'_> {
     type Target = Shard;
 
     #[inline(always)]
     fn deref(&self) -> &Shard {
-        match self {
-            Self::Shared(shard) => shard,
-            Self::Exclusive(shard) => shard,
+        self.shard
+    }
+}
+
+/// The commit of some locks. Their holder finishes it, and drops it after them.
+pub(super) struct Committing<'t> {
+    pub(super) table: &'t Table,
+    pub(super) commit: Commit,
+}
+
+impl Committing<'_> {
+    /// # Safety
+    /// `owner` is locked, and is the table of the shard with this index.
+    #[inline(always)]
+    pub(super) unsafe fn writer<'w>(&'w mut self, index: usize, owner: &'w mut Settled) -> Writer<'w> {
+        let Table { heads, outlets, notes, seed, .. } = self.table;
+        // SAFETY: the holder of the locks keeps to the order that this type demands.
+        unsafe {
+            Writer::new(
+                Parts { head: &heads[index], outlets, notes, seed: *seed },
+                index,
+                owner,
+                &mut self.commit,
+            )
         }
+    }
+
+    #[inline(always)]
+    pub(super) fn finish(&mut self) {
+        self.commit.finish(&self.table.outlets, &self.table.notes.spaces);
+    }
+}
+
+impl Drop for Committing<'_> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        self.commit.end(&self.table.outlets);
+    }
+}
+
+/// A shard under its exclusive lock.
+pub(crate) struct Writing<'t> {
+    index: usize,
+    lock: RwLockWriteGuard<'t, Settled>,
+    committing: Committing<'t>,
+}
+
+impl Exclusive for Writing<'_> {
+    #[inline(always)]
+    fn writer(&mut self) -> Writer<'_> {
+        // SAFETY: the lock is that of this index.
+        unsafe { self.committing.writer(self.index, &mut self.lock) }
+    }
+}
+
+impl Deref for Writing<'_> {
+    type Target = Shard;
+
+    #[inline(always)]
+    fn deref(&self) -> &Shard {
+        // SAFETY: the lock is held.
+        unsafe { self.committing.table.heads[self.index].locked() }
+    }
+}
+
+impl Drop for Writing<'_> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        self.committing.finish();
     }
 }
 
@@ -95,67 +142,39 @@ fn spin<G>(try_lock: impl Fn() -> Option<G>) -> Result<G, ShardTaken> {
     Err(ShardTaken)
 }
 
-/// A shard that is being read: under its lease, or else under a shared lock that this owns.
-pub(super) struct Reading<'t> {
-    lock: &'t RwLock<Shard>,
-    visit: Option<Visit<'t>>,
-}
-
-impl Deref for Reading<'_> {
-    type Target = Shard;
-
-    #[inline]
-    fn deref(&self) -> &Shard {
-        // SAFETY: a shared lock of the shard is held as long as `self` lasts, by it or by the lease.
-        unsafe { &*self.lock.data_ptr() }
-    }
-}
-
-impl Drop for Reading<'_> {
-    #[inline]
-    fn drop(&mut self) {
-        if self.visit.is_none() {
-            // SAFETY: `Table::reading` has taken this lock, and has forgotten its guard.
-            unsafe { self.lock.force_unlock_read() }
-        }
-    }
-}
-
-/// The shards of one worker's latest sampled requests.
-#[derive(Default)]
-pub struct RecentShards([Option<usize>; RECENT_SAMPLES]);
-
 impl Table {
-    /// Grants a lease to the shard of a sampled request, if that is among the `recent` ones.
-    pub(crate) fn note_sample(&self, index: usize, RecentShards(recent): &mut RecentShards) {
-        if recent.contains(&Some(index))
-            && !self.leases.has(index)
-            && let Some(guard) = self.lock(index).try_read()
-        {
-            mem::forget(guard);
-            self.leases.grant(index, |index| self.release_lease(index));
-        }
-        recent.rotate_right(1);
-        recent[0] = Some(index);
-    }
-
-    /// Begins to read a shard for a client.
     #[inline(always)]
-    pub(super) fn reading(&self, index: usize, patience: Patience) -> Result<Reading<'_>, ShardTaken> {
-        self.before_lock(patience)?;
-        let visit = if self.leases.has(index) { self.visit(index) } else { None };
-        if visit.is_none() {
-            mem::forget(self.shared(index, patience)?);
-        }
-        Ok(Reading { lock: self.lock(index), visit })
+    fn reading_under<'t>(&'t self, index: usize, lock: RwLockReadGuard<'t, Settled>) -> Reading<'t> {
+        // SAFETY: callers pass the lock of this index.
+        Reading { shard: unsafe { self.heads[index].locked() }, _lock: lock }
     }
 
     #[inline(always)]
-    pub(super) fn shared(
+    fn writing_under<'t>(&'t self, index: usize, lock: RwLockWriteGuard<'t, Settled>) -> Writing<'t> {
+        Writing { index, lock, committing: Committing { table: self, commit: Commit::default() } }
+    }
+
+    /// Locks a shard for reading, however long that takes.
+    pub(super) fn reading(&self, index: usize) -> Reading<'_> {
+        self.reading_under(index, self.lock(index).read())
+    }
+
+    /// Locks a shard for reading, unless a thread writes it.
+    pub(crate) fn try_reading(&self, index: usize) -> Option<Reading<'_>> {
+        self.lock(index).try_read().map(|lock| self.reading_under(index, lock))
+    }
+
+    #[inline(always)]
+    pub(super) fn shared(&self, index: usize, patience: Patience) -> Result<Reading<'_>, ShardTaken> {
+        self.shared_lock(index, patience).map(|lock| self.reading_under(index, lock))
+    }
+
+    #[inline(always)]
+    fn shared_lock(
         &self,
         index: usize,
         patience: Patience,
-    ) -> Result<RwLockReadGuard<'_, Shard>, ShardTaken> {
+    ) -> Result<RwLockReadGuard<'_, Settled>, ShardTaken> {
         match self.lock(index).try_read() {
             Some(shard) => Ok(shard),
             None => self.contend_to_read(index, patience),
@@ -168,38 +187,51 @@ impl Table {
         &self,
         index: usize,
         patience: Patience,
-    ) -> Result<RwLockReadGuard<'_, Shard>, ShardTaken> {
+    ) -> Result<RwLockReadGuard<'_, Settled>, ShardTaken> {
         match patience {
             Patience::Spins => spin(|| self.lock(index).try_read()),
             Patience::Sleeps => Ok(self.lock(index).read()),
         }
     }
 
-    #[cold]
-    #[inline(never)]
-    fn visit(&self, index: usize) -> Option<Visit<'_>> {
-        self.leases.visit(index, own_reader())
-    }
-
     /// Locks a shard exclusively, however long that takes.
     #[inline]
-    pub(super) fn write(&self, index: usize) -> RwLockWriteGuard<'_, Shard> {
+    pub(super) fn write(&self, index: usize) -> Writing<'_> {
         slept(self.writing(index, Patience::Sleeps))
     }
 
     /// Locks a shard exclusively.
-    #[inline]
-    pub(super) fn writing(
-        &self,
-        index: usize,
-        patience: Patience,
-    ) -> Result<RwLockWriteGuard<'_, Shard>, ShardTaken> {
+    #[inline(always)]
+    pub(super) fn writing(&self, index: usize, patience: Patience) -> Result<Writing<'_>, ShardTaken> {
         self.before_lock(patience)?;
-        self.exclusive(index, patience)
+        self.admit_writer(patience)?;
+        self.exclusive(index, patience).map(|lock| self.writing_under(index, lock))
+    }
+
+    /// Keeps a writer that holds no lock from retiring more memory while a reader that stands still holds too much.
+    #[inline(always)]
+    pub(super) fn admit_writer(&self, patience: Patience) -> Result<(), ShardTaken> {
+        if self.outlets.retired.admits_writer() { Ok(()) } else { self.wait_for_readers(patience) }
+    }
+
+    #[cold]
+    fn wait_for_readers(&self, patience: Patience) -> Result<(), ShardTaken> {
+        if patience == Patience::Spins {
+            return Err(ShardTaken);
+        }
+        while !self.outlets.retired.admits_writer() {
+            #[expect(clippy::disallowed_methods, reason = "a reader tells nobody when it unpins")]
+            std::thread::sleep(WRITER_PAUSE);
+        }
+        Ok(())
     }
 
     #[inline(always)]
-    fn exclusive(&self, index: usize, patience: Patience) -> Result<RwLockWriteGuard<'_, Shard>, ShardTaken> {
+    fn exclusive(
+        &self,
+        index: usize,
+        patience: Patience,
+    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardTaken> {
         match self.lock(index).try_write() {
             Some(shard) => Ok(shard),
             None => self.contend_to_write(index, patience),
@@ -213,12 +245,10 @@ impl Table {
         &self,
         index: usize,
         patience: Patience,
-    ) -> Result<RwLockWriteGuard<'_, Shard>, ShardTaken> {
+    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardTaken> {
         match patience {
-            Patience::Spins => spin(|| self.try_write(index)),
-            Patience::Sleeps => {
-                Ok(self.leases.without(index, |index| self.release_lease(index), || self.lock(index).write()))
-            }
+            Patience::Spins => spin(|| self.lock(index).try_write()),
+            Patience::Sleeps => Ok(self.lock(index).write()),
         }
     }
 
@@ -231,20 +261,20 @@ impl Table {
         patience: Patience,
     ) -> Result<Guard<'_>, ShardTaken> {
         match access {
-            Access::Shared => self.shared(index, patience).map(Guard::Shared),
+            Access::Shared => self.shared_lock(index, patience).map(Guard::Shared),
             Access::Exclusive => self.exclusive(index, patience).map(Guard::Exclusive),
         }
     }
 
     /// Locks a shard exclusively, unless a thread has locked it.
-    pub(super) fn try_write(&self, index: usize) -> Option<RwLockWriteGuard<'_, Shard>> {
-        self.leases.end(index, |index| self.release_lease(index));
-        self.lock(index).try_write()
+    #[inline]
+    pub(super) fn try_write(&self, index: usize) -> Option<Writing<'_>> {
+        self.lock(index).try_write().map(|lock| self.writing_under(index, lock))
     }
 
     /// Marks a point at which the simulator may switch threads. Without the feature `simulation` it does nothing.
     #[inline(always)]
-    pub(super) fn let_others_run(&self) {
+    pub(crate) fn let_others_run(&self) {
         #[cfg(all(feature = "simulation", debug_assertions))]
         if crate::switching::is_used() {
             self.switch_if_unlocked();
@@ -253,7 +283,7 @@ impl Table {
 
     /// Like [`let_others_run`](Self::let_others_run), and the simulator may also pretend that the shard is taken.
     #[inline(always)]
-    pub(super) fn before_lock(&self, patience: Patience) -> Result<(), ShardTaken> {
+    pub(crate) fn before_lock(&self, patience: Patience) -> Result<(), ShardTaken> {
         #[cfg(all(feature = "simulation", debug_assertions))]
         if crate::switching::is_used() {
             self.switch_if_unlocked();
@@ -274,20 +304,15 @@ impl Table {
         Ok(())
     }
 
-    /// Other threads have stopped without locks, so any lock but that of a lease is the caller's.
+    /// Other threads have stopped without locks, so any lock is the caller's.
     #[cfg(all(feature = "simulation", debug_assertions))]
     #[cold]
     #[inline(never)]
     fn switch_if_unlocked(&self) {
         if let Some(switch) = crate::switching::switch()
-            && (0..self.shards()).all(|index| !self.lock(index).is_locked() || self.leases.has(index))
+            && (0..self.shards()).all(|index| !self.lock(index).is_locked())
         {
             switch();
         }
-    }
-
-    fn release_lease(&self, index: usize) {
-        // SAFETY: only `Leases` calls this, once for each guard that `note_sample` has forgotten.
-        unsafe { self.lock(index).force_unlock_read() }
     }
 }

@@ -2,20 +2,36 @@
 //!
 //! Invariant: a thread sleeps on a shard only while all that it holds are lower ones, so there are no deadlocks. It may
 //! try any further shard. This is the only way to hold more than one.
+#![allow(unsafe_code)]
 
-use super::locks::Guard;
-use super::{Access, Patience, Shard, ShardTaken, Table};
-use crate::cell::Cell;
+use std::sync::atomic::{Ordering, fence};
+
+use super::locks::{Committing, Guard};
+use super::{Access, Patience, ShardTaken, Table};
+use crate::cell::CellRef;
+use crate::commit::Commit;
 use crate::entry::Entry;
+use crate::shard::Shard;
+use crate::writer::Writer;
+use annulus_core::space::Spaces;
 use annulus_core::types::KeyHash;
 
 /// Several locked shards.
 pub(crate) struct Locked<'t> {
-    table: &'t Table,
     pub(crate) access: Access,
     /// The shard and its index, if there is exactly one. Otherwise they are in `several`, by ascending indexes.
     only: Option<(usize, Guard<'t>)>,
     several: Vec<(usize, Guard<'t>)>,
+    /// Whether readers take the locks of its shards.
+    bars_readers: bool,
+    committing: Committing<'t>,
+}
+
+impl Drop for Locked<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.committing.finish();
+    }
 }
 
 /// The shards that a thread has locked.
@@ -27,8 +43,9 @@ pub(crate) trait HeldShards {
 impl HeldShards for Locked<'_> {
     #[inline(always)]
     fn shard(&self, index: usize) -> &Shard {
-        let shards = self.only.as_ref().map_or(&self.several[..], std::slice::from_ref);
-        &shards[self.place_of(index).expect("locked by the caller")].1
+        assert!(self.place_of(index).is_some(), "locked by the caller");
+        // SAFETY: its lock is held.
+        unsafe { self.committing.table.heads[index].locked() }
     }
 }
 
@@ -42,8 +59,12 @@ impl Table {
         patience: Patience,
     ) -> Result<Locked<'_>, ShardTaken> {
         self.before_lock(patience)?;
+        if access == Access::Exclusive {
+            self.admit_writer(patience)?;
+        }
+        let committing = Committing { table: self, commit: Commit::default() };
         let mut indexes = hashes.map(|hash| self.shard_of(hash.token()));
-        let mut locked = Locked { table: self, access, only: None, several: Vec::new() };
+        let mut locked = Locked { access, only: None, several: Vec::new(), bars_readers: false, committing };
         let Some(first) = indexes.next() else { return Ok(locked) };
         // Most programs have one key, and allocate nothing here.
         let Some(second) = indexes.find(|index| *index != first) else {
@@ -63,7 +84,7 @@ impl<'t> Locked<'t> {
         indexes.dedup();
         self.several.reserve(indexes.len());
         for index in indexes {
-            self.several.push((index, self.table.guard(index, self.access, patience)?));
+            self.several.push((index, self.committing.table.guard(index, self.access, patience)?));
         }
         Ok(())
     }
@@ -72,14 +93,48 @@ impl<'t> Locked<'t> {
     pub(crate) fn add(&mut self, hash: KeyHash) -> Result<(), ShardTaken> {
         // A thread that may write has begun a commit, which the simulator must not interrupt.
         if self.access == Access::Shared {
-            self.table.let_others_run();
+            self.committing.table.let_others_run();
         }
         Table::feign_taken(Patience::Spins)?;
-        let index = self.table.shard_of(hash.token());
-        let guard = self.table.guard(index, self.access, Patience::Spins)?;
-        self.several.extend(self.only.take());
-        self.several.insert(self.several.partition_point(|(other, _)| *other < index), (index, guard));
+        let index = self.committing.table.shard_of(hash.token());
+        let guard = self.committing.table.guard(index, self.access, Patience::Spins)?;
+        if self.is_empty() {
+            self.only = Some((index, guard));
+        } else {
+            self.several.extend(self.only.take());
+            self.several.insert(self.several.partition_point(|(other, _)| *other < index), (index, guard));
+        }
+        if self.bars_readers {
+            self.committing.commit.bar_readers(&self.committing.table.outlets, index);
+            fence(Ordering::SeqCst);
+        }
         Ok(())
+    }
+
+    /// Has readers take the locks of these shards, and of further ones, if they are exclusive. Returns whether they
+    /// could do without until now.
+    pub(crate) fn bar_readers(&mut self) -> bool {
+        if self.access == Access::Shared || std::mem::replace(&mut self.bars_readers, true) {
+            return false;
+        }
+        let Committing { table, commit } = &mut self.committing;
+        self.only
+            .iter()
+            .chain(&self.several)
+            .for_each(|(index, _)| commit.bar_readers(&table.outlets, *index));
+        fence(Ordering::SeqCst);
+        true
+    }
+
+    /// Keeps DBSIZE from counting without locks, until these are released.
+    #[inline]
+    pub(crate) fn begin_counting(&mut self) {
+        self.committing.commit.begin_counting(&self.committing.table.notes.spaces);
+    }
+
+    /// Has the changes so far take effect before the thread looks who listens to them.
+    pub(crate) fn show_before_messages(&mut self) {
+        self.committing.commit.show_before_messages(&self.committing.table.outlets);
     }
 
     #[inline(always)]
@@ -93,7 +148,7 @@ impl<'t> Locked<'t> {
 
     #[inline]
     fn place(&self, hash: KeyHash) -> Option<usize> {
-        self.place_of(self.table.shard_of(hash.token()))
+        self.place_of(self.committing.table.shard_of(hash.token()))
     }
 
     /// Whether the shard of this hash is locked.
@@ -102,40 +157,55 @@ impl<'t> Locked<'t> {
         self.place(hash).is_some()
     }
 
+    #[inline]
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.only.is_none() && self.several.is_empty()
+    }
+
     /// Whether every shard is locked.
     #[inline]
     pub(crate) fn covers_all(&self) -> bool {
-        self.several.len() == self.table.shards()
+        self.several.len() == self.committing.table.shards()
     }
 
     /// The cell of the key, whose shard must be locked.
-    pub(crate) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<&Cell> {
-        self.table.journal.note_seen(hash);
-        let shard = self.shard(self.table.shard_of(hash.token()));
-        shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell)
-    }
-
     #[inline]
-    fn shard_mut(&mut self, hash: KeyHash) -> (usize, &mut Shard) {
-        let place = self.place(hash).expect("locked by the caller");
-        let (index, guard) = self.only.as_mut().unwrap_or_else(|| &mut self.several[place]);
-        (*index, guard.shard_mut())
+    pub(crate) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<CellRef<'_>> {
+        let table = self.committing.table;
+        table.journal.note_seen(hash);
+        self.shard(table.shard_of(hash.token())).get(hash, key)
     }
 
-    /// Counts a use of the key with this hash, whose shard must be locked exclusively.
-    pub(crate) fn count_use(&mut self, hash: KeyHash) {
-        let table = self.table;
-        table.count_use_in(self.shard_mut(hash).1, hash);
+    /// The writer of a shard, which must be locked exclusively.
+    #[inline]
+    pub(super) fn writer(&mut self, index: usize) -> Writer<'_> {
+        let place = self.place_of(index).expect("locked by the caller");
+        match self.only.as_mut().unwrap_or_else(|| &mut self.several[place]) {
+            // SAFETY: the lock is that of this index.
+            (_, Guard::Exclusive(owner)) => unsafe { self.committing.writer(index, owner) },
+            (_, Guard::Shared(_)) => unreachable!("only an exclusive lock allows a change"),
+        }
+    }
+
+    /// Counts a use of the key with this hash, whose shard must be locked.
+    pub(crate) fn count_use(&self, hash: KeyHash) {
+        let table = self.committing.table;
+        let found = self.shard(table.shard_of(hash.token())).find_by(hash, |_| true);
+        found.into_iter().for_each(|found| table.uses.count(hash, found));
     }
 
     /// The slot of the key, whose shard must be locked exclusively.
-    pub(crate) fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, &mut Shard> {
-        let (table, (index, shard)) = (self.table, self.shard_mut(hash));
-        Entry::find(table, shard, index, hash, key)
+    #[inline]
+    pub(crate) fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, Writer<'_>> {
+        let table = self.committing.table;
+        Entry::find(table, self.writer(table.shard_of(hash.token())), hash, key)
     }
 
-    /// The shards by ascending indexes. Each stays locked until its guard is dropped.
-    pub(super) fn into_guards(self) -> Vec<(usize, Guard<'t>)> {
-        self.only.into_iter().chain(self.several).collect()
+    /// Tells the observers that these spaces are about to be emptied. All shards must be locked exclusively.
+    pub(super) fn tell_of_flush(&mut self, spaces: Spaces) {
+        assert!(self.covers_all());
+        let Committing { table, commit } = &mut self.committing;
+        // SAFETY: their locks are held.
+        table.tell_of_flush(commit, &table.heads.iter().map(|head| unsafe { head.locked() }), spaces);
     }
 }

@@ -2,21 +2,22 @@
 //!
 //! Invariant: the pointer to a cell tells whether it belongs to database 0, so a walk reads no cell to tell that
 //! database from the other spaces.
+#![allow(unsafe_code)]
 
-use std::mem;
-use std::sync::atomic::Ordering;
+use std::mem::ManuallyDrop;
+use std::sync::Arc;
+use std::sync::atomic::{Ordering, fence};
 
-use dashmap::SharedValue;
-
-use super::{Access, HeldShards, Patience, Shard, ShardTaken, Table, cells_of, extract, signed, table_bytes};
-use crate::cell::Cell;
+use super::{Access, HeldShards, Patience, ShardTaken, Table};
+use crate::cell::{Cell, CellRef};
+use crate::grace::Grace;
 use crate::memory::hollow_bytes;
+use crate::retired::{Retired, Retiree};
+use crate::shard::{Detached, Shard};
 use crate::space_counts::CellCounts;
+use crate::writer::signed;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp, Token};
-
-/// If a flush keeps less than this share of a shard's cells, they move to a new table.
-const MOVED_SHARE: usize = 16;
 
 impl Table {
     /// The cells of these spaces in a locked shard.
@@ -39,7 +40,7 @@ impl Table {
             Some(held) => read(held.shard(index)),
             None => {
                 self.let_others_run();
-                read(&self.lock(index).read())
+                read(&self.reading(index))
             }
         }
     }
@@ -47,22 +48,28 @@ impl Table {
     /// Passes a shard to `read` under its shared lock, unless it is taken.
     pub(crate) fn try_with_shard<R>(&self, index: usize, read: impl FnOnce(&Shard) -> R) -> Option<R> {
         self.let_others_run();
-        self.reading(index, Patience::Spins).ok().map(|shard| read(&shard))
+        self.before_lock(Patience::Spins)
+            .and_then(|()| self.shared(index, Patience::Spins))
+            .ok()
+            .map(|shard| read(&shard))
     }
 
     /// Whether a shard surely has no cell of these spaces. Cells that were stored before this call are taken into
     /// account, and a shard that is being written may have any.
     pub(crate) fn lacks(&self, index: usize, held: Option<&dyn HeldShards>, spaces: Spaces) -> bool {
-        if !spaces.contains(Space::DEFAULT) {
-            return self.notes.spaces.of(index, spaces).cells == 0;
-        }
         let has_none = |shard: &Shard| self.counts_in(index, shard, spaces).cells == 0;
-        self.is_vacant(index)
-            || self.notes.spaces.of(index, spaces.others()).cells > 0
-                && match held {
-                    Some(held) => has_none(held.shard(index)),
-                    None => self.lock(index).try_read().is_some_and(|shard| has_none(&shard)),
-                }
+        let seems_to_lack = match spaces.contains(Space::DEFAULT) {
+            false => self.notes.spaces.of(index, spaces).cells == 0,
+            true if self.is_vacant(index) => true,
+            true if self.notes.spaces.of(index, spaces.others()).cells == 0 => false,
+            true => match held {
+                Some(held) => has_none(held.shard(index)),
+                None => self.try_reading(index).is_some_and(|shard| has_none(&shard)),
+            },
+        };
+        // Readers still find the cells that a commit under way has removed.
+        fence(Ordering::Acquire);
+        seems_to_lack && (held.is_some() || !self.outlets.marks[index].is_open())
     }
 
     /// Returns the test whether a cell of a locked shard belongs to these spaces.
@@ -82,81 +89,81 @@ impl Table {
         index: usize,
         held: Option<&dyn HeldShards>,
         spaces: Spaces,
-        visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>),
+        visit: impl FnOnce(&mut dyn Iterator<Item = (Token, CellRef<'_>)>),
     ) -> usize {
         self.with_shard(index, held, |shard| {
             let is_wanted = self.selector(index, spaces);
-            let cells = cells_of(shard).filter(|cell| is_wanted(cell));
+            let cells = shard.cells().filter(|cell| is_wanted(cell));
             visit(&mut cells.map(|cell| (KeyHash::of(cell.key(), self.seed).token(), cell)));
             shard.len()
         })
     }
 
-    /// Detaches all cells of these spaces atomically; the caller drops them after the locks are released. Only shards
-    /// that have cells of other spaces too are walked, and each is unlocked as soon as it is done.
+    /// Detaches all cells of these spaces atomically. Only shards that have cells of other spaces too are walked.
     pub(crate) fn take(&self, spaces: Spaces, patience: Patience) -> Result<Vec<Taken>, ShardTaken> {
-        let shards = self.lock_all(self.every_shard(), Access::Exclusive, patience)?.into_guards();
-        let _commit = self.notes.spaces.begin_commit();
+        let mut locked = self.lock_all(self.every_shard(), Access::Exclusive, patience)?;
+        locked.begin_counting();
         let until = Stamp(self.issued.load(Ordering::Relaxed));
         let has =
-            |spaces| shards.iter().any(|(index, shard)| self.counts_in(*index, shard, spaces).cells > 0);
+            |spaces| (0..self.shards()).any(|it| self.counts_in(it, locked.shard(it), spaces).cells > 0);
+        let is_all = !has(spaces.others());
         if self.journal.is_on() {
             // A store that has only ever had database 0 writes only records that earlier releases know.
-            match (has(spaces), has(spaces.others())) {
+            match (has(spaces), !is_all) {
                 (_, false) => self.journal.record_cleared(until, Spaces::ALL),
                 (true, true) => self.journal.record_cleared(until, spaces),
                 (false, true) => self.journal.note_all_seen(),
             }
         }
         spaces.iter().for_each(|space| _ = self.flushes[space.place()].fetch_add(1, Ordering::Release));
-        self.tell_of_flush(&shards.iter().map(|(_, shard)| &**shard), spaces);
-        let is_all = !has(spaces.others());
+        locked.tell_of_flush(spaces);
         let mut taken = Vec::new();
-        for (index, mut guard) in shards {
-            let shard = guard.shard_mut();
+        for index in 0..self.shards() {
+            let mut writer = locked.writer(index);
+            let (shard, bytes) = (writer.shard(), signed(writer.shard().bytes()));
             let gone = self.counts_in(index, shard, spaces);
-            if gone.cells > 0 || is_all {
-                self.notes.note_removed(index, until);
-                taken.push(self.detach(index, shard, spaces, gone.cells));
+            match gone.cells > 0 || is_all {
+                true => self.notes.note_removed(index, until),
+                false => self.notes.note_issued(index, until),
+            }
+            // Scans skip a shard only if it has no table.
+            if gone.cells > 0 || shard.len() == 0 {
+                // SAFETY: they are given the period below, and a panic before that only leaks them.
+                let cells = unsafe { writer.detach(gone.cells, self.selector(index, spaces)) };
+                taken.extend(cells.map(|cells| (ManuallyDrop::new(cells), bytes - signed(shard.bytes()))));
                 self.notes.count(index, -(gone.expiring as i32), -(gone.dead as i32));
                 self.notes.spaces.forget(index, spaces, gone);
-            } else {
-                self.notes.note_issued(index, until);
-                // Scans skip a shard only if it has no table.
-                if shard.is_empty() {
-                    taken.push(self.detach(index, shard, spaces, 0));
-                }
             }
         }
-        Ok(taken)
-    }
-
-    /// Detaches the `count` cells of these spaces from a locked shard.
-    fn detach(&self, index: usize, shard: &mut Shard, spaces: Spaces, count: usize) -> Taken {
-        let (is_gone, kept, bytes) = (self.selector(index, spaces), shard.len() - count, table_bytes(shard));
-        let mut taken = Taken { table: Shard::new(), loose: Vec::new(), table_bytes: 0 };
-        if kept * MOVED_SHARE <= count {
-            taken.table = mem::replace(shard, Shard::with_capacity(kept));
-            let hash = |cell: &Cell| KeyHash::of(cell.key(), self.seed).0;
-            for cell in extract(&mut taken.table, kept, |cell| !is_gone(cell)) {
-                shard.insert(hash(&cell), (cell, SharedValue::new(())), |(cell, _)| hash(cell));
-            }
-            self.publish(index, shard);
-        } else {
-            taken.loose = extract(shard, count, is_gone);
-            self.shrink_if_sparse(index, shard);
-        }
-        taken.table_bytes = signed(bytes) - signed(table_bytes(shard));
-        taken
+        drop(locked);
+        let (grace, retired) = (Grace::begin(), &self.outlets.retired);
+        let with_grace = |(cells, table_bytes)| {
+            let cells = Some(ManuallyDrop::into_inner(cells));
+            Taken { cells, table_bytes, grace, retired: Arc::clone(retired) }
+        };
+        Ok(taken.into_iter().map(with_grace).collect())
     }
 }
 
 /// Cells that were detached from a shard.
 pub(crate) struct Taken {
-    table: Shard,
-    loose: Vec<Cell>,
+    /// `None` only while it is dropped.
+    cells: Option<Detached>,
     /// Bytes by which the shard's table has shrunk.
     table_bytes: i64,
+    /// Until this has passed, readers may still have the cells, and to drop them only retires them.
+    grace: Grace,
+    retired: Arc<Retired>,
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        if !self.grace.try_to_pass() {
+            let TakenBytes { values, dead, .. } = self.bytes();
+            let bytes = usize::try_from(values + dead).unwrap_or(0);
+            self.retired.add(&mut vec![Retiree::other(bytes, self.cells.take())]);
+        }
+    }
 }
 
 /// Bytes that detached cells are charged for.
@@ -170,13 +177,13 @@ pub(crate) struct TakenBytes {
 
 impl Taken {
     pub(crate) fn cells(&self) -> usize {
-        self.table.len() + self.loose.len()
+        self.cells.as_ref().map_or(0, Detached::len)
     }
 
     /// Bytes that are freed when it is dropped.
     pub(crate) fn bytes(&self) -> TakenBytes {
         let mut bytes = TakenBytes { values: self.table_bytes, dead: 0, reserved: 0 };
-        for cell in cells_of(&self.table).chain(&self.loose) {
+        for cell in self.cells.iter().flat_map(Detached::cells) {
             *(if cell.is_dead() { &mut bytes.dead } else { &mut bytes.values }) +=
                 signed(cell.charged_bytes());
             if cell.expires() {

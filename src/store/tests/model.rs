@@ -16,9 +16,6 @@ use annulus_core::types::{Stamp, Version, WallTime, WriterId};
 use annulus_value::mutation::{Mutation, Rejection};
 use annulus_value::{keyspace, string};
 
-/// The slot and control byte of a bucket.
-const SLOT_BYTES: u64 = 9;
-
 #[derive(Clone, Debug)]
 enum When {
     Always,
@@ -280,7 +277,7 @@ impl Model {
         }
         assert_eq!(store.len(), self.cells.len());
         let table_bytes = store.used_bytes().checked_sub(self.cell_bytes()).expect("all cells are charged");
-        assert_eq!(table_bytes % SLOT_BYTES, 0, "what is left is the tables'");
+        assert_eq!(table_bytes, store.table_bytes(), "what is left is the tables'");
         assert!(may_grow || table_bytes <= self.table_bytes, "tables grow for a new key only");
         self.table_bytes = table_bytes;
     }

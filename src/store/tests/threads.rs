@@ -3,8 +3,7 @@
 use std::sync::Barrier;
 
 use super::{Writer, get, store};
-use crate::{LiveCell, RecentShards, Store};
-use annulus_core::config::Eviction;
+use crate::{LiveCell, Store};
 use annulus_core::types::{Version, WallTime};
 
 const NOW: WallTime = WallTime(1);
@@ -90,33 +89,4 @@ fn a_shared_value_outlives_its_key_and_is_never_torn() {
     });
     drop(store.clear());
     assert_eq!(store.used_bytes(), 0);
-}
-
-#[test]
-fn readers_of_a_leased_shard_see_whole_values_that_never_go_back() {
-    let rounds: u32 = if cfg!(miri) { 30 } else { 50_000 };
-    for policy in [Eviction::Never, Eviction::All] {
-        let store = store(2, None);
-        store.set_eviction(policy);
-        Writer::new(&store, 0).put(b"hot", &[0; 64]).unwrap();
-        at_once(&store, |writer, number| {
-            let (mut recent, mut seen) = (RecentShards::default(), 0);
-            for round in 0..rounds {
-                store.note_sample(store.hash(b"hot"), &mut recent);
-                if number == 0 && round % 3 == 0 {
-                    // Some values are changed in place, and others are replaced.
-                    writer.put(b"hot", &round.to_le_bytes().repeat(16 + round as usize % 9)).unwrap();
-                }
-                let value = get(&store, b"hot", NOW).unwrap().value;
-                let found = u32::from_le_bytes(value[..4].try_into().unwrap());
-                assert!(found >= seen && value.chunks(4).all(|part| part == &value[..4]), "{value:?}");
-                seen = found;
-            }
-        });
-        let (mut recent, hash) = (RecentShards::default(), store.hash(b"hot"));
-        (0..2).for_each(|_| store.note_sample(hash, &mut recent));
-        assert!(store.table.leases.has(store.table.shard_of(hash.token())));
-        drop(store.clear());
-        assert_eq!((store.len(), store.used_bytes()), (0, 0));
-    }
 }

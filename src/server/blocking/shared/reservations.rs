@@ -15,19 +15,26 @@ pub(crate) struct Reservations {
     /// Their number, so that a command takes no lock if there are none.
     count: AtomicUsize,
     buckets: Box<[Mutex<Vec<KeyHash>>]>,
+    /// The number of hashes in each bucket, so that a command on another key takes no lock either.
+    lengths: Box<[AtomicUsize]>,
     has_ended_one: AtomicBool,
 }
 
 impl Default for Reservations {
     fn default() -> Self {
         let buckets = (0..BUCKETS).map(|_| Mutex::default()).collect();
-        Self { count: AtomicUsize::new(0), buckets, has_ended_one: AtomicBool::new(false) }
+        let lengths = (0..BUCKETS).map(|_| AtomicUsize::new(0)).collect();
+        Self { count: AtomicUsize::new(0), buckets, lengths, has_ended_one: AtomicBool::new(false) }
     }
 }
 
 impl Reservations {
     fn bucket(&self, hash: KeyHash) -> MutexGuard<'_, Vec<KeyHash>> {
         self.buckets[hash.0 as usize % BUCKETS].lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn length(&self, hash: KeyHash) -> &AtomicUsize {
+        &self.lengths[hash.0 as usize % BUCKETS]
     }
 
     /// Whether any key is reserved.
@@ -39,7 +46,7 @@ impl Reservations {
     /// Whether the key with this hash is reserved.
     #[inline]
     pub(crate) fn has(&self, hash: KeyHash) -> bool {
-        self.has_any() && self.bucket(hash).contains(&hash)
+        self.has_any() && self.length(hash).load(Ordering::SeqCst) > 0 && self.bucket(hash).contains(&hash)
     }
 
     /// The hashes of all reserved keys.
@@ -74,7 +81,10 @@ impl Reservation {
         seeded_bug!(WokenWaiterOvertaken => return);
         if !std::mem::replace(&mut self.has_begun, true) {
             self.reservations.count.fetch_add(1, Ordering::SeqCst);
-            self.hashes.into_iter().flatten().for_each(|hash| self.reservations.bucket(hash).push(hash));
+            for hash in self.hashes.into_iter().flatten() {
+                self.reservations.length(hash).fetch_add(1, Ordering::SeqCst);
+                self.reservations.bucket(hash).push(hash);
+            }
         }
     }
 }
@@ -88,6 +98,7 @@ impl Drop for Reservation {
             let mut bucket = self.reservations.bucket(hash);
             let place = bucket.iter().position(|reserved| *reserved == hash);
             bucket.swap_remove(place.expect("it was added when the reservation began"));
+            self.reservations.length(hash).fetch_sub(1, Ordering::SeqCst);
         }
         self.reservations.count.fetch_sub(1, Ordering::SeqCst);
         self.reservations.has_ended_one.store(true, Ordering::SeqCst);

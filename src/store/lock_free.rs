@@ -1,0 +1,13 @@
+//! What lets a thread read a shard while another one writes it, or stands still in the middle of a write.
+//!
+//! This module knows cells only as words. It is generic in its atomics, so that a model checker runs the same code.
+//!
+//! ```text
+//! reader ─► mark of the shard ─┬─ open ─► undo records: the keys as they were before the writer began
+//!                              └────────► view: DashMap's table, and a few recent keys
+//! ```
+
+pub mod reader;
+pub mod slots;
+pub mod undo;
+pub mod word;

@@ -1,0 +1,73 @@
+//! Reads a key without the lock of its shard.
+//!
+//! Invariant: the result is the key's state at one moment during the call. The reader writes nothing, and waits for
+//! nobody. Its caller keeps the cells, views and records that it may meet from being freed.
+#![allow(unsafe_code)]
+
+use super::slots::{Published, View};
+use super::undo::{Before, Look, Mark, Miss};
+use super::word::{Word, pointer};
+
+/// The steps that a reader has, and those that another try costs. It then takes the lock, so that one long commit in a
+/// store with few shards cannot keep it busy.
+const STEPS_MAX: usize = 1 << 14;
+const STEPS_PER_TRY: usize = 16;
+
+/// A cell as a reader finds it.
+pub struct Met<'w, W> {
+    /// Its word.
+    pub word: u64,
+    /// Its slot, unless a pending commit has changed that.
+    pub slot: Option<&'w W>,
+    /// Its former contents, if a pending commit changes them; otherwise nothing.
+    pub saved: &'w [W],
+}
+
+/// Passes the key's cell to `copy`, until what that has read was not changed meanwhile. Returns `None` if the reader
+/// must take the lock.
+///
+/// # Safety
+/// The mark and the view belong to one shard. Nothing that a writer retires after the call has begun is freed before
+/// it ends.
+#[inline(always)]
+pub unsafe fn read<W: Word, T>(
+    (mark, published): (&Mark<W>, &Published<W>),
+    (hash, is_key): (u64, impl Fn(u64) -> bool + Copy),
+    mut copy: impl FnMut(Option<Met<'_, W>>) -> T,
+) -> Option<(T, Look)> {
+    let mut steps = STEPS_MAX;
+    loop {
+        // SAFETY: the caller's promise covers the records and the views.
+        match unsafe { meet((mark, published), (hash, is_key), &mut steps) } {
+            Ok((met, look)) => {
+                let copied = copy(met);
+                if mark.lasts(look) {
+                    return Some((copied, look));
+                }
+            }
+            Err(Miss::Changed) => {}
+            Err(Miss::Barred) => return None,
+        }
+        steps = steps.checked_sub(STEPS_PER_TRY)?;
+    }
+}
+
+#[inline(always)]
+unsafe fn meet<'w, W: Word>(
+    (mark, published): (&Mark<W>, &Published<W>),
+    (hash, is_key): (u64, impl Fn(u64) -> bool + Copy),
+    steps: &mut usize,
+) -> Result<(Option<Met<'w, W>>, Look), Miss> {
+    // SAFETY: as for `read`. A record of a view has the address of one that was published when the commit began.
+    unsafe {
+        let look = mark.look()?;
+        let view = match mark.before(look, (hash, is_key), steps)? {
+            None => published.view(),
+            Some(Before::View(view)) => pointer::<View<W>>(view).as_ref(),
+            Some(Before::Absent(_)) => return Ok((None, look)),
+            Some(Before::Cell(word, saved)) => return Ok((Some(Met { word, slot: None, saved }), look)),
+        };
+        let Some(view) = view else { return Ok((None, look)) };
+        Ok((view.find(hash, is_key).map(|(slot, word)| Met { word, slot: Some(slot), saved: &[] }), look))
+    }
+}

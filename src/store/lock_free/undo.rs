@@ -1,0 +1,256 @@
+//! Keeps the state from before a commit readable until the commit takes effect, with a single store.
+//!
+//! Invariant: before a writer changes a slot or a cell, it adds an undo record to the *mark* of the shard, and raises
+//! the mark's count. A reader uses the records until the commit is shown, and accepts what it has read only if the
+//! count is still the same. So it reads again only when a writer has made progress. The memory of records is reused
+//! without regard to readers, who check the count before they follow an address that they have found there.
+//!
+//! ```text
+//! mark: count, newest ─► record: earlier | hash | length, flag | cell | words that are overwritten ─► earlier record
+//!                                                         └─► whether the commit is shown
+//! ```
+#![allow(unsafe_code)]
+
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+use super::slots::ADDRESS_BITS;
+use super::word::{Word, address, pointer, zeros};
+
+/// Bits of a count: a commit has changed the shard, and readers must take its lock.
+const OPEN: u64 = 1;
+const BARRED: u64 = 2;
+const STEP: u64 = 4;
+
+/// The words of a record before the saved ones.
+const HEAD_WORDS: usize = 4;
+
+/// Lengths of records that stand for something else than so many saved words.
+const WAS_ABSENT: u64 = u16::MAX as u64;
+const WAS_VIEW: u64 = WAS_ABSENT - 1;
+
+/// What a key or a shard was before a commit.
+pub enum Before<'w, W> {
+    /// The key had no cell. This is the word of its new one.
+    Absent(u64),
+    /// It had the cell with this word. If that is changed in place, these are its former contents.
+    Cell(u64, &'w [W]),
+    /// The shard had the view with this address. No other record of the commit is in the same shard.
+    View(u64),
+}
+
+/// Tells the readers of a shard about its changes.
+#[derive(Default)]
+#[repr(align(16))]
+pub struct Mark<W> {
+    count: W,
+    newest: W,
+}
+
+/// A state of a shard: two equal looks mean that readers have seen no change in between.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Look {
+    count: u64,
+    /// The newest record of a commit that is not shown yet, or 0.
+    pending: u64,
+}
+
+impl Look {
+    /// Whether no commit was under way, so that the state has stayed while the mark [lasts](Mark::lasts).
+    #[inline]
+    #[must_use]
+    pub const fn is_quiet(self) -> bool {
+        self.count & OPEN == 0
+    }
+}
+
+/// Why a reader has no result.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Miss {
+    /// A writer has made progress.
+    Changed,
+    /// It must take the lock.
+    Barred,
+}
+
+impl<W: Word> Mark<W> {
+    /// Whether a commit is under way in the shard.
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.count.load(Acquire) & OPEN != 0
+    }
+
+    /// Begins a read.
+    ///
+    /// # Errors
+    /// [`Miss`].
+    ///
+    /// # Safety
+    /// No page of records that was in use at this call or later is dropped while the look is used.
+    #[inline(always)]
+    pub unsafe fn look(&self) -> Result<Look, Miss> {
+        let count = self.count.load(Acquire);
+        // SAFETY: the caller's promise is passed on.
+        if count & OPEN == 0 { Ok(Look { count, pending: 0 }) } else { unsafe { self.look_at_commit(count) } }
+    }
+
+    #[cold]
+    unsafe fn look_at_commit(&self, count: u64) -> Result<Look, Miss> {
+        if count & BARRED != 0 {
+            return Err(Miss::Barred);
+        }
+        let look = Look { count, pending: self.newest.load(Acquire) };
+        // SAFETY: the mark is open, so `newest` was a record at some time since the count was read.
+        let [_, _, length, _] = unsafe { self.head(look, look.pending) }?;
+        // SAFETY: the record names the first word of a first page, and those are never dropped.
+        let is_shown = unsafe { &*pointer::<W>(length & ((1 << ADDRESS_BITS) - 1)) }.load(Acquire) != 0;
+        Ok(if is_shown { Look { count, pending: 0 } } else { look })
+    }
+
+    /// Whether all that was read since the look belongs to its state.
+    #[inline(always)]
+    pub fn lasts(&self, look: Look) -> bool {
+        W::fence(Acquire);
+        self.count.load(Relaxed) == look.count
+    }
+
+    /// The first words of a record that the look has led to.
+    unsafe fn head(&self, look: Look, record: u64) -> Result<[u64; HEAD_WORDS], Miss> {
+        // SAFETY: the caller knows that its page exists. It may have other contents by now.
+        let head = unsafe { &*pointer::<[W; HEAD_WORDS]>(record) }.each_ref().map(|word| word.load(Relaxed));
+        if self.lasts(look) { Ok(head) } else { Err(Miss::Changed) }
+    }
+
+    /// What a key was before the pending commit of a look; `None` if that has not changed it. Each record takes one of
+    /// the `steps`.
+    ///
+    /// # Errors
+    /// [`Miss`]. The reader is barred when the steps are used up.
+    ///
+    /// # Safety
+    /// As for [`look`](Self::look), which has returned this look.
+    #[inline(always)]
+    pub unsafe fn before<'w>(
+        &self,
+        look: Look,
+        (hash, is_key): (u64, impl Fn(u64) -> bool),
+        steps: &mut usize,
+    ) -> Result<Option<Before<'w, W>>, Miss> {
+        // SAFETY: the caller's promise is passed on.
+        if look.pending == 0 { Ok(None) } else { unsafe { self.search(look, hash, &is_key, steps) } }
+    }
+
+    #[cold]
+    unsafe fn search<'w>(
+        &self,
+        look: Look,
+        hash: u64,
+        is_key: &dyn Fn(u64) -> bool,
+        steps: &mut usize,
+    ) -> Result<Option<Before<'w, W>>, Miss> {
+        let (mut record, mut oldest) = (look.pending, None);
+        while record != 0 {
+            *steps = steps.checked_sub(1).ok_or(Miss::Barred)?;
+            // SAFETY: the look has led to it.
+            let [earlier, own_hash, length, word] = unsafe { self.head(look, record) }?;
+            match length >> ADDRESS_BITS {
+                WAS_VIEW => oldest = Some(Before::View(word)),
+                _ if own_hash != hash || !is_key(word) => {}
+                WAS_ABSENT => oldest = Some(Before::Absent(word)),
+                length => {
+                    // SAFETY: so many words follow the head in its page.
+                    let words = unsafe {
+                        std::slice::from_raw_parts(pointer::<W>(record).add(HEAD_WORDS), length as usize)
+                    };
+                    oldest = Some(Before::Cell(word, words));
+                }
+            }
+            record = earlier;
+        }
+        Ok(oldest)
+    }
+
+    /// Raises the count, and has the writer's next stores follow that.
+    #[inline(always)]
+    fn raise(&self, count: u64) {
+        self.count.store(count + STEP, Release);
+        W::fence(Release);
+    }
+
+    /// Has readers take the lock until the mark is closed. Returns whether that has opened it.
+    pub fn bar(&self) -> bool {
+        let count = self.count.load(Relaxed);
+        self.raise(count | OPEN | BARRED);
+        count & OPEN == 0
+    }
+
+    /// Ends the part of a shard in a commit that was [shown](Undo::show).
+    #[inline(always)]
+    pub fn close(&self) {
+        self.raise(self.count.load(Relaxed) & !(OPEN | BARRED));
+    }
+}
+
+/// The undo records of one commit after the other.
+pub struct Undo<W: 'static> {
+    /// Its first word says whether the commit is shown.
+    first: &'static [W],
+    further: Vec<Vec<W>>,
+    /// The number of used words of the last page.
+    used: usize,
+}
+
+impl<W: Word> Undo<W> {
+    /// Records in pages of so many words. The first page is never freed, because a reader may always have its address.
+    #[must_use]
+    pub fn new(page_words: usize) -> Self {
+        let first = Box::leak(zeros(page_words));
+        assert!(address(first.as_ptr()) >> ADDRESS_BITS == 0 && (page_words as u64) < WAS_VIEW);
+        Self { first, further: Vec::new(), used: 1 }
+    }
+
+    /// Adds a record to a shard that the caller has locked exclusively. Returns whether that has opened its mark.
+    #[inline(always)]
+    pub fn save(&mut self, mark: &Mark<W>, hash: u64, before: &Before<'_, W>) -> bool {
+        let (length, word, words) = match *before {
+            Before::Absent(word) => (WAS_ABSENT, word, &[][..]),
+            Before::Cell(word, words) => (words.len() as u64, word, words),
+            Before::View(view) => (WAS_VIEW, view, &[][..]),
+        };
+        if self.used + HEAD_WORDS + words.len() > self.first.len() {
+            self.add_page();
+        }
+        let page = self.further.last().map_or(self.first, Vec::as_slice);
+        let record = &page[self.used..][..HEAD_WORDS + words.len()];
+        self.used += record.len();
+        let count = mark.count.load(Relaxed);
+        let earlier = if count & OPEN == 0 { 0 } else { mark.newest.load(Relaxed) };
+        let head = [earlier, hash, length << ADDRESS_BITS | address(self.first.as_ptr()), word];
+        record.iter().zip(head).for_each(|(to, word)| to.store(word, Relaxed));
+        record[HEAD_WORDS..].iter().zip(words).for_each(|(to, word)| to.store(word.load(Relaxed), Relaxed));
+        mark.newest.store(address(record.as_ptr()), Release);
+        mark.raise(count | OPEN);
+        count & OPEN == 0
+    }
+
+    #[cold]
+    fn add_page(&mut self) {
+        self.further.push(zeros(self.first.len()).into_vec());
+        self.used = 0;
+    }
+
+    /// Has the commit take effect, in all its shards at once.
+    #[inline(always)]
+    pub fn show(&self) {
+        self.first[0].store(1, Release);
+    }
+
+    /// Begins the next commit, after all marks were closed. Further pages go to `retire`: readers may be in them.
+    #[inline(always)]
+    pub fn reset(&mut self, retire: impl FnMut(Vec<W>)) {
+        self.first[0].store(0, Relaxed);
+        self.used = 1;
+        if !self.further.is_empty() {
+            std::mem::take(&mut self.further).into_iter().for_each(retire);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The table's part in sweeps: removes or replaces the expired and dead cells of one shard.
+//!
+//! Invariant: the notes about the shard are true again when it is unlocked. The caller adjusts the memory account.
+
+use super::{Patience, Table};
+use crate::cell::Cell;
+use crate::observers::Fate;
+use crate::writer::{Exclusive, signed};
+use annulus_core::types::{Token, WallTime};
+
+/// The result of sweeping one shard.
+#[derive(Default)]
+pub(crate) struct Swept {
+    pub(crate) slots: usize,
+    pub(crate) cells: u32,
+    pub(crate) bytes: i64,
+}
+
+/// The result of replacing cells of one shard.
+#[derive(Default)]
+pub(crate) struct Replaced {
+    pub(crate) slots: usize,
+    pub(crate) cells: u32,
+    pub(crate) bytes_before: i64,
+    pub(crate) bytes_after: i64,
+}
+
+impl Table {
+    /// Removes the dead cells of a shard for which `gone` returns `true`. Also returns the change of the table in
+    /// bytes.
+    pub(crate) fn collect(&self, index: usize, gone: impl Fn(Token, &Cell) -> bool) -> (Swept, i64) {
+        if self.notes.dead(index) == 0 {
+            return (Swept::default(), 0);
+        }
+        let mut lock = self.write(index);
+        let mut writer = lock.writer();
+        let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
+        for found in writer.shard().slots().filter(|found| found.cell.is_dead()) {
+            let hash = writer.hash_of(&found.cell);
+            if gone(hash.token(), &found.cell) {
+                swept.cells += 1;
+                swept.bytes -= signed(found.cell.charged_bytes());
+                self.notes.note_removed(index, found.cell.version().stamp);
+                writer.remove(hash, found);
+            }
+        }
+        (swept, writer.shrink_if_sparse())
+    }
+
+    /// Removes the cells of a shard that have expired `by` this time, and shows each to `gone`. Returns the number of
+    /// visited slots, the removed cells and the change in bytes. A shard that is taken is left for the next round.
+    pub(crate) fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell)) -> Swept {
+        let is_due = self.notes.may_have_expired(index, by);
+        let Some(Ok(mut lock)) = is_due.then(|| self.writing(index, Patience::Spins)) else {
+            return Swept::default();
+        };
+        let (mut writer, mut soonest) = (lock.writer(), WallTime(u64::MAX));
+        let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
+        for found in writer.shard().slots() {
+            let (cell, Some(at)) = (&*found.cell, found.cell.expires_at()) else { continue };
+            if at > by || self.is_claimed(cell.key()) {
+                soonest = soonest.min(at);
+                continue;
+            }
+            gone(cell);
+            self.tell_observers(writer.commit, cell, Fate::Lost);
+            swept.cells += 1;
+            swept.bytes -= signed(cell.charged_bytes());
+            self.notes.note_removed(index, cell.version().stamp);
+            writer.remove(writer.hash_of(cell), found);
+        }
+        self.notes.set_soonest(index, soonest);
+        swept.bytes += writer.shrink_if_sparse();
+        swept
+    }
+
+    /// Replaces the cells of a shard that have expired `by` this time, at most `cells_max` of them. `replace` gets each
+    /// with its expiry time. The result says whether it stopped at that number.
+    pub(crate) fn replace_expired(
+        &self,
+        index: usize,
+        by: WallTime,
+        cells_max: u32,
+        replace: impl Fn(&Cell, WallTime) -> Cell,
+    ) -> (Replaced, bool) {
+        let (mut swept, mut soonest) = (Replaced::default(), WallTime(u64::MAX));
+        if !self.notes.may_have_expired(index, by) {
+            return (swept, false);
+        }
+        let mut lock = self.write(index);
+        let mut writer = lock.writer();
+        swept.slots = writer.shard().places();
+        for found in writer.shard().slots() {
+            let (cell, Some(at)) = (&*found.cell, found.cell.expires_at()) else { continue };
+            if at > by {
+                soonest = soonest.min(at);
+                continue;
+            }
+            if swept.cells == cells_max {
+                return (swept, true);
+            }
+            let new = replace(cell, at);
+            assert!(new.dead_kind().is_some(), "what takes the place of such a cell is not swept again");
+            swept.cells += 1;
+            swept.bytes_before += signed(cell.charged_bytes());
+            swept.bytes_after += signed(new.charged_bytes());
+            self.tell_observers(writer.commit, cell, Fate::Lost);
+            writer.replace(writer.hash_of(cell), found, new);
+        }
+        self.notes.set_soonest(index, soonest);
+        (swept, false)
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads the table without locks.
+//!
+//! Invariant: the thread is pinned while it has any address from a shard, and its result is its own copy of a cell, or
+//! a reference that it has added to one. The journal is asked after the read, and so knows of the change that was seen.
+#![allow(unsafe_code)]
+
+use std::sync::atomic::Ordering;
+
+use super::Table;
+use crate::cell::CellRef;
+use crate::cell::copying::{CellCopy, Need, has_key};
+use crate::grace::pin;
+use crate::lock_free::reader::{self, Met};
+use crate::lock_free::undo::Look;
+use crate::observers::Observers;
+use crate::shard::{Found, prefetch};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::KeyHash;
+
+const CACHE_LINE_BYTES: usize = 64;
+
+/// A cell, or else the number of removals in the shard of an absent key.
+pub(crate) type Seen<'c> = Result<CellRef<'c>, u32>;
+
+impl Table {
+    /// The second step of a batch, when the slots are in the cache: prefetches so many cache lines of the cell.
+    #[inline(always)]
+    pub(crate) fn prefetch_cell<const LINES: usize>(&self, hash: KeyHash) {
+        let _pinned = pin();
+        // SAFETY: the thread is pinned.
+        let view = unsafe { self.heads[self.shard_of(hash.token())].published.view() };
+        if let Some((_, word)) = view.and_then(|view| view.find(hash.0, |_| true)) {
+            // SAFETY: the cell is not read.
+            let address = unsafe { CellRef::of_word(word) }.address();
+            (0..LINES).for_each(|line| prefetch(address + line * CACHE_LINE_BYTES));
+        }
+    }
+
+    /// Reads a key for a client, which a cache counts as a use. Returns `None` if the caller must take the lock, also
+    /// if it does not `accept` the read, which it is asked at a moment at which the result is true.
+    #[inline(always)]
+    pub(crate) fn read_unlocked<'c>(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        (copy, need): (&'c mut CellCopy<'_>, Need),
+        accept: impl Fn() -> bool,
+    ) -> Option<(Seen<'c>, Look)> {
+        let (index, _pinned) = (self.shard_of(hash.token()), pin());
+        let shard = (&self.outlets.marks[index], &self.heads[index].published);
+        // SAFETY: the thread is pinned, and the reader passes only words of this shard, with the words that were saved.
+        // The result is the copy of a cell that no writer has changed meanwhile.
+        let (seen, look) = unsafe {
+            let take = |met: Option<Met<'_, _>>| {
+                if self.has(Observers::OF_UNLOCKED_READS) {
+                    self.tell_of_unlocked_read(hash, met.as_ref().and_then(|it| Some((it.slot?, it.word))))?;
+                }
+                accept().then_some(())?;
+                let Some(Met { word, saved, .. }) = met else { return Some(Err(self.notes.removals(index))) };
+                copy.take(word, saved, need).map(Ok)
+            };
+            let (seen, look) = reader::read(shard, (hash.0, |word| has_key(word, key)), take)?;
+            (seen?.map(|word| CellRef::of_word(word)), look)
+        };
+        self.journal.note_seen(hash);
+        seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
+        Some((seen, look))
+    }
+
+    /// Counts the use of a slot; `None` if an observer must learn of the read under the lock.
+    ///
+    /// # Safety
+    /// The thread is pinned, and has found the word in the slot.
+    #[inline(never)]
+    unsafe fn tell_of_unlocked_read(
+        &self,
+        hash: KeyHash,
+        slot: Option<(&std::sync::atomic::AtomicU64, u64)>,
+    ) -> Option<()> {
+        let is_claimed = self.has(Observers::CLAIMS) && self.claims.exclusive.load(Ordering::SeqCst) > 0;
+        if is_claimed || self.has(Observers::NEW_LISTENER) {
+            return None;
+        }
+        if let Some(slot) = slot.filter(|_| self.has(Observers::USES)) {
+            // SAFETY: the caller's promises are passed on, and only the word is read.
+            self.uses.count(hash, unsafe { Found::of(slot) });
+        }
+        Some(())
+    }
+
+    /// Whether a shard surely is as it was at a look.
+    #[inline]
+    pub(crate) fn is_as_at(&self, hash: KeyHash, look: Look) -> bool {
+        look.is_quiet() && self.outlets.marks[self.shard_of(hash.token())].lasts(look)
+    }
+}
