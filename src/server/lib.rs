@@ -61,6 +61,7 @@ use machine::sockets::{Poll, TcpListener, Waker};
 use machine::threads::{self, JoinHandle};
 
 pub use admin::is_tuning;
+use annulus_store::defragmentation::PassPlanner;
 use control::waiting::ClientPorts;
 pub use control::{BeginError, MetadataFileError, NewClusterError, force_new_cluster};
 use control::{Beginning, Control, FinalBound, Ports};
@@ -95,7 +96,6 @@ use shared::Shared;
 use shared::aside::Helpers;
 use shared::background::BackgroundBudget;
 use shared::cluster::{ClusterHandle, ClusterSnapshot};
-use shared::defragmentation::PassPlanner;
 use shared::freeing::Freeing;
 use shared::holds::Holds;
 use shared::messages::ToWorker;

@@ -2,8 +2,8 @@
 //!
 //! Invariant: the flags and lengths in the header and in the wide part determine the size of the allocation and the
 //! offsets of key and value. They are written before the cell becomes visible, and never changed while it is shared. A
-//! cell is changed in place only through `&mut`, which the table returns under a shard's exclusive lock. Readers without
-//! that lock [copy](copying) a narrow cell in atomic words, and share a wide one unless it is *sealed*.
+//! cell is changed in place only through `&mut`, which the table returns under a shard's exclusive lock. Readers
+//! without that lock [copy](copying) a narrow cell in atomic words, and share a wide one unless it is *sealed*.
 //!
 //! ```text
 //! header 16 | wide: references, lengths 16 | expires_at 8 | key | value

@@ -26,6 +26,7 @@ mod claiming;
 mod claims;
 mod commit;
 mod compare;
+pub mod defragmentation;
 pub mod durability;
 mod entry;
 mod evict;

@@ -25,9 +25,7 @@ use annulus_cluster::topology::PersistentStateError;
 use annulus_core::config::durability::RESERVE_BYTES_LEAST;
 use annulus_core::message::consensus::Metadata;
 use annulus_core::protocol::metadata::{MetadataError, decode_metadata, encode_metadata};
-
-/// The names of the copies, in the order in which they are written.
-const COPIES: [&str; 2] = ["metadata", "metadata.copy"];
+use annulus_store::durability::layout::METADATA as COPIES;
 
 /// The name of a copy until it is complete.
 const UNFINISHED: &str = "metadata.new";
@@ -315,10 +313,10 @@ fn overwrite(file: &mut File, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::files::FILE_MODE;
     use annulus_core::message::consensus::{PersistentState, Snapshot, VoterSet};
     use annulus_core::message::topology::Topology;
     use annulus_core::types::{ClusterId, NodeNumber, WallTime};
+    use annulus_store::durability::layout::FILE_MODE;
 
     fn metadata(clock_bound: u64) -> Metadata {
         let topology = Topology::new(ClusterId(7), 8, annulus_core::config::settings(3, None));

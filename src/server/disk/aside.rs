@@ -8,9 +8,10 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::disk::files::{ACKNOWLEDGED, Directory, MARK, PREVIOUS, names_in};
+use crate::disk::files::Directory;
 use crate::machine::files::{VALUES, create_directory, sync_path};
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_store::durability::layout::{ACKNOWLEDGED, MARK, PREVIOUS, names_in};
 use annulus_store::durability::{Disk, backlog_in};
 
 /// The directories in that of a node for files that are damaged, and for intact ones that it does not use any more.

@@ -3,49 +3,22 @@
 //! Invariant: one process uses the directory. A new name is on disk before the call returns.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
-use crate::disk::acknowledged::Note;
-use crate::machine::files::{
-    NodeFile, boot_id, check_format, create_directory, open_if_there, open_private, sync_path,
-};
+use crate::machine::files::{NodeFile, boot_id, create_directory, open_private, sync_path};
 use crate::machine::reserve::{Reserve, free_bytes};
 use annulus_cluster::kept_values::{KeptValues, Owners};
 use annulus_core::config::Durability;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::ProcessId;
-use annulus_store::durability::{Disk, DiskFile, LogEnd, backlog_in, is_full};
-
-/// The name of the lock file.
-pub(super) const LOCK: &str = "lock";
-
-/// The name of the mark that says what the values of a cluster's node are: if they are whole, the setting of the
-/// process that wrote them; then its owners, the identity of the lock file, the format, and the id of the system's
-/// start or [`SALVAGED`].
-pub(super) const MARK: &str = "whole";
-
-/// The name of a mark that says that the other files are not to be loaded: the node has begun to save its values while
-/// it ran and does not have all of them on disk yet, or it has stopped to save them.
-const VOID: &str = "void";
-
-/// The name of a mark that says that a standalone node has stopped to save its values, and has left the files.
-const PAUSED: &str = "paused";
-
-/// The name of the [note](Note) of how far the commit log reaches.
-pub(super) const ACKNOWLEDGED: &str = "acknowledged";
-
-/// The name of the directory that has those files while new ones are [`VOID`].
-pub(super) const PREVIOUS: &str = "previous";
-
-/// The format of the marks.
-const FORMAT: u32 = 1;
-
-/// More than any mark takes; the rest of a longer file is not read.
-const MARK_BYTES_MAX: u64 = 4 << 10;
+use annulus_store::durability::layout::{
+    ACKNOWLEDGED, FORMAT, LOCK, MARK, PAUSED, UNFINISHED_MARK, VOID, check_formats, identity_of, names_in,
+    read_mark,
+};
+use annulus_store::durability::{Disk, DiskFile, LogEnd, Note, backlog_in, is_full};
 
 /// The last word of the mark if the values are what could be read of damaged files.
 const SALVAGED: &str = "salvaged";
@@ -71,7 +44,7 @@ impl Directory {
     /// # Errors
     /// An I/O error.
     pub fn open(path: &Path) -> io::Result<Option<Self>> {
-        Self::check_formats(path)?;
+        check_formats(path)?;
         create_directory(path)?;
         // A process may have ended between the creation of the directory and the sync of its name.
         let data_dir = path.parent().unwrap_or(path);
@@ -84,12 +57,6 @@ impl Directory {
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }
-    }
-
-    /// Refuses a directory with marks of a newer release. Changes nothing.
-    pub(super) fn check_formats(path: &Path) -> io::Result<()> {
-        let check = |name| check_format(name, &read_mark(path, name)?.unwrap_or_default(), FORMAT);
-        [MARK, VOID, PAUSED].into_iter().try_for_each(check)
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
@@ -287,31 +254,6 @@ impl Directory {
         self.unset(MARK)
     }
 }
-
-/// The identity of the directory with this lock file, which a copy does not share.
-pub(super) fn identity_of(lock: &File) -> io::Result<String> {
-    let lock = lock.metadata()?;
-    let created = lock.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    Ok(format!("{}:{}", lock.ino(), created.unwrap_or_default().as_nanos()))
-}
-
-/// The text of a mark in a directory; `None` if it is missing.
-fn read_mark(directory: &Path, name: &str) -> io::Result<Option<String>> {
-    open_if_there(&directory.join(name))?
-        .map(|file| io::read_to_string(file.take(MARK_BYTES_MAX)))
-        .transpose()
-}
-
-/// The names of the files of values in a directory.
-pub(super) fn names_in(directory: &Path) -> io::Result<Vec<String>> {
-    let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().into_string()));
-    let names = names.collect::<io::Result<Vec<_>>>()?;
-    let others = [LOCK, MARK, UNFINISHED_MARK, VOID, PAUSED, PREVIOUS, ACKNOWLEDGED];
-    Ok(names.into_iter().flatten().filter(|name| !others.contains(&name.as_str())).collect())
-}
-
-/// The name of the mark until it is complete.
-const UNFINISHED_MARK: &str = "whole.new";
 
 impl Disk for Directory {
     type File = NodeFile;

@@ -9,7 +9,6 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use crate::disk::ValuesError;
-use crate::disk::acknowledged::Note;
 use crate::disk::earlier::earlier_in;
 use crate::disk::files::Directory;
 use crate::disk::history::HISTORY;
@@ -18,9 +17,10 @@ use annulus_core::config::StoreConfig;
 use annulus_core::protocol::record::Record;
 use annulus_core::space::Space;
 use annulus_core::types::{Stamp, WallTime};
+use annulus_store::durability::layout::check_formats;
 use annulus_store::durability::{
-    Disk, DiskFile, KeptLog, LoadError, Loaded, LogCut, LogEnd, LoggedFlush, Manifest, Replay, has_ended,
-    load, load_log, newest_snapshot, precedes, read_part, salvage, snapshot_in, stamp_of,
+    Disk, DiskFile, KeptLog, LoadError, Loaded, LogCut, LogEnd, LoggedFlush, Manifest, Note, Replay,
+    has_ended, load, load_log, newest_snapshot, precedes, read_part, salvage, snapshot_in, stamp_of,
 };
 use annulus_store::{KeyFilter, Loader, Store, Wanted};
 
@@ -46,7 +46,7 @@ impl ReadOnly {
             Ok(_) if !Directory::is_void(&path) => {}
             _ => return Err(ValuesError::NoValues(data_dir.into())),
         }
-        Directory::check_formats(&path).map_err(failed)?;
+        check_formats(&path).map_err(failed)?;
         Ok(Self { path, lock: None })
     }
 

@@ -44,12 +44,12 @@ use annulus_core::config::Durability;
 use annulus_core::config::durability::PROGRESS_INTERVAL;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_store::Loader;
+use annulus_store::durability::layout::{check_formats, names_in};
 use annulus_store::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
 
 use acknowledged::Acknowledged;
 pub(crate) use damage::Remedies;
 pub use files::Directory;
-use files::names_in;
 pub use inspect::{PastState, PastValues, adopt_values, read_values};
 pub(crate) use switch::save_while_wanted;
 
@@ -137,7 +137,7 @@ pub(crate) fn saved_hash_seed(directory: &Path) -> Option<u64> {
 pub(crate) fn check(directory: &Path, durability: Durability, _is_member: bool) -> Result<(), ValuesError> {
     let path = directory.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
-    Directory::check_formats(&path).map_err(failed)?;
+    check_formats(&path).map_err(failed)?;
     let is_expected = !path.exists() || Directory::is_void(&path) || Directory::is_paused(&path);
     if durability == Durability::None && !is_expected && !names_in(&path).map_err(failed)?.is_empty() {
         return Err(ValuesError::Unused(path));

@@ -8,11 +8,11 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use crate::disk::ValuesError;
-use crate::disk::acknowledged::Note;
-use crate::disk::files::{ACKNOWLEDGED, Directory, LOCK};
+use crate::disk::files::Directory;
 use crate::disk::inspect::ReadOnly;
 use crate::machine::files::VALUES;
-use annulus_store::durability::{LogEnding, LogTail, segment_name};
+use annulus_store::durability::layout::{ACKNOWLEDGED, LOCK};
+use annulus_store::durability::{LogEnding, LogTail, Note, segment_name};
 
 /// Why a log lacks its last writes, or may.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -1,21 +1,15 @@
 //! Files to which only the user of the node has access.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-
-use rustix::fs::OFlags;
 
 use super::simulate;
 use annulus_store::durability::DiskFile;
-
-/// Only the node's user has access to the files and the directory.
-pub(crate) const FILE_MODE: u32 = 0o600;
-pub(crate) const DIRECTORY_MODE: u32 = 0o700;
-
-/// The directory of values in that of a node.
-pub(crate) const VALUES: &str = "values";
+pub(crate) use annulus_store::durability::layout::{
+    DIRECTORY_MODE, VALUES, check_format, open_if_there, open_private,
+};
 
 /// Creates a directory to which only the node's user has access, and those above it that are missing. When this
 /// returns, their names are on disk.
@@ -58,44 +52,6 @@ pub(crate) fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
 }
 
-/// Opens a file to which only the node's user has access; `make` creates it. Symbolic links are refused.
-pub(crate) fn open_private(path: &Path, make: bool) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).create(make).truncate(false).mode(FILE_MODE);
-    // Opening a named pipe must not block; it is refused below.
-    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let wrong = |why: &str| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("{} {why}: remove it", path.display()))
-    };
-    let opened = options.custom_flags(flags.bits() as i32).open(path);
-    let file = opened.map_err(|error| match fs::symlink_metadata(path) {
-        Ok(found) if found.is_symlink() => wrong("is a symbolic link, which is not followed"),
-        _ => error,
-    })?;
-    let found = file.metadata()?;
-    if !found.is_file() {
-        return Err(wrong("is no regular file"));
-    }
-    if found.permissions().mode() & 0o077 != 0 {
-        file.set_permissions(Permissions::from_mode(FILE_MODE))?;
-    }
-    Ok(file)
-}
-
-/// Opens a file to read it, and changes nothing; `None` if it is missing.
-pub(crate) fn open_if_there(path: &Path) -> io::Result<Option<File>> {
-    // Opening a named pipe must not block.
-    let opened = OpenOptions::new().read(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(path);
-    match opened {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Ok(file) if !file.metadata()?.is_file() => Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("{} is no regular file: remove it", path.display()),
-        )),
-        opened => opened.map(Some),
-    }
-}
-
 /// Whether an error of a file recurs until an operator acts. A full or failing disk may work at the next attempt.
 pub(crate) fn is_permanent(error: &io::Error) -> bool {
     use io::ErrorKind::{
@@ -112,23 +68,6 @@ pub(crate) fn is_permanent(error: &io::Error) -> bool {
             | ReadOnlyFilesystem
             | Unsupported
     )
-}
-
-/// Refuses a text file of a format above `newest`. The word `format=N` in `words` names the format; files that were
-/// written before formats had numbers lack it, and have the first one.
-pub(crate) fn check_format(name: &str, words: &str, newest: u32) -> io::Result<()> {
-    let found = words.split_whitespace().find_map(|word| word.strip_prefix("format="));
-    match found.filter(|found| !found.parse().is_ok_and(|found: u32| found <= newest)) {
-        None => Ok(()),
-        Some(found) => Err(io::Error::new(
-            io::ErrorKind::Unsupported,
-            format!(
-                "the file {name} has the format {}, and this release reads formats up to {newest}: use the release \
-                 that wrote it",
-                found.escape_debug()
-            ),
-        )),
-    }
 }
 
 /// A file that a node writes. The simulator sees each write and sync.

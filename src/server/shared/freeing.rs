@@ -6,9 +6,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crate::machine::threads;
-use crate::shared::defragmentation::Defragmentation;
 use annulus_core::config::purge;
 use annulus_store::Garbage;
+use annulus_store::defragmentation::Defragmentation;
 
 /// The steps of a node.
 #[derive(Default)]

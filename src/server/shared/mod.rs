@@ -8,7 +8,6 @@ pub(crate) mod callers;
 pub(crate) mod census;
 pub(crate) mod client_pause;
 pub(crate) mod cluster;
-pub(crate) mod defragmentation;
 pub(crate) mod description;
 pub(crate) mod events;
 pub(crate) mod found_store;

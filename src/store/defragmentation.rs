@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::{Defragmented, Defragmenter, SlabUsage, Store};
 use annulus_core::config::defragmentation::{
     GROWTH_SHARE, HOLE_BYTES_MIN, HOLE_SHARE, MEASURING_PAUSE, PAUSE_MAX, PAUSE_MIN,
 };
 use annulus_core::config::purge::CHANGE_BYTES_MIN;
 use annulus_core::types::Timestamp;
-use annulus_store::{Defragmented, Defragmenter, SlabUsage, Store};
 
-/// The passes of a node.
+/// The passes over a store.
 #[derive(Default)]
-pub(crate) struct Defragmentation {
+pub struct Defragmentation {
     is_running: AtomicBool,
     /// The running pass, or else the last one.
     pass: Mutex<Defragmenter>,
@@ -26,22 +26,23 @@ pub(crate) struct Defragmentation {
 }
 
 impl Defragmentation {
-    pub(crate) fn is_running(&self) -> bool {
+    /// Whether a pass runs.
+    pub fn is_running(&self) -> bool {
         self.is_running.load(Ordering::Relaxed)
     }
 
     /// Number of cells and tables that all passes have moved.
-    pub(crate) fn moved(&self) -> u64 {
+    pub fn moved(&self) -> u64 {
         self.moved.load(Ordering::Relaxed)
     }
 
     /// Bytes of the holes in the slabs at the last measurement.
-    pub(crate) fn hole_bytes(&self) -> u64 {
+    pub fn hole_bytes(&self) -> u64 {
         self.hole_bytes.load(Ordering::Relaxed)
     }
 
     /// Takes steps of the running pass while it `has_time`, unless another worker does.
-    pub(crate) fn advance(&self, store: &Store, has_time: impl Fn() -> bool) {
+    pub fn advance(&self, store: &Store, has_time: impl Fn() -> bool) {
         let Some(mut pass) = self.pass.try_lock().ok().filter(|_| self.is_running()) else { return };
         let before = pass.moved;
         let mut step = store.defragment(&mut pass);
@@ -54,7 +55,7 @@ impl Defragmentation {
 
     /// Measures the slabs if they may have changed, and begins a pass if one is due. `unused_bytes` is the resident
     /// memory of the process beyond its data, which grows with the holes.
-    pub(crate) fn plan(&self, planner: &mut PassPlanner, unused_bytes: u64, now: Timestamp) {
+    pub fn plan(&self, planner: &mut PassPlanner, unused_bytes: u64, now: Timestamp) {
         let has_ended = planner.begun_with.is_some() && !self.is_running();
         let (measured_at, measured_bytes) = planner.measured;
         let has_changed = unused_bytes.abs_diff(measured_bytes) >= CHANGE_BYTES_MIN;
@@ -75,7 +76,7 @@ impl Defragmentation {
 
 /// What the measuring thread remembers between its decisions.
 #[derive(Default)]
-pub(crate) struct PassPlanner {
+pub struct PassPlanner {
     usage: SlabUsage,
     /// When that was measured, and the unused bytes of the process then.
     measured: (Timestamp, u64),
