@@ -62,7 +62,8 @@ pub const fn size_class_bytes(bytes: usize) -> usize {
     } else {
         LARGE_STEP_BYTES
     };
-    bytes.next_multiple_of(step)
+    // Each step is a power of two, and the compiler would divide.
+    (bytes + step - 1) & !(step - 1)
 }
 
 /// The index of the slabs' size class of `bytes`.

@@ -38,6 +38,7 @@ struct Buffers {
     changes: Changes,
 }
 
+#[expect(clippy::vec_box, reason = "a commit takes them as a box")]
 static SPARE: Mutex<Vec<Box<Buffers>>> = Mutex::new(Vec::new());
 
 struct Kept(ThreadCell<Option<Box<Buffers>>>);
@@ -58,6 +59,8 @@ fn spare(buffers: Box<Buffers>) {
 #[cold]
 fn spare_or_new() -> Box<Buffers> {
     let spare = SPARE.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    // A reader who meets the records of this thread must find closed the marks of the last one.
+    fence(Ordering::Release);
     spare.unwrap_or_else(|| {
         let (opened, retirees, changes) = Default::default();
         Box::new(Buffers { undo: Undo::new(UNDO_PAGE_WORDS), opened, retirees, changes })

@@ -5,10 +5,10 @@
 //! raise the count of uses in a slot at any time, so a cell is borrowed as a copy of its word.
 #![allow(unsafe_code)]
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cell::{Cell, CellRef, with_uses};
-use crate::lock_free::slots::{self, OwnedView, Published, View, buckets_for, bytes_of, recent_slots};
+use crate::lock_free::slots::{self, OwnedView, Published, View, buckets_for, bytes_of};
 use annulus_core::config::store::SHRINK_BUCKETS_MIN;
 use annulus_core::types::KeyHash;
 
@@ -23,13 +23,11 @@ const HINT_LOG_BITS: u32 = 6;
 
 /// Where the slots of a shard are. It changes only when the shard settles, and so stays in every core's cache.
 #[derive(Default)]
-#[repr(align(32))]
+#[repr(align(16))]
 pub(crate) struct Head {
     pub(crate) published: Published<AtomicU64>,
-    /// The address of the control bytes with the number of buckets, or 0 without a view, and the address of the recent
-    /// slots. Neither is ever dereferenced.
+    /// The address of the control bytes with the number of buckets, or 0 without a view. It is never dereferenced.
     hint: AtomicU64,
-    recent: AtomicUsize,
 }
 
 impl Head {
@@ -60,13 +58,11 @@ impl Head {
     pub(crate) fn prefetch(&self, hash: KeyHash) {
         let hint = self.hint.load(Ordering::Relaxed);
         let (control, buckets) = ((hint >> HINT_LOG_BITS) as usize, buckets_of(hint));
-        let (bucket, recent) =
-            (hash.0 as usize & (buckets - 1), hash.0 as usize & (recent_slots(buckets) - 1));
+        let bucket = hash.0 as usize & (buckets - 1);
         prefetch(self.published.address() as usize);
         prefetch(control.wrapping_add(bucket));
         prefetch(control.wrapping_sub((bucket + 1) * size_of::<u64>()));
         prefetch(control.wrapping_sub((bucket + 8) * size_of::<u64>()));
-        prefetch(self.recent.load(Ordering::Relaxed).wrapping_add(recent * size_of::<u64>()));
     }
 
     /// Publishes another view, and returns the former one.
@@ -83,7 +79,6 @@ impl Head {
                 | u64::from(view.buckets().ilog2())
         };
         self.hint.store(new.as_ref().map_or(0, hint), Ordering::Relaxed);
-        self.recent.store(new.as_ref().map_or(0, |view| view.recent_address()), Ordering::Relaxed);
         // SAFETY: the caller's promises are passed on.
         unsafe { self.published.publish(owner, new) }
     }

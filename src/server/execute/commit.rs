@@ -562,7 +562,7 @@ impl<'a, 's> Locked<'a, 's> {
     fn copy(&mut self, hash: KeyHash, key: &[u8]) -> Option<usize> {
         let (copies, Shared { store, waiters, .. }) = (&mut self.copies.as_mut()?.0, self.shared);
         copies.find(hash, key).or_else(|| {
-            let is_free = || !waiters.reservations.has(hash);
+            let is_free = || !waiters.reservations.may_have(hash);
             let place = (!self.shards.covers(hash))
                 .then(|| copies.add((store, self.now), (hash, key), is_free))??;
             // Another thread may have used the key at that later time.

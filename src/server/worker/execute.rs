@@ -46,7 +46,7 @@ pub(super) fn looks_here(engine: &Engine, session: &Session) -> bool {
 pub(super) fn prefetch_slot(engine: &Engine, request: &Request, here: bool) {
     match request.hash.filter(|_| here) {
         Some(hash) if request.is_get() && engine.has_all_keys => {
-            engine.shared.store.prefetch_slot_to_read(hash)
+            engine.shared.store.prefetch_slot_to_read(hash);
         }
         Some(hash) => engine.shared.store.prefetch_slot(hash),
         None => {}
@@ -195,6 +195,7 @@ impl Ran<'_> {
                         (indexes.start, runs_short) = (index + count, allows_short(engine));
                         pause
                     } else {
+                        pinned = None;
                         let pause = self.run_one(engine, connection, output, request);
                         runs_short = !matches!(request.kind, Kind::Frame) && allows_short(engine);
                         pause

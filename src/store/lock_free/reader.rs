@@ -23,6 +23,30 @@ pub struct Met<'w, W> {
     pub saved: &'w [W],
 }
 
+impl<W> Clone for Met<'_, W> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<W> Copy for Met<'_, W> {}
+
+/// Passes the key's cell to `copy` once. Returns `None` if the shard is being written.
+///
+/// # Safety
+/// As for [`read`].
+#[inline(always)]
+pub unsafe fn read_quiet<W: Word, T>(
+    (mark, published): (&Mark<W>, &Published<W>),
+    key: (u64, impl Fn(u64) -> bool),
+    copy: impl FnOnce(Option<Met<'_, W>>) -> T,
+) -> Option<(T, Look)> {
+    let look = mark.quiet_look()?;
+    // SAFETY: the caller's promise covers the view.
+    let copied = copy(find(unsafe { published.view() }, key));
+    mark.lasts(look).then_some((copied, look))
+}
+
 /// Passes the key's cell to `copy`, until what that has read was not changed meanwhile. Returns `None` if the reader
 /// must take the lock.
 ///
@@ -67,7 +91,11 @@ unsafe fn meet<'w, W: Word>(
             Some(Before::Absent(_)) => return Ok((None, look)),
             Some(Before::Cell(word, saved)) => return Ok((Some(Met { word, slot: None, saved }), look)),
         };
-        let Some(view) = view else { return Ok((None, look)) };
-        Ok((view.find(hash, is_key).map(|(slot, word)| Met { word, slot: Some(slot), saved: &[] }), look))
+        Ok((find(view, (hash, is_key)), look))
     }
+}
+
+#[inline(always)]
+fn find<W: Word>(view: Option<&View<W>>, (hash, is_key): (u64, impl Fn(u64) -> bool)) -> Option<Met<'_, W>> {
+    view?.find(hash, is_key).map(|(slot, word)| Met { word, slot: Some(slot), saved: &[] })
 }

@@ -79,7 +79,7 @@ const fn may_be(word: u64, hash: u64) -> bool {
 
 /// The number of recent slots beside a table with so many buckets.
 #[inline]
-pub(crate) fn recent_slots(buckets: usize) -> usize {
+fn recent_slots(buckets: usize) -> usize {
     (buckets / BUCKETS_PER_RECENT).max(RECENT_MIN)
 }
 
@@ -133,7 +133,7 @@ impl<W: Word> View<W> {
         &self.settled
     }
 
-    pub(crate) fn recent_address(&self) -> usize {
+    fn recent_address(&self) -> usize {
         self.recent.as_ptr().addr()
     }
 
@@ -157,6 +157,17 @@ impl<W: Word> View<W> {
         }
         let words = self.probed(hash).map(|slot| (slot, slot.load(Acquire)));
         words.take_while(|(_, word)| *word != EMPTY).find(|(_, word)| may_be(*word, hash) && is_key(*word))
+    }
+
+    /// The word that a key probably has, or else the recent slot at which its search goes on.
+    #[inline(always)]
+    pub(crate) fn guess(&self, hash: u64) -> Result<u64, &W> {
+        let mut word = EMPTY;
+        let settled = self.settled.get(hash, |(slot, _)| {
+            word = slot.0.load(Relaxed);
+            may_be(word, hash)
+        });
+        settled.map(|_| word).ok_or_else(|| &self.recent[hash as usize & (self.recent.len() - 1)])
     }
 
     /// A slot in which a search would find a new key; `None` if the shard must settle first.

@@ -79,7 +79,13 @@ impl<W: Word> Mark<W> {
         self.count.load(Acquire) & OPEN != 0
     }
 
-    /// Begins a read.
+    /// Begins a read, unless a commit is under way.
+    #[inline(always)]
+    pub fn quiet_look(&self) -> Option<Look> {
+        Some(Look { count: self.count.load(Acquire), pending: 0 }).filter(|look| look.is_quiet())
+    }
+
+    /// Begins a read in any case.
     ///
     /// # Errors
     /// [`Miss`].

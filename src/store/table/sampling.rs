@@ -6,8 +6,10 @@
 use super::{Table, Writing};
 use crate::cell::{Cell, CellRef};
 use crate::observers::Fate;
+use crate::shard::{Found, prefetch};
 use crate::unresolved::is_locked;
 use crate::writer::{Exclusive, signed};
+use annulus_core::config::cache::SAMPLED_UNUSED_MIN;
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::types::Token;
 
@@ -39,6 +41,26 @@ impl Chosen<'_> {
     pub(crate) fn cell(&self) -> CellRef<'_> {
         self.shard.numbered(self.slot).expect("it was found under this lock").cell
     }
+}
+
+/// The same slots. The cells on probation, whose versions a sample compares, are fetched several at a time.
+fn fetching_unused<'s>(
+    mut slots: impl Iterator<Item = (usize, Found<'s>)>,
+) -> impl Iterator<Item = (usize, Found<'s>)> {
+    let (mut some, mut next) = ([None; SAMPLED_UNUSED_MIN as usize], SAMPLED_UNUSED_MIN as usize);
+    let fetch = |(_, found): &(_, Found<'_>)| {
+        if found.cell.uses() == 0 {
+            prefetch(found.cell.address());
+        }
+    };
+    std::iter::from_fn(move || {
+        if next == some.len() {
+            some.fill_with(|| slots.next().inspect(fetch));
+            next = 0;
+        }
+        next += 1;
+        some[next - 1]
+    })
 }
 
 impl Table {
@@ -78,7 +100,8 @@ impl Table {
             *shards += 1;
             let Some(shard) = self.try_write(index) else { continue };
             let mut best = None;
-            for (slot, found) in shard.slots_from((random >> 16) as u32 as usize, usize::MAX) {
+            for (slot, found) in fetching_unused(shard.slots_from((random >> 16) as u32 as usize, usize::MAX))
+            {
                 if !sample.step() {
                     break;
                 }

@@ -4,7 +4,7 @@
 //! a reference that it has added to one. The journal is asked after the read, and so knows of the change that was seen.
 #![allow(unsafe_code)]
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Table;
 use crate::cell::CellRef;
@@ -22,17 +22,25 @@ const CACHE_LINE_BYTES: usize = 64;
 /// A cell, or else the number of removals in the shard of an absent key.
 pub(crate) type Seen<'c> = Result<CellRef<'c>, u32>;
 
+/// The same with the word of the cell; `None` if the reader needs the lock.
+type Copied = Option<Result<u64, u32>>;
+
 impl Table {
-    /// The second step of a batch, when the slots are in the cache: prefetches so many cache lines of the cell.
+    /// The second step of a batch, when the slots are in the cache: prefetches so many cache lines of the cell, or else
+    /// the recent slots.
     #[inline(always)]
     pub(crate) fn prefetch_cell<const LINES: usize>(&self, hash: KeyHash) {
         let _pinned = pin();
         // SAFETY: the thread is pinned.
         let view = unsafe { self.heads[self.shard_of(hash.token())].published.view() };
-        if let Some((_, word)) = view.and_then(|view| view.find(hash.0, |_| true)) {
-            // SAFETY: the cell is not read.
-            let address = unsafe { CellRef::of_word(word) }.address();
-            (0..LINES).for_each(|line| prefetch(address + line * CACHE_LINE_BYTES));
+        match view.map(|view| view.guess(hash.0)) {
+            Some(Ok(word)) => {
+                // SAFETY: the cell is not read.
+                let address = unsafe { CellRef::of_word(word) }.address();
+                (0..LINES).for_each(|line| prefetch(address + line * CACHE_LINE_BYTES));
+            }
+            Some(Err(recent)) => prefetch(std::ptr::from_ref(recent).addr()),
+            None => {}
         }
     }
 
@@ -50,15 +58,12 @@ impl Table {
         // SAFETY: the thread is pinned, and the reader passes only words of this shard, with the words that were saved.
         // The result is the copy of a cell that no writer has changed meanwhile.
         let (seen, look) = unsafe {
-            let take = |met: Option<Met<'_, _>>| {
-                if self.has(Observers::OF_UNLOCKED_READS) {
-                    self.tell_of_unlocked_read(hash, met.as_ref().and_then(|it| Some((it.slot?, it.word))))?;
-                }
-                accept().then_some(())?;
-                let Some(Met { word, saved, .. }) = met else { return Some(Err(self.notes.removals(index))) };
-                copy.take(word, saved, need).map(Ok)
+            let take =
+                |met: Option<Met<'_, _>>| self.take_met((index, hash), met, (&mut *copy, need), &accept);
+            let (seen, look) = match reader::read_quiet(shard, (hash.0, |word| has_key(word, key)), take) {
+                Some(read) => read,
+                None => self.read_beside_writer((hash, key), (copy, need), accept)?,
             };
-            let (seen, look) = reader::read(shard, (hash.0, |word| has_key(word, key)), take)?;
             (seen?.map(|word| CellRef::of_word(word)), look)
         };
         self.journal.note_seen(hash);
@@ -66,16 +71,52 @@ impl Table {
         Some((seen, look))
     }
 
+    /// # Safety
+    /// The thread is pinned.
+    #[cold]
+    #[inline(never)]
+    unsafe fn read_beside_writer(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        (copy, need): (&mut CellCopy<'_>, Need),
+        accept: impl Fn() -> bool,
+    ) -> Option<(Copied, Look)> {
+        let index = self.shard_of(hash.token());
+        let shard = (&self.outlets.marks[index], &self.heads[index].published);
+        // SAFETY: as in `read_unlocked`.
+        unsafe {
+            let take =
+                |met: Option<Met<'_, _>>| self.take_met((index, hash), met, (&mut *copy, need), &accept);
+            reader::read(shard, (hash.0, |word| has_key(word, key)), take)
+        }
+    }
+
+    /// # Safety
+    /// The thread is pinned, and has met this cell in the shard with this index.
+    #[inline(always)]
+    unsafe fn take_met(
+        &self,
+        (index, hash): (usize, KeyHash),
+        met: Option<Met<'_, AtomicU64>>,
+        (copy, need): (&mut CellCopy<'_>, Need),
+        accept: impl Fn() -> bool,
+    ) -> Copied {
+        if self.has(Observers::OF_UNLOCKED_READS) {
+            // SAFETY: the caller's promises are passed on.
+            unsafe { self.tell_of_unlocked_read(hash, met.and_then(|it| Some((it.slot?, it.word)))) }?;
+        }
+        accept().then_some(())?;
+        let Some(Met { word, saved, .. }) = met else { return Some(Err(self.notes.removals(index))) };
+        // SAFETY: as above.
+        unsafe { copy.take(word, saved, need) }.map(Ok)
+    }
+
     /// Counts the use of a slot; `None` if an observer must learn of the read under the lock.
     ///
     /// # Safety
     /// The thread is pinned, and has found the word in the slot.
     #[inline(never)]
-    unsafe fn tell_of_unlocked_read(
-        &self,
-        hash: KeyHash,
-        slot: Option<(&std::sync::atomic::AtomicU64, u64)>,
-    ) -> Option<()> {
+    unsafe fn tell_of_unlocked_read(&self, hash: KeyHash, slot: Option<(&AtomicU64, u64)>) -> Option<()> {
         let is_claimed = self.has(Observers::CLAIMS) && self.claims.exclusive.load(Ordering::SeqCst) > 0;
         if is_claimed || self.has(Observers::NEW_LISTENER) {
             return None;

@@ -46,7 +46,13 @@ impl Reservations {
     /// Whether the key with this hash is reserved.
     #[inline]
     pub(crate) fn has(&self, hash: KeyHash) -> bool {
-        self.has_any() && self.length(hash).load(Ordering::SeqCst) > 0 && self.bucket(hash).contains(&hash)
+        self.may_have(hash) && self.bucket(hash).contains(&hash)
+    }
+
+    /// Whether it may be reserved, which takes no lock.
+    #[inline]
+    pub(crate) fn may_have(&self, hash: KeyHash) -> bool {
+        self.has_any() && self.length(hash).load(Ordering::SeqCst) > 0
     }
 
     /// The hashes of all reserved keys.
