@@ -13,7 +13,7 @@
 use std::array;
 use std::cell::{Cell as ThreadCell, RefCell};
 use std::collections::HashSet;
-use std::mem;
+use std::mem::{self, ManuallyDrop};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -43,8 +43,19 @@ thread_local! {
     /// The latest unsaved group that the operations of this thread depend on, or 0.
     static AWAITED: ThreadCell<u64> = const { ThreadCell::new(0) };
     /// The changes of an operation on several keys, with the hashes of these keys, until it has made all of them.
-    static TOGETHER: RefCell<(Records, Vec<KeyHash>)> = RefCell::default();
+    /// It has no destructor, because that of a user's thread-local value may still write.
+    static TOGETHER: ManuallyDrop<RefCell<(Records, Vec<KeyHash>)>> = ManuallyDrop::default();
+    static FREES_TOGETHER: FreesTogether = const { FreesTogether };
     static IS_TOGETHER: ThreadCell<bool> = const { ThreadCell::new(false) };
+}
+
+/// Frees those buffers when its thread ends.
+struct FreesTogether;
+
+impl Drop for FreesTogether {
+    fn drop(&mut self) {
+        TOGETHER.with(|together| drop(together.take()));
+    }
 }
 
 /// The number of such hashes for which a thread keeps memory.
@@ -371,7 +382,8 @@ impl Journal {
     #[inline(never)]
     fn record(&self, hash: KeyHash, removals: u64, record: &Record<'_>, shareable: Shareable<'_>) {
         if IS_TOGETHER.get() {
-            TOGETHER.with_borrow_mut(|(records, hashes)| {
+            TOGETHER.with(|together| {
+                let (records, hashes) = &mut *together.borrow_mut();
                 records.push_after(removals, record, shareable);
                 hashes.push(hash);
             });
@@ -565,7 +577,11 @@ impl Journal {
     #[inline]
     pub(crate) fn end_together(&self) {
         if IS_TOGETHER.replace(false) {
-            TOGETHER.with_borrow_mut(|(records, hashes)| self.record_together(records, hashes));
+            TOGETHER.with(|together| {
+                let (records, hashes) = &mut *together.borrow_mut();
+                self.record_together(records, hashes);
+            });
+            FREES_TOGETHER.try_with(|_| ()).unwrap_or_else(|_| drop(FreesTogether));
         }
     }
 
