@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, missing_docs)]
 
 mod arguments;
+mod keys;
 
 use std::cell::LazyCell;
 use std::hint::black_box;
@@ -16,48 +17,16 @@ use annulus::config::{Eviction, ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::{Condition, ExpiryChange};
 use annulus::store::{LiveCell, Store};
-use annulus::types::{KeyHash, WallTime, WriterId};
+use annulus::types::{WallTime, WriterId};
 use criterion::{Bencher, Criterion, Throughput, criterion_group, criterion_main};
 use dashmap::DashMap;
+use keys::{Xxh3, key};
 
 static STORED: LazyLock<u64> = LazyLock::new(|| arguments::size(1_000_000));
 const VALUE: [u8; 64] = [b'v'; 64];
 const NOW: WallTime = WallTime(1);
 
 type Bare = DashMap<Box<[u8]>, Box<[u8]>, Xxh3>;
-
-/// The same hash for the bare map, so that what differs is the map.
-#[derive(Clone, Default)]
-struct Xxh3;
-
-struct Xxh3Hasher(u64);
-
-impl std::hash::BuildHasher for Xxh3 {
-    type Hasher = Xxh3Hasher;
-    fn build_hasher(&self) -> Xxh3Hasher {
-        Xxh3Hasher(0)
-    }
-}
-
-impl std::hash::Hasher for Xxh3Hasher {
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = KeyHash::of(bytes, self.0).0;
-    }
-    fn write_usize(&mut self, _length: usize) {}
-    fn finish(&self) -> u64 {
-        self.0
-    }
-}
-
-fn key(number: u64) -> [u8; 16] {
-    let mut key = *b"key:000000000000";
-    let mut rest = number;
-    for digit in key[4..].iter_mut().rev() {
-        *digit = b'0' + (rest % 10) as u8;
-        rest /= 10;
-    }
-    key
-}
 
 /// A source of keys, with its state and the number of keys that are stored.
 struct Random(u64, u64);

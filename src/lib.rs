@@ -24,6 +24,7 @@
 //!
 //! - `client`: the clients. If you need nothing else, use `default-features = false, features = ["client"]`.
 //! - `tls`: the clients connect with TLS.
+//! - `engine`: `Engine`, the store in your process, without sockets. It needs no other feature.
 //! - `node`: `EmbeddedNode`, a node in your process.
 //! - `cli` (default): the `annulus` program.
 
@@ -43,10 +44,14 @@ pub use annulus_core::{message, protocol, space, types};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use annulus_cli::main;
+#[cfg(feature = "engine")]
+pub use annulus_core::config::{Durability, Eviction};
 #[cfg(feature = "tls")]
 pub use annulus_core::tls::{IdentityError, TlsOptions};
+#[cfg(feature = "engine")]
+pub use annulus_engine::{Change, Engine, EngineBuilder, EngineError, Entries, WriteBatch};
 #[cfg(feature = "node")]
-pub use annulus_server::EmbeddedNode;
+pub use annulus_server::{EmbeddedNode, NodeBuilder};
 #[cfg(feature = "node")]
 pub use annulus_store::Allocator;
 #[cfg(feature = "client")]

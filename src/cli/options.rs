@@ -25,13 +25,13 @@ use serde::Serialize;
 use annulus_client::arguments::credentials::unusable;
 pub(crate) use annulus_client::arguments::input;
 use annulus_client::arguments::values::{self, Microseconds, Named, Size, Whole};
-use annulus_core::config::settings::{NODE_ROWS, PROGRAM_BYTES_LEAST, aliases_of};
+use annulus_core::config::settings::{NODE_ROWS, aliases_of};
 use annulus_core::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use annulus_core::config::{
-    BUFFERED_SHARE, ClusterConfig, Config, CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction,
-    HugePages, LISTEN_DEFAULT, Limits, LogLevel, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT,
-    PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig,
-    VALUE_BYTES_MAX_BOUND, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
+    ClusterConfig, Config, CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction, HugePages,
+    LISTEN_DEFAULT, Limits, LogLevel, MEMORY_BYTES_MAX_LEAST, PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount,
+    StoreConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT,
+    VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
 use annulus_core::message::address::SocketPath;
 use annulus_core::message::endpoint::Endpoint;
@@ -389,12 +389,7 @@ impl Options {
                 Err(OptionsError::Memory { given: size(given), machine: size(machine) })
             }
             (Some(given), _) => Ok(Some(given)),
-            (None, _) => {
-                // Whole MiB are easier to read.
-                let share = |allowed: u64| (allowed / 100 * MEMORY_PERCENT_DEFAULT) >> 20 << 20;
-                let share = |allowed| share(allowed).max(MEMORY_BYTES_MAX_LEAST);
-                Ok(memory::allowed_bytes().map(share))
-            }
+            (None, _) => Ok(memory::default_bytes_max()),
         }
     }
 
@@ -406,16 +401,14 @@ impl Options {
     fn limits(&self) -> Limits {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let mut limits =
-            self.value_max.map_or_else(Limits::default, |size| Limits::for_values_of(bytes(size.bytes())));
-        let allowed = memory::allowed_bytes().map_or(usize::MAX, |allowed| bytes(allowed / BUFFERED_SHARE));
-        limits.program_bytes_max = limits.program_bytes_max.min(allowed.max(PROGRAM_BYTES_LEAST));
+            memory::default_limits(self.value_max.map_or(VALUE_BYTES_MAX_DEFAULT, |it| bytes(it.bytes())));
         for it in NODE_ROWS {
             if let Some(number) = self.rows.get(it.row.name) {
                 (it.set_at_start)(&mut limits, *number);
             }
         }
-        let buffered = limits.buffered_bytes_max.min(allowed).max(limits.request_bytes_max);
-        limits.buffered_bytes_max = self.buffered_max.map_or(buffered, |size| bytes(size.bytes()));
+        limits.buffered_bytes_max =
+            self.buffered_max.map_or(limits.buffered_bytes_max, |it| bytes(it.bytes()));
         limits
     }
 
@@ -494,6 +487,7 @@ fn random_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use annulus_core::config::MEMORY_PERCENT_DEFAULT;
     use annulus_core::config::PASSWORD_BYTES_MAX;
 
     fn config(arguments: &[&str]) -> Result<Config, String> {

@@ -3,25 +3,25 @@
 //! Invariant: nothing here opens a socket or stores a value. Without the feature `node`, only what clients need is
 //! built.
 
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod cell_size;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod cells;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod config;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod hybrid_clock;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod invariant;
 pub mod message;
 #[cfg(feature = "node")]
 pub mod metrics;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod patch;
 pub mod placement;
 pub mod protocol;
 pub mod ring;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod seeded_bug;
 pub mod space;
 #[cfg(feature = "node")]
@@ -33,7 +33,7 @@ pub mod topology;
 pub mod types;
 
 /// The constants that clients use.
-#[cfg(not(feature = "node"))]
+#[cfg(not(feature = "store"))]
 pub mod config {
     pub mod client;
 }

@@ -19,9 +19,9 @@ pub mod endpoint;
 pub mod failure;
 #[cfg(feature = "node")]
 pub mod gossip;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod peer;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod topology;
 #[cfg(feature = "node")]
 pub mod trace;

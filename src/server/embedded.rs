@@ -2,30 +2,40 @@
 //!
 //! Invariant: it changes no state of the process, such as signal handlers, logging or the allocator.
 
+mod builder;
+
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
+
+pub use builder::NodeBuilder;
 
 use super::{RunningNode, StartError};
 use annulus_core::config::{Config, StoreConfig};
 
 /// A standalone node in this process, for tests and for programs with a built-in store.
 ///
-/// It accepts the native protocol and Redis clients, without a password. It keeps its data in memory, and stops when it
-/// is dropped.
+/// It accepts the native protocol and Redis clients, and stops when it is dropped.
 pub struct EmbeddedNode(RunningNode);
 
 impl EmbeddedNode {
-    /// Starts a node that listens on `address`. With port 0, the system chooses a port.
+    /// Begins to describe a node that listens on `address`. With port 0, the system chooses a port.
+    pub fn builder(address: impl ToSocketAddrs) -> NodeBuilder {
+        NodeBuilder::new(first_of(address))
+    }
+
+    /// Starts a node on `address` that has no password and no memory limit, and keeps its data in memory.
     ///
     /// # Errors
     ///
     /// The address is invalid or in use, or a thread cannot be started.
     pub fn start(address: impl ToSocketAddrs) -> io::Result<Self> {
-        let listen = address.to_socket_addrs()?.next();
-        let listen = listen.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no address"))?;
+        Self::start_with(Config { listen: first_of(address)?, ..Config::default() })
+    }
+
+    fn start_with(config: Config) -> io::Result<Self> {
         // With a random seed, clients cannot choose keys that are all in one shard.
-        let store = StoreConfig { hash_seed: fastrand::u64(..), ..StoreConfig::default() };
-        let node = RunningNode::start(&Config { listen, store, ..Config::default() });
+        let store = StoreConfig { hash_seed: fastrand::u64(..), ..config.store };
+        let node = RunningNode::start(&Config { store, ..config });
         node.map(Self).map_err(|error| match error {
             StartError::Listen { source, .. } | StartError::Worker(source) => source,
             other => io::Error::other(other),
@@ -46,6 +56,10 @@ impl EmbeddedNode {
     pub fn stop(self) -> io::Result<()> {
         self.0.stop()
     }
+}
+
+fn first_of(address: impl ToSocketAddrs) -> io::Result<SocketAddr> {
+    address.to_socket_addrs()?.next().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no address"))
 }
 
 impl std::fmt::Debug for EmbeddedNode {

@@ -69,7 +69,7 @@ pub use control::{OldValues, read_metadata};
 pub use disk::{
     Directory, PastState, PastValues, ValuesError, {adopt_values, read_values},
 };
-pub use embedded::EmbeddedNode;
+pub use embedded::{EmbeddedNode, NodeBuilder};
 use execute::engine::Engine;
 use http::HttpPort;
 use layout::Layout;
@@ -264,7 +264,7 @@ impl RunningNode {
         let (shared, mut planner) = (Arc::clone(&self.shared), PassPlanner::default());
         purge::begin(move |grown_bytes, now| {
             let (unused_bytes, is_near_limit) = shared.note_memory(grown_bytes)?;
-            shared.freeing.defragmentation.plan(&mut planner, unused_bytes, now);
+            shared.freeing.defragmentation.plan(&mut planner, Some(unused_bytes), now);
             Some((unused_bytes, is_near_limit))
         })?;
         if config.huge_pages == HugePages::Later {

@@ -8,20 +8,15 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::ptr::{NonNull, null_mut};
 
-use hashbrown::raw::RawTable;
 use mimalloc::MiMalloc;
 
 use crate::mappings::{GRAIN_BYTES, MAPPINGS, Mappings};
-use crate::slabs::{self, InUse};
-use annulus_core::cell_size::{SMALL_BLOCK_BYTES_MAX, size_class_bytes};
+use crate::slabs;
+use crate::table_blocks::{block_bytes, is_table};
 
 /// The global allocator of a node's process.
 pub struct Allocator;
 
-/// The alignment of hash tables, which hardly any other allocation has.
-const TABLE_ALIGNMENT: usize = 16;
-/// The tables of 32 slots and more.
-const TABLE_BYTES_MIN: usize = 288;
 const WORD_BYTES: usize = size_of::<usize>();
 /// The smallest size of a page, to which mappings are aligned.
 const MAPPING_ALIGNMENT: usize = 4096;
@@ -29,29 +24,6 @@ const MAPPING_ALIGNMENT: usize = 4096;
 #[inline]
 const fn is_mapped(layout: Layout) -> bool {
     layout.size() >= GRAIN_BYTES && layout.align() <= MAPPING_ALIGNMENT
-}
-
-#[inline]
-const fn is_table(layout: Layout) -> bool {
-    layout.align() == TABLE_ALIGNMENT
-        && layout.size() >= TABLE_BYTES_MIN
-        && layout.size() <= SMALL_BLOCK_BYTES_MAX
-}
-
-/// The size class of a table. It is a multiple of the alignment, so all its blocks are aligned.
-#[inline]
-const fn block_bytes(layout: Layout) -> usize {
-    size_class_bytes(layout.size().next_multiple_of(TABLE_ALIGNMENT))
-}
-
-/// The [destination](slabs::destination) of a hash table. In a process with another allocator no table has one.
-pub(crate) fn table_destination<T>(table: &RawTable<T>) -> Result<Option<usize>, InUse> {
-    let (start, layout) = table.allocation_info();
-    if !is_table(layout) || !slabs::contain_small(start) {
-        return Ok(None);
-    }
-    // SAFETY: `alloc` took it from there for this layout, and the table is borrowed.
-    unsafe { slabs::destination(start, block_bytes(layout)) }
 }
 
 // SAFETY: all three allocators keep the promises, and what one has allocated is given back to it, because the layout is
@@ -133,6 +105,8 @@ unsafe impl GlobalAlloc for Allocator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::table_blocks::TABLE_ALIGNMENT;
+    use annulus_core::cell_size::SMALL_BLOCK_BYTES_MAX;
 
     #[test]
     #[cfg_attr(miri, ignore = "Miri calls no functions of mimalloc")]

@@ -54,13 +54,13 @@ impl Defragmentation {
     }
 
     /// Measures the slabs if they may have changed, and begins a pass if one is due. `unused_bytes` is the resident
-    /// memory of the process beyond its data, which grows with the holes.
-    pub fn plan(&self, planner: &mut PassPlanner, unused_bytes: u64, now: Timestamp) {
+    /// memory of the process beyond its data, which grows with the holes. If that is unknown, they are always measured.
+    pub fn plan(&self, planner: &mut PassPlanner, unused_bytes: Option<u64>, now: Timestamp) {
         let has_ended = planner.begun_with.is_some() && !self.is_running();
         let (measured_at, measured_bytes) = planner.measured;
-        let has_changed = unused_bytes.abs_diff(measured_bytes) >= CHANGE_BYTES_MIN;
+        let has_changed = unused_bytes.is_none_or(|bytes| bytes.abs_diff(measured_bytes) >= CHANGE_BYTES_MIN);
         if has_ended || has_changed && now >= measured_at.after(MEASURING_PAUSE) {
-            (planner.usage, planner.measured) = (SlabUsage::measure(), (now, unused_bytes));
+            (planner.usage, planner.measured) = (SlabUsage::measure(), (now, unused_bytes.unwrap_or(0)));
             self.hole_bytes.store(planner.usage.hole_bytes, Ordering::Relaxed);
         }
         let pass = || self.pass.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,6 +13,7 @@
 //! order.
 
 mod absences;
+#[cfg(feature = "allocator")]
 mod allocator;
 mod announcements;
 mod announcing;
@@ -40,6 +41,7 @@ mod load;
 #[doc(hidden)]
 pub mod lock_free;
 mod locked_shards;
+#[cfg(feature = "allocator")]
 mod mappings;
 mod memory;
 mod observers;
@@ -67,6 +69,7 @@ mod sweep;
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub mod switching;
 mod table;
+mod table_blocks;
 mod timed_hashes;
 mod transactions;
 mod unresolved;
@@ -82,6 +85,7 @@ use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
 pub use absences::Absence;
+#[cfg(feature = "allocator")]
 pub use allocator::Allocator;
 pub use annulus_core::protocol::record::Generation;
 pub use capture::{Capture, CaptureKind, Overrun};
@@ -97,6 +101,7 @@ pub use journal::swap_thread_state;
 pub use journal::{Journal, Records};
 pub use load::{Followed, KeyFilter, Loader, Wanted};
 pub use locked_shards::{Entitlement, LockedShards};
+#[cfg(feature = "allocator")]
 pub use mappings::{MAPPINGS, Mappings};
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage, Scanner};

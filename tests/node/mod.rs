@@ -13,6 +13,8 @@ pub(crate) mod collections;
 pub(crate) mod commands;
 mod documentation;
 mod durability;
+mod embedded;
+mod engine;
 pub(crate) mod full;
 pub(crate) mod functions;
 mod garbage;

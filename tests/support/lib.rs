@@ -13,6 +13,7 @@ pub mod needs;
 pub mod power;
 pub mod programs;
 pub mod scratch;
+pub mod stops;
 pub mod workload;
 
 use annulus::message::consensus::MessageKind;

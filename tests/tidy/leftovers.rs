@@ -16,7 +16,7 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 23] = [
+const UNSAFE_FILES: [&str; 26] = [
     "src/program/script/state.rs",
     "src/store/allocator.rs",
     "src/store/cell.rs",
@@ -35,11 +35,14 @@ const UNSAFE_FILES: [&str; 23] = [
     "src/store/table/several.rs",
     "src/store/table/spaces.rs",
     "src/store/table/unlocked.rs",
+    "src/store/table_blocks.rs",
     "src/store/writer.rs",
     "src/server/machine/huge_pages.rs",
     "src/server/machine/purge.rs",
     "src/server/machine/sockets.rs",
+    "tests/lock_free/model.rs",
     "tests/simulation/machines/system/threads.rs",
+    "tests/support/stops.rs",
 ];
 
 /// A file of `tests/` or `tools/` with this name may hold `unsafe`: to count allocations is to be an allocator.

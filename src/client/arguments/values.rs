@@ -14,8 +14,7 @@ use bytesize::ByteSize;
 use clap::builder::{PathBufValueParser, PossibleValue, StringValueParser, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
 
-use annulus_core::config::{parse_duration, parse_size};
-use annulus_core::message::notification::EventClasses;
+use annulus_core::config::parse_size;
 use annulus_core::message::settings::row::Unit;
 
 /// An invalid value.
@@ -31,11 +30,9 @@ pub fn whole_number<T: FromStr>(text: &str) -> Result<T, &'static str> {
 /// Parses a number of `unit`.
 pub fn number(text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i64, OutOfBounds> {
     let (least, greatest) = (*bounds.start(), *bounds.end());
-    let (number, expected) = match unit {
+    let expected = match unit {
         Unit::Bytes => return size(text, least as u64, greatest as u64).map(u64::cast_signed),
-        Unit::Count => {
-            (text.trim().parse().ok(), format!("a whole number from {least} to {greatest}, without a unit"))
-        }
+        Unit::Count => format!("a whole number from {least} to {greatest}, without a unit"),
         Unit::Time(unit_us) => {
             let example = match unit_us {
                 1 => "200us",
@@ -43,20 +40,13 @@ pub fn number(text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i6
                 _ => "90s or 1h30m",
             };
             let range = format!("whole {} from {least} to {greatest}", unit.word().unwrap_or_default());
-            let units = parse_duration(text, Duration::from_micros(unit_us.unsigned_abs()));
-            let units = units.and_then(|units| units.try_into().ok());
-            (units, format!("{range}, as a number or with a unit, such as {example}"))
+            format!("{range}, as a number or with a unit, such as {example}")
         }
-        Unit::Names(names) => {
-            let index = names.iter().position(|name| name.eq_ignore_ascii_case(text.trim()));
-            (index.map(|index| index as i64), names.join(", "))
-        }
-        Unit::EventClasses => {
-            let bits = EventClasses::parse(text.trim().as_bytes()).map(|classes| classes.bits().into());
-            (bits, "letters of Ag$lshzxeKEtmdn".into())
-        }
+        Unit::Names(names) => names.join(", "),
+        Unit::EventClasses => "letters of Ag$lshzxeKEtmdn".into(),
     };
-    number.filter(|number| bounds.contains(number)).ok_or_else(|| OutOfBounds(format!("expected {expected}")))
+    let number = unit.parse(text).filter(|number| bounds.contains(number));
+    number.ok_or_else(|| OutOfBounds(format!("expected {expected}")))
 }
 
 /// A number of `unit` as people write it.

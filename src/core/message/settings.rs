@@ -8,7 +8,7 @@ mod redis_mode;
 pub mod row;
 
 use serde::{Deserialize, Serialize};
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 use serde::{de::Error, de::SeqAccess, ser::SerializeTuple};
 
 use crate::message::notification::EventClasses;
@@ -91,7 +91,7 @@ macro_rules! cluster_settings {
             }
 
             /// Encodes the settings that this version of the protocol adds.
-            #[cfg(feature = "node")]
+            #[cfg(feature = "store")]
             pub(super) fn write<S: SerializeTuple>(&self, version: u8, parts: &mut S) -> Result<(), S::Error> {
                 $(if version == $since {
                     parts.serialize_element(&self.$field)?;
@@ -100,7 +100,7 @@ macro_rules! cluster_settings {
             }
 
             /// Decodes the settings that this version of the protocol adds.
-            #[cfg(feature = "node")]
+            #[cfg(feature = "store")]
             pub(super) fn read<'de, A: SeqAccess<'de>>(&mut self, version: u8, parts: &mut A) -> Result<(), A::Error> {
                 $(if version == $since {
                     self.$field = parts.next_element()?.ok_or_else(|| Error::missing_field($name))?;

@@ -40,7 +40,7 @@ impl<'a> Reader<'a> {
 
     #[inline]
     /// Whether all bytes were read.
-    #[cfg(feature = "node")]
+    #[cfg(feature = "store")]
     pub(super) const fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
@@ -50,7 +50,7 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    #[cfg(feature = "node")]
+    #[cfg(feature = "store")]
     pub(super) fn u16(&mut self, field: Field) -> Result<u16, Malformed> {
         self.array(field).map(u16::from_le_bytes)
     }

@@ -5,19 +5,19 @@
 //! `handshake` a link between nodes, `chunk` splits long messages, `client` encodes requests and responses,
 //! `peer` messages between nodes, and `codec` contains the primitives. None of it interprets messages.
 
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 mod cell;
 mod codec;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 mod peer_head;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 mod proposal;
 
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod acknowledgement;
 #[cfg(feature = "node")]
 pub mod addresses;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod chunk;
 pub mod client;
 #[cfg(feature = "node")]
@@ -29,22 +29,22 @@ pub mod gossip;
 pub mod handshake;
 #[cfg(feature = "node")]
 pub mod heartbeat;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod logged_groups;
 #[cfg(feature = "node")]
 pub mod metadata;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod mirror;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod page;
 #[cfg(feature = "node")]
 pub mod passed_session;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod peer;
 pub mod preamble;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod range_copy;
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub mod record;
 #[cfg(feature = "node")]
 pub mod resp;

@@ -6,9 +6,31 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use annulus_core::config::settings::PROGRAM_BYTES_LEAST;
+use annulus_core::config::{BUFFERED_SHARE, Limits, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT};
+
 /// Where control groups are mounted: version 2, and the memory controller of version 1.
 const MOUNTS: [(&str, &str); 2] =
     [("/sys/fs/cgroup", "memory.max"), ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")];
+
+/// The default limit of values, which is a share of what the process may use.
+#[must_use]
+pub fn default_bytes_max() -> Option<u64> {
+    // Whole MiB are easier to read.
+    let share = |allowed: u64| (allowed / 100 * MEMORY_PERCENT_DEFAULT) >> 20 << 20;
+    allowed_bytes().map(|allowed| share(allowed).max(MEMORY_BYTES_MAX_LEAST))
+}
+
+/// The default limits for values of up to this length. Buffers and programs get a share of what the process may use.
+#[must_use]
+pub fn default_limits(value_bytes_max: usize) -> Limits {
+    let mut limits = Limits::for_values_of(value_bytes_max);
+    let allowed =
+        allowed_bytes().and_then(|bytes| (bytes / BUFFERED_SHARE).try_into().ok()).unwrap_or(usize::MAX);
+    limits.program_bytes_max = limits.program_bytes_max.min(allowed.max(PROGRAM_BYTES_LEAST));
+    limits.buffered_bytes_max = limits.buffered_bytes_max.min(allowed).max(limits.request_bytes_max);
+    limits
+}
 
 /// Total memory of the machine in bytes.
 #[must_use]

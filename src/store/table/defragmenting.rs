@@ -5,12 +5,12 @@
 //! between two steps, which costs only memory. The caller decides when a pass is worthwhile.
 
 use super::Table;
-use crate::allocator::table_destination;
 use crate::cell::relocating::Relocation;
 use crate::lock_free::slots::OwnedView;
 use crate::memory::in_domain;
 use crate::shard::prefetch;
 use crate::slabs::{self, IDLE_SLABS_MAX, InUse};
+use crate::table_blocks::table_destination;
 use crate::writer::{Exclusive, Writer};
 use annulus_core::config::defragmentation::{STEP_BYTES, STEP_SLOTS, TRIES_MAX};
 

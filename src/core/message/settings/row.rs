@@ -41,10 +41,10 @@ pub enum Unit {
     EventClasses,
 }
 
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub(crate) const MICROSECONDS: Unit = Unit::Time(1);
 pub(crate) const MILLISECONDS: Unit = Unit::Time(1_000);
-#[cfg(feature = "node")]
+#[cfg(feature = "store")]
 pub(crate) const SECONDS: Unit = Unit::Time(1_000_000);
 
 impl Unit {
@@ -56,6 +56,23 @@ impl Unit {
             Self::Time(1) => Some("microseconds"),
             Self::Time(1_000) => Some("milliseconds"),
             Self::Time(_) => Some("seconds"),
+        }
+    }
+
+    /// The number in a text as the command line takes it, such as `64mb` or `1.5s`.
+    #[cfg(feature = "store")]
+    pub fn parse(self, text: &str) -> Option<i64> {
+        use crate::config::{parse_duration, parse_size};
+        match self {
+            Self::Bytes => parse_size(text)?.try_into().ok(),
+            Self::Count => text.trim().parse().ok(),
+            Self::Time(unit_us) => {
+                parse_duration(text, Duration::from_micros(unit_us.unsigned_abs()))?.try_into().ok()
+            }
+            Self::Names(names) => {
+                names.iter().position(|name| name.eq_ignore_ascii_case(text.trim()))?.try_into().ok()
+            }
+            Self::EventClasses => Some(EventClasses::parse(text.trim().as_bytes())?.bits().into()),
         }
     }
 

@@ -1,0 +1,232 @@
+//! `Engine` beside `dashmap`, `papaya` and `moka`, with a million keys of 16 bytes and values of 64.
+//!
+//! A case is called `WORKLOAD/KEYS/THREADS/MAP`, and its time is that of one operation of all threads together. All
+//! maps have the same hash and allocator. Bytes for each entry and hit rates are printed beside criterion's output.
+//! Only ratios of one run mean anything.
+#![allow(clippy::disallowed_methods, missing_docs)]
+
+mod arguments;
+#[path = "engine/draws.rs"]
+mod draws;
+mod keys;
+#[path = "engine/maps.rs"]
+mod maps;
+
+use std::cell::LazyCell;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Barrier, LazyLock};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use annulus::Engine;
+use criterion::{Criterion, Throughput};
+use keys::key;
+use maps::{Map, Moka, NAMES, Operation, look_at};
+use support::stops::while_stopped;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+static KEYS: LazyLock<u64> = LazyLock::new(|| arguments::size(1_000_000));
+static UNIFORM: LazyLock<Vec<u32>> = LazyLock::new(|| draws::uniform(*KEYS, 4 * *KEYS as usize));
+static ZIPFIAN: LazyLock<Vec<u32>> = LazyLock::new(|| draws::zipfian(*KEYS, 4 * *KEYS as usize));
+static ONE_KEY: LazyLock<Vec<u32>> = LazyLock::new(|| vec![0; BATCH]);
+
+/// Operations that a thread hands to a map at once.
+const BATCH: usize = 32;
+
+/// The variable that has this program print the bytes of an entry of one map.
+const MEASURED: &str = "ENGINE_BENCH_BYTES_OF";
+
+fn filled(map: Arc<dyn Map>, keys: u64) -> Arc<dyn Map> {
+    (0..keys).for_each(|number| _ = map.run(&[Operation::Write(key(number))]));
+    map.settle();
+    map
+}
+
+/// One thread, and then twice as many up to all cores.
+fn thread_counts() -> Vec<usize> {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    (0..).map(|power| 1 << power).take_while(|count| *count < cores).chain([cores]).collect()
+}
+
+/// The time that the threads take for so many operations. Each passes batches of drawn numbers to `run`.
+fn time(threads: usize, operations: u64, draws: &[u32], run: impl Fn(&[u32; BATCH]) + Sync) -> Duration {
+    let (batches, begin) = (operations.div_ceil((threads * BATCH) as u64), Barrier::new(threads));
+    let work = || {
+        let (all, _) = draws.as_chunks();
+        let own = all.iter().cycle().skip(fastrand::usize(..all.len())).take(batches as usize);
+        begin.wait();
+        let begun = Instant::now();
+        own.for_each(&run);
+        begun.elapsed()
+    };
+    let longest = thread::scope(|scope| {
+        let threads = Vec::from_iter((0..threads).map(|_| scope.spawn(work)));
+        threads.into_iter().map(|thread| thread.join().expect("it does not panic")).max()
+    });
+    longest.unwrap_or_default().mul_f64(operations as f64 / (batches as usize * threads * BATCH) as f64)
+}
+
+/// Reads and overwrites of keys that are there, and churn: a key is removed, and stored again a little later.
+fn operation(workload: &str, numbers: &[u32; BATCH], place: usize) -> Operation {
+    let own = key(numbers[place].into());
+    match workload {
+        "reads" => Operation::Read(own),
+        "95:5" if (numbers[0] as usize + place).is_multiple_of(20) => Operation::Write(own),
+        "95:5" => Operation::Read(own),
+        "50:50" if place.is_multiple_of(2) => Operation::Read(own),
+        "churn" if place < BATCH / 2 => Operation::Remove(own),
+        "churn" => Operation::Write(key(numbers[place - BATCH / 2].into())),
+        _ => Operation::Write(own),
+    }
+}
+
+fn workloads(criterion: &mut Criterion) {
+    let maps = NAMES.map(|name| (name, LazyCell::new(move || filled(maps::named(name), *KEYS))));
+    let all = ["reads", "overwrites", "95:5", "50:50", "churn"].into_iter();
+    let cases = all.flat_map(|it| [(it, "uniform", &UNIFORM), (it, "zipfian", &ZIPFIAN)]);
+    for (workload, keys, draws) in [("reads", "one key", &ONE_KEY)].into_iter().chain(cases) {
+        for threads in thread_counts() {
+            let mut group = criterion.benchmark_group(format!("{workload}/{keys}/{threads}"));
+            for (name, map) in &maps {
+                group.throughput(Throughput::Elements(1)).bench_function(*name, |bencher| {
+                    let map: &dyn Map = &***map;
+                    let run = |numbers: &_| {
+                        _ = map
+                            .run(&std::array::from_fn::<_, BATCH, _>(|at| operation(workload, numbers, at)));
+                    };
+                    bencher.iter_custom(|operations| time(threads, operations, draws, run));
+                });
+            }
+        }
+    }
+}
+
+fn batched_reads(criterion: &mut Criterion) {
+    let engine = LazyCell::new(|| {
+        let engine = Arc::new(Engine::builder().open().expect("a thread"));
+        filled(Arc::clone(&engine) as _, *KEYS);
+        engine
+    });
+    for (keys, draws) in [("uniform", &UNIFORM), ("zipfian", &ZIPFIAN)] {
+        for threads in thread_counts() {
+            let mut group = criterion.benchmark_group(format!("reads/{keys}/{threads}/engine"));
+            group.throughput(Throughput::Elements(1)).bench_function("get_many", |bencher| {
+                let engine: &Engine = &engine;
+                let run = |numbers: &[u32; BATCH]| {
+                    let values = engine.get_many(&numbers.map(|number| key(number.into()))).expect("strings");
+                    assert_eq!(values.iter().map(|value| look_at(value.as_deref())).sum::<usize>(), BATCH);
+                };
+                bencher.iter_custom(|operations| time(threads, operations, draws, run));
+            });
+        }
+    }
+}
+
+/// A cache for about a tenth of the keys. A read that misses is followed by a write, and both count as one operation.
+fn caches(criterion: &mut Criterion) {
+    let caches = LazyCell::new(|| {
+        let engine = Arc::new(maps::engine_cache((*KEYS * 12).max(1 << 20)));
+        filled(Arc::clone(&engine) as _, *KEYS);
+        [filled(Arc::new(Moka::new(Some(engine.len() as u64))), *KEYS), engine]
+    });
+    for threads in thread_counts() {
+        let mut group = criterion.benchmark_group(format!("cache/zipfian/{threads}"));
+        for (place, name) in ["moka", "engine"].into_iter().enumerate() {
+            let (mut is_warm, mut hit_percent) = (false, None);
+            group.throughput(Throughput::Elements(1)).bench_function(name, |bencher| {
+                let cache: &dyn Map = &*caches[place];
+                let misses = |number: &&u32| {
+                    let own = key((**number).into());
+                    cache.run(&[Operation::Read(own)]) == 0 && cache.run(&[Operation::Write(own)]) == 0
+                };
+                if !std::mem::replace(&mut is_warm, true) {
+                    // The rate is that of draws which the cache has not seen.
+                    let (first, second) = ZIPFIAN.split_at(ZIPFIAN.len() / 2);
+                    let [_, missed] = [first, second].map(|numbers| numbers.iter().filter(misses).count());
+                    hit_percent = Some(100.0 - 100.0 * missed as f64 / second.len() as f64);
+                }
+                let run = |numbers: &[u32; BATCH]| _ = numbers.iter().filter(misses).count();
+                bencher.iter_custom(|operations| time(threads, operations, &ZIPFIAN, run));
+            });
+            hit_percent
+                .into_iter()
+                .filter(|_| threads == 1)
+                .for_each(|it| println!("hit rate/{name}: {it:.1}%"));
+        }
+    }
+}
+
+/// A thread overwrites 64 keys, and is stopped for up to a millisecond. Meanwhile each of them is read once.
+fn beside_a_stopped_writer(criterion: &mut Criterion) {
+    let reads: [Operation; 64] = std::array::from_fn(|number| Operation::Read(key(number as u64)));
+    let mut group = criterion.benchmark_group("reads beside a stopped writer");
+    for name in NAMES {
+        group.throughput(Throughput::Elements(reads.len() as u64)).bench_function(name, |bencher| {
+            let (map, state) =
+                (filled(maps::named(name), 64), Arc::new((AtomicU64::new(0), AtomicBool::new(false))));
+            let (own_map, own_state) = (Arc::clone(&map), Arc::clone(&state));
+            let writer = thread::spawn(move || {
+                let writes: [_; 64] = std::array::from_fn(|number| Operation::Write(key(number as u64)));
+                while !own_state.1.load(Ordering::Relaxed) {
+                    own_map.run(&writes);
+                    own_state.0.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+            let read = || {
+                let begun = Instant::now();
+                assert_eq!(map.run(&reads), reads.len());
+                begun.elapsed()
+            };
+            let stop = |_| {
+                let rounds = state.0.load(Ordering::Relaxed);
+                while state.0.load(Ordering::Relaxed) == rounds {
+                    thread::yield_now();
+                }
+                (0..fastrand::u32(..200)).for_each(|_| std::hint::spin_loop());
+                while_stopped(&writer, Duration::from_millis(1), read).0
+            };
+            bencher.iter_custom(|stops| (0..stops).map(stop).sum());
+            state.1.store(true, Ordering::Relaxed);
+            writer.join().expect("it does not panic");
+        });
+    }
+}
+
+fn resident_bytes() -> u64 {
+    let pages =
+        fs::read_to_string("/proc/self/statm").ok().and_then(|it| it.split(' ').nth(1)?.parse::<u64>().ok());
+    pages.expect("Linux tells them") * rustix::param::page_size() as u64
+}
+
+/// The growth of the resident memory, in a process for each map.
+fn bytes_of_entries() {
+    for name in NAMES {
+        let Some(keys) = arguments::entries_of(&format!("bytes/{name}"), 1_000_000) else { continue };
+        let mut own = Command::new(env::current_exe().expect("it exists"));
+        // Memory that a map has freed does not count.
+        own.env(MEASURED, format!("{name} {keys}")).env("MIMALLOC_PURGE_DELAY", "0");
+        assert!(own.status().expect("it starts").success());
+    }
+}
+
+fn main() {
+    if let Some((name, keys)) = env::var(MEASURED).ok().as_ref().and_then(|it| it.split_once(' ')) {
+        let (keys, before) = (keys.parse().expect("a number"), resident_bytes());
+        let _map = filled(maps::named(name), keys);
+        thread::sleep(Duration::from_millis(300)); // The engine frees its former tables meanwhile.
+        return println!(
+            "bytes/{name}: {:.1} for each entry",
+            (resident_bytes() - before) as f64 / keys as f64
+        );
+    }
+    bytes_of_entries();
+    let mut criterion = arguments::sampling(10, Duration::from_secs(1)).configure_from_args();
+    workloads(&mut criterion);
+    batched_reads(&mut criterion);
+    caches(&mut criterion);
+    beside_a_stopped_writer(&mut criterion);
+    criterion.final_summary();
+}

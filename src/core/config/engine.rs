@@ -1,0 +1,26 @@
+//! Constants of the engine in a user's process.
+
+use std::time::Duration;
+
+/// The lowest memory limit. The tables of all shards take an eighth of it as soon as each has a key.
+pub const MEMORY_BYTES_LEAST: u64 = 1 << 20;
+
+/// A longer lifetime counts as this one, which is about 10,000 years. Some later times have special meanings.
+pub const LIFETIME_MAX: Duration = Duration::from_secs(10_000 * 365 * 86_400);
+
+/// How often an update runs its closure. Among hundreds of threads that update one key, each succeeds far sooner.
+pub const UPDATE_TRIES: u32 = 20_000;
+
+/// Keys of a batched read whose memory is fetched together.
+pub const PREFETCHED_KEYS: usize = 16;
+
+/// A page of a scan ends after about so many keys, …
+pub const PAGE_KEYS: usize = 1024;
+/// … or bytes.
+pub const PAGE_BYTES: usize = 1 << 20;
+
+/// The longest time for which the engine's thread does one kind of work.
+pub const STEP_TIME_MAX: Duration = Duration::from_millis(5);
+
+/// How often it looks for sparse slabs.
+pub const MEASURING_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,92 @@
+//! The settings of an engine, and its start.
+
+use std::hash::{BuildHasher, RandomState};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::Engine;
+use crate::directory::Directory;
+use crate::error::EngineError;
+use crate::keeper::Keeper;
+use crate::log::Log;
+use crate::snapshots::Snapshots;
+use crate::state::State;
+use annulus_core::config::engine::MEMORY_BYTES_LEAST;
+use annulus_core::config::{Durability, Eviction, StoreConfig};
+use annulus_store::Store;
+
+/// The settings of an [`Engine`].
+#[derive(Clone, Default, Debug)]
+pub struct EngineBuilder {
+    store: StoreConfig,
+    directory: Option<(PathBuf, Durability)>,
+}
+
+impl EngineBuilder {
+    /// Limits the bytes of keys, values and tables; at least 1 MiB. Without [eviction](Self::eviction), a write beyond
+    /// the limit fails.
+    #[must_use]
+    pub const fn memory_limit(mut self, bytes: u64) -> Self {
+        self.store.memory_bytes_max = Some(bytes);
+        self
+    }
+
+    /// Sets which keys are removed to make room at the memory limit, the least used ones first.
+    #[must_use]
+    pub const fn eviction(mut self, eviction: Eviction) -> Self {
+        self.store.eviction = eviction;
+        self
+    }
+
+    /// Loads the keys from a directory, which is created if it is missing, and saves all changes there. A write that
+    /// has returned survives the end of the process. With [`Durability::Always`] it survives a loss of power too, and
+    /// with [`Durability::Interval`] it does so after about 100 ms.
+    #[must_use]
+    pub fn directory(mut self, path: impl Into<PathBuf>, durability: Durability) -> Self {
+        self.directory = Some((path.into(), durability));
+        self
+    }
+
+    /// Opens the engine.
+    ///
+    /// # Errors
+    /// [`EngineError`]: a setting is invalid, or the directory is in use, damaged, or belongs to a cluster.
+    pub fn open(self) -> Result<Engine, EngineError> {
+        self.check().map_err(EngineError::Setting)?;
+        // With a secret seed, nobody can choose keys that are all in one shard.
+        let config = StoreConfig { hash_seed: RandomState::new().hash_one(()), ..self.store };
+        let (state, snapshots) = match self.directory {
+            None => (State { store: Store::new(&config), log: None }, None),
+            Some((path, durability)) => {
+                let directory = Directory::open(&path)?;
+                let (store, loaded) = directory.load(&config)?;
+                let log =
+                    Log::begin(&directory, &loaded, durability).map_err(|error| directory.failure(error))?;
+                store.journal().begin(loaded.group);
+                let mut snapshots = Snapshots::new(directory, loaded.snapshot);
+                snapshots.attend_space(&store);
+                (State { store, log: Some(log) }, Some(snapshots))
+            }
+        };
+        state.now();
+        let state = Arc::new(state);
+        let keeper = Keeper::start(Arc::clone(&state), snapshots).map_err(EngineError::Thread)?;
+        Ok(Engine { state, keeper: Some(keeper) })
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        match (self.store.memory_bytes_max, &self.directory) {
+            (Some(..MEMORY_BYTES_LEAST), _) => {
+                Err("the memory limit counts bytes, and must be at least 1 MiB")
+            }
+            (None, _) if self.store.eviction != Eviction::Never => {
+                Err("eviction begins at the memory limit: set one, or leave the eviction out")
+            }
+            (_, Some((_, Durability::None))) => Err(
+                "with `Durability::None` nothing would be saved: choose another, or leave the directory out",
+            ),
+            (_, Some((path, _))) if path.as_os_str().is_empty() => Err("the path of the directory is empty"),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Why a call of the engine has failed.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use annulus_core::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX_BOUND};
+
+/// Why a call has failed. Unless it is [`Unsaved`](Self::Unsaved), the call has changed nothing.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum EngineError {
+    /// The key is longer than 64 KiB.
+    #[error("the key has {0} bytes, and at most {KEY_BYTES_MAX} are allowed")]
+    KeyTooLong(usize),
+    /// The key begins with the eight bytes that mark the other databases of a node. No text does.
+    #[error("a key must not begin with the bytes FF DF C0 DE 5A DC F5 DD: put a prefix before it")]
+    ReservedKey,
+    /// The value is longer than 512 MiB.
+    #[error("the value has {0} bytes, and at most {VALUE_BYTES_MAX_BOUND} are allowed")]
+    ValueTooLong(usize),
+    /// A node has stored a collection under the key. It can be replaced or removed.
+    #[error("the key holds a collection, such as a hash or a list, which only a node can read")]
+    WrongType,
+    /// The write needs more memory than the limit leaves, and eviction cannot make room for it.
+    #[error("the memory limit is reached: remove keys, raise the limit, or allow eviction")]
+    MemoryFull,
+    /// The disk of the directory has less than 128 MiB free, or is far slower than the writes. Keys can still be
+    /// read and removed.
+    #[error("the disk of the directory is nearly full, or too slow: free some space, or remove keys")]
+    DiskFull,
+    /// The closure of an [update](crate::Engine::update) has tried to write.
+    #[error("the closure of an update may run several times, so it must not write: write after the update")]
+    NestedWrite,
+    /// Other threads have changed the key each time that the closure of an [update](crate::Engine::update) ran.
+    #[error(
+        "the key has changed during each of many tries of an update: make its closure faster, or try again"
+    )]
+    Contended,
+    /// A change is in memory, and may be missing when the directory is opened again. After a full disk, it is saved
+    /// when there is space. After any other error, nothing more is saved until the directory is opened again.
+    #[error("a change cannot be saved, and may be lost: {0}")]
+    Unsaved(#[source] Arc<io::Error>),
+    /// A setting of the builder is invalid, for this reason.
+    #[error("{0}")]
+    Setting(&'static str),
+    /// Another engine or a node uses the directory.
+    #[error("{0} is in use by another engine or a node: close that one, or choose another directory")]
+    InUse(PathBuf),
+    /// The directory belongs to a node of a cluster, whose values other nodes rely on.
+    #[error(
+        "{0} belongs to a node of a cluster: restore a backup to a standalone node, and open that directory"
+    )]
+    OfCluster(PathBuf),
+    /// Saved values cannot be read.
+    #[error(
+        "{directory} cannot be opened, because {finding}: restore it from a backup, or run `annulus node --data-dir \
+         {directory} --durability interval --accept-loss` once, to go on with what can be read"
+    )]
+    Damaged {
+        /// The directory.
+        directory: PathBuf,
+        /// What is damaged or missing.
+        finding: String,
+    },
+    /// The directory cannot be used.
+    #[error("cannot use {directory}: {source}")]
+    Directory {
+        /// The directory.
+        directory: PathBuf,
+        /// What is wrong.
+        source: io::Error,
+    },
+    /// The engine's thread cannot be started.
+    #[error("cannot start the thread of the engine: {0}")]
+    Thread(#[source] io::Error),
+}

@@ -1,0 +1,142 @@
+//! The thread of an engine: it removes expired keys, frees memory, syncs the log, and writes snapshots.
+//!
+//! Invariant: each kind of work takes a short step in a round, so that none delays a sync for long.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crate::snapshots::Snapshots;
+use crate::state::State;
+use annulus_core::config::control::SLEW_SHARE;
+use annulus_core::config::durability::SYNC_INTERVAL;
+use annulus_core::config::engine::{MEASURING_INTERVAL, STEP_TIME_MAX};
+use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
+use annulus_core::types::{Timestamp, WallTime};
+use annulus_store::Sweeper;
+use annulus_store::defragmentation::{Defragmentation, PassPlanner};
+
+pub(crate) struct Keeper {
+    thread: JoinHandle<()>,
+    /// The thread ends when this is dropped.
+    stop: Sender<()>,
+}
+
+impl Keeper {
+    pub(crate) fn start(state: Arc<State>, snapshots: Option<Snapshots>) -> io::Result<Self> {
+        let ((stop, stopped), begun) = (channel(), Instant::now());
+        let rounds = Rounds {
+            time: (state.store.time(), begun),
+            state,
+            snapshots,
+            sweeper: Sweeper::new(0, 1),
+            defragmentation: Defragmentation::default(),
+            planner: PassPlanner::default(),
+            begun,
+            synced_at: begun,
+            measured_at: begun,
+        };
+        let thread =
+            thread::Builder::new().name("annulus-engine".into()).spawn(move || rounds.run(&stopped))?;
+        Ok(Self { thread, stop })
+    }
+
+    pub(crate) fn stop(self) {
+        drop(self.stop);
+        // Its panic was printed, and has cost no saved change.
+        let _ = self.thread.join();
+    }
+}
+
+struct Rounds {
+    state: Arc<State>,
+    snapshots: Option<Snapshots>,
+    sweeper: Sweeper,
+    defragmentation: Defragmentation,
+    planner: PassPlanner,
+    /// The engine's time when the clock last led it, and that moment.
+    time: (WallTime, Instant),
+    begun: Instant,
+    synced_at: Instant,
+    measured_at: Instant,
+}
+
+impl Rounds {
+    fn run(mut self, stopped: &Receiver<()>) {
+        let mut pause = SYNC_INTERVAL;
+        while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            self.advance_time();
+            let store = &self.state.store;
+            let frees = store.attend_readers() | step(|| store.evict_excess());
+            let is_busy = frees | self.sweep() | self.defragment() | self.save();
+            pause =
+                if is_busy { Duration::ZERO } else { SYNC_INTERVAL.saturating_sub(self.synced_at.elapsed()) };
+        }
+    }
+
+    /// After the clock was set back, the time goes on a little slower until the clock has caught up, as in a node.
+    fn advance_time(&mut self) {
+        let (now, elapsed) = (self.state.now(), self.time.1.elapsed());
+        let slewed = self.time.0.after(elapsed - elapsed / SLEW_SHARE as u32);
+        if slewed < now {
+            self.time = (now, Instant::now());
+        } else {
+            self.state.store.advance_time(slewed);
+        }
+    }
+
+    /// Returns whether so many keys had expired that it should go on at once.
+    fn sweep(&mut self) -> bool {
+        let (store, mut is_fruitful) = (&self.state.store, false);
+        step(|| {
+            let swept =
+                store.had_expiring().then(|| store.sweep(&mut self.sweeper, store.time(), SWEEP_SLOTS));
+            is_fruitful |= swept.is_some_and(|swept| swept * SWEEP_YIELD_MIN > SWEEP_SLOTS as u64);
+            swept.is_some() && !self.sweeper.has_come_round()
+        }) && is_fruitful
+    }
+
+    fn defragment(&mut self) -> bool {
+        if self.measured_at.elapsed() >= MEASURING_INTERVAL {
+            self.measured_at = Instant::now();
+            self.defragmentation.plan(
+                &mut self.planner,
+                None,
+                Timestamp::default().after(self.begun.elapsed()),
+            );
+        }
+        let deadline = Instant::now() + STEP_TIME_MAX;
+        self.defragmentation.advance(&self.state.store, || Instant::now() < deadline);
+        self.defragmentation.is_running()
+    }
+
+    /// Returns whether a snapshot should go on at once.
+    fn save(&mut self) -> bool {
+        let is_due = self.synced_at.elapsed() >= SYNC_INTERVAL;
+        if is_due {
+            self.synced_at = Instant::now();
+        }
+        let (store, Some(log), Some(snapshots)) = (&self.state.store, &self.state.log, &mut self.snapshots)
+        else {
+            return false;
+        };
+        // The log keeps an error for the callers. After a full disk, the next round tries again.
+        if is_due && snapshots.attend(store, log).is_err() || log.check().is_err() {
+            return false;
+        }
+        step(|| snapshots.advance(store, log).unwrap_or(false))
+    }
+}
+
+/// Repeats `work` while it has more to do, for a short time. Returns whether it has more then.
+fn step(mut work: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    while work() {
+        if Instant::now() >= deadline {
+            return true;
+        }
+    }
+    false
+}

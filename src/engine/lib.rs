@@ -1,0 +1,117 @@
+//! The store of Annulus in your own process: see [`Engine`].
+//!
+//! Invariant: no closure of a user runs while the thread has a lock or an epoch of the store, so a closure may panic,
+//! block, or call the engine again.
+//!
+//! ```text
+//! callers ─► store ─► journal ─► log: written by whichever caller waits for it
+//!              ▲                  ▲
+//!              └───── keeper ─────┘  one thread: expiry, freed memory, syncs, snapshots
+//! ```
+#![allow(clippy::disallowed_methods, reason = "no event loop tells an engine the time")]
+
+mod batch;
+mod builder;
+mod directory;
+mod error;
+mod keeper;
+mod log;
+mod read;
+mod snapshots;
+mod state;
+mod write;
+
+use std::sync::Arc;
+
+pub use batch::WriteBatch;
+pub use builder::EngineBuilder;
+pub use error::EngineError;
+pub use read::Entries;
+pub use write::Change;
+
+use annulus_core::space::Space;
+use annulus_store::Patience;
+use keeper::Keeper;
+use state::State;
+
+/// A key-value store in this process, whose keys and values are bytes.
+///
+/// Threads share it by a reference or an [`Arc`]. Each call takes effect at one moment. Reads take no lock, and a write
+/// locks only the shards of its keys, of which there are thousands. A thread of the engine removes expired keys and
+/// writes snapshots. It changes no state of the process, such as signal handlers, logging or the allocator.
+///
+/// With a [directory](EngineBuilder::directory), a call returns when all that it has written or read is saved. The
+/// engine's keys are then the strings of database 0 for a node with that `--data-dir`.
+pub struct Engine {
+    state: Arc<State>,
+    keeper: Option<Keeper>,
+}
+
+impl Engine {
+    /// Begins to describe an engine. Without any setting, it keeps its keys in memory only, and has no limit.
+    #[must_use]
+    pub fn builder() -> EngineBuilder {
+        EngineBuilder::default()
+    }
+
+    /// The number of keys, including those that have expired within the last moments. Beside threads that add or
+    /// remove keys, it may lock all shards for a moment.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        let count = self.state.store.count_at_once(Space::DEFAULT, Patience::Sleeps).expect("it has slept");
+        // The writers report a change that cannot be saved.
+        let _ = self.state.await_saved();
+        count
+    }
+
+    /// Whether that number is 0.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The bytes of keys, values and tables, which the [memory limit](EngineBuilder::memory_limit) counts.
+    #[must_use]
+    pub fn used_bytes(&self) -> u64 {
+        self.state.store.used_bytes()
+    }
+
+    /// Waits until all writes so far survive a loss of power. Without a directory it does nothing.
+    ///
+    /// # Errors
+    /// [`EngineError::Unsaved`].
+    pub fn sync(&self) -> Result<(), EngineError> {
+        self.state.log.as_ref().map_or(Ok(()), |log| log.sync(&self.state.store))
+    }
+
+    /// Syncs and unlocks the directory. Dropping the engine does the same, but cannot report an error.
+    ///
+    /// # Errors
+    /// [`EngineError::Unsaved`].
+    pub fn close(mut self) -> Result<(), EngineError> {
+        self.stop()
+    }
+
+    fn stop(&mut self) -> Result<(), EngineError> {
+        let Some(keeper) = self.keeper.take() else { return Ok(()) };
+        keeper.stop();
+        self.state.log.as_ref().map_or(Ok(()), |log| log.end(&self.state.store))
+    }
+}
+
+impl Drop for Engine {
+    fn drop(&mut self) {
+        // Each write has told its caller whether it was saved.
+        let _ = self.stop();
+    }
+}
+
+impl std::fmt::Debug for Engine {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Engine").field("used_bytes", &self.used_bytes()).finish_non_exhaustive()
+    }
+}
+
+// No closure runs in the middle of a change, so its panic leaves nothing half done.
+impl std::panic::RefUnwindSafe for Engine {}
+impl std::panic::UnwindSafe for Engine {}

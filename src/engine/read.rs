@@ -1,0 +1,181 @@
+//! Reads of an engine.
+//!
+//! Invariant: a key that has expired is read again under its lock, because a writer with an earlier time may be about
+//! to prolong its life.
+
+use std::time::Duration;
+
+use crate::Engine;
+use crate::error::EngineError;
+use crate::state::{State, string_of};
+use annulus_core::config::engine::{PAGE_BYTES, PAGE_KEYS, PREFETCHED_KEYS};
+use annulus_core::config::retired::UNLOCKED_TRIES;
+use annulus_core::space::Space;
+use annulus_core::types::{KeyHash, Version, WallTime};
+use annulus_store::{Access, LiveCell, Need, Patience};
+
+/// The version of a string, and its value.
+pub(crate) type Versioned<'v> = Option<(Version, &'v [u8])>;
+
+type Values = Vec<Option<Vec<u8>>>;
+
+impl Engine {
+    /// A copy of the key's value.
+    ///
+    /// # Errors
+    /// [`EngineError`], here and below: the key is invalid, it holds a collection, or its last change cannot be saved.
+    #[inline]
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, EngineError> {
+        self.read(key, |value| value.map(<[u8]>::to_vec))
+    }
+
+    /// Passes the key's value to `read`, without an allocation. The closure holds up no other thread.
+    #[inline]
+    pub fn read<R>(
+        &self,
+        key: impl AsRef<[u8]>,
+        read: impl FnOnce(Option<&[u8]>) -> R,
+    ) -> Result<R, EngineError> {
+        let key = key.as_ref();
+        self.state.read((self.state.hash(key)?, key), |found| read(found.map(|(_, value)| value)))
+    }
+
+    /// The time until the key expires: `None` if it is absent, and [`Duration::MAX`] if it never expires.
+    pub fn time_to_live(&self, key: impl AsRef<[u8]>) -> Result<Option<Duration>, EngineError> {
+        let (state, key) = (&self.state, key.as_ref());
+        let (key, now) = ((state.hash(key)?, key), state.now());
+        let expiry = |cell: Option<LiveCell<'_>>| cell.map(LiveCell::expires_at);
+        let found =
+            state.store.try_get(key, (now, Need::Head), Patience::Sleeps, expiry).expect("it has slept");
+        state.await_saved()?;
+        Ok(found.map(|at| at.map_or(Duration::MAX, |at| Duration::from_millis(at.0 - now.0))))
+    }
+
+    /// Copies of the values that these keys have at one moment, in their order. That is faster than one read after the
+    /// other, because their memory is fetched together.
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Vec<u8>>>, EngineError> {
+        let state = &self.state;
+        let keys = keys.iter().map(K::as_ref).map(|key| Ok((state.hash(key)?, key)));
+        let keys = keys.collect::<Result<Vec<_>, EngineError>>()?;
+        let unlocked = (0..UNLOCKED_TRIES).find_map(|_| state.copy_unlocked(&keys));
+        let values = unlocked.unwrap_or_else(|| state.copy_locked(&keys));
+        state.await_saved().and(values)
+    }
+
+    /// All keys with their values, in no order and without collections. A key that exists during the whole scan comes
+    /// once, and one that is added or removed meanwhile may come. No lock is held between two items.
+    #[must_use]
+    pub fn scan(&self) -> Entries<'_> {
+        Entries { engine: self, cursor: Some(0), page: Vec::new() }
+    }
+}
+
+impl State {
+    /// Passes a string to `read`, when that is saved and the thread has no lock.
+    #[inline(always)]
+    pub(crate) fn read<R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        read: impl FnOnce(Versioned<'_>) -> R,
+    ) -> Result<R, EngineError> {
+        self.store.prefetch_slot_to_read(key.0);
+        let mut read = Some(read);
+        let tell = |cell: Option<LiveCell<'_>>| {
+            let read = read.take_if(|_| cell.is_none_or(|cell| self.lasts(cell)))?;
+            let found = || cell.map(|cell| Ok((cell.version(), string_of(cell)?))).transpose();
+            Some(self.await_saved().and_then(|()| found()).map(read))
+        };
+        match self.store.sight(key, (WallTime(0), Need::Value), || true, tell) {
+            Some((Some(result), _)) => result,
+            _ => self.read_locked(key, read.expect("it has not run")),
+        }
+    }
+
+    #[cold]
+    fn read_locked<R>(
+        &self,
+        (hash, key): (KeyHash, &[u8]),
+        read: impl FnOnce(Versioned<'_>) -> R,
+    ) -> Result<R, EngineError> {
+        let copy = |cell: LiveCell<'_>| string_of(cell).map(|_| (cell.version(), cell.share_whole()));
+        let found = self.store.get(hash, key, self.now(), |cell| cell.map(copy));
+        self.await_saved()?;
+        Ok(read(found.transpose()?.as_ref().map(|(version, value)| (*version, &value[..]))))
+    }
+
+    /// Returns `None` if a key needs its lock, or has changed or expired meanwhile.
+    fn copy_unlocked(&self, keys: &[(KeyHash, &[u8])]) -> Option<Result<Values, EngineError>> {
+        let (mut values, mut sightings) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
+        let mut soonest = None;
+        for some in keys.chunks(PREFETCHED_KEYS) {
+            let pinned = self.store.pin();
+            some.iter().for_each(|(hash, _)| self.store.prefetch_slot_to_read(*hash));
+            some.iter().for_each(|(hash, _)| self.store.prefetch_cell(*hash));
+            drop(pinned);
+            for key in some {
+                let copy = |cell: Option<LiveCell<'_>>| {
+                    soonest = cell.and_then(LiveCell::expires_at).into_iter().chain(soonest).min();
+                    copy_of(cell)
+                };
+                let (value, sighting) = self.store.sight(*key, (WallTime(0), Need::Value), || true, copy)?;
+                values.push(value);
+                sightings.push(sighting);
+            }
+        }
+        let are_live = soonest.is_none_or(|at| at > self.now());
+        let is_unchanged = |(key, sighting): (&_, _)| self.store.is_unchanged(*key, sighting);
+        (are_live && keys.iter().zip(sightings).all(is_unchanged)).then(|| values.into_iter().collect())
+    }
+
+    #[cold]
+    fn copy_locked(&self, keys: &[(KeyHash, &[u8])]) -> Result<Values, EngineError> {
+        let hashes = keys.iter().map(|(hash, _)| *hash);
+        let shards =
+            self.store.try_lock_shards(hashes, Access::Shared, Patience::Sleeps).expect("it has slept");
+        let now = self.now();
+        keys.iter().map(|(hash, key)| copy_of(shards.cell(*hash, key, now))).collect()
+    }
+}
+
+#[inline]
+fn copy_of(cell: Option<LiveCell<'_>>) -> Result<Option<Vec<u8>>, EngineError> {
+    cell.map(|cell| string_of(cell).map(<[u8]>::to_vec)).transpose()
+}
+
+/// The keys and values of a [scan](Engine::scan).
+pub struct Entries<'e> {
+    engine: &'e Engine,
+    /// Where the next page begins, unless this is the last one.
+    cursor: Option<u64>,
+    page: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Iterator for Entries<'_> {
+    type Item = Result<(Vec<u8>, Vec<u8>), EngineError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let state = &self.engine.state;
+        while self.page.is_empty() {
+            let (cursor, mut bytes) = (self.cursor.take()?, 0);
+            let page = state.store.scan_in(Space::DEFAULT.into(), cursor, PAGE_KEYS, state.now(), |cell| {
+                if let Ok(value) = string_of(cell) {
+                    bytes += cell.key().len() + value.len();
+                    self.page.push((cell.key().to_vec(), value.to_vec()));
+                }
+                bytes < PAGE_BYTES
+            });
+            if let Err(error) = state.await_saved() {
+                self.page.clear();
+                return Some(Err(error));
+            }
+            self.cursor = Some(page.next).filter(|next| *next != 0);
+        }
+        self.page.pop().map(Ok)
+    }
+}
+
+impl std::fmt::Debug for Entries<'_> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Entries").finish_non_exhaustive()
+    }
+}

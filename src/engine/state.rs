@@ -1,0 +1,84 @@
+//! What the callers of an engine share with its thread, and the engine's time.
+//!
+//! Invariant: the time is that of the store, which never falls. Only a call that meets or sets an expiry time reads the
+//! clock, and it advances the store's time before it acts on that.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::error::EngineError;
+use crate::log::Log;
+use annulus_core::config::engine::LIFETIME_MAX;
+use annulus_core::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX_BOUND};
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::space::MARK;
+use annulus_core::types::{KeyHash, WallTime, WriterId};
+use annulus_store::{LiveCell, OutOfMemory, Store};
+
+pub(crate) struct State {
+    pub(crate) store: Store,
+    pub(crate) log: Option<Log>,
+}
+
+impl State {
+    /// The hash of a key that a user may name.
+    #[inline(always)]
+    pub(crate) fn hash(&self, key: &[u8]) -> Result<KeyHash, EngineError> {
+        match key.len() {
+            bytes if bytes > KEY_BYTES_MAX => Err(EngineError::KeyTooLong(bytes)),
+            _ if key.starts_with(&MARK) => Err(EngineError::ReservedKey),
+            _ => Ok(self.store.hash(key)),
+        }
+    }
+
+    /// Reads the clock, advances the time, and returns that.
+    pub(crate) fn now(&self) -> WallTime {
+        let wall = WallTime(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+        let time = self.store.time();
+        if wall > time { self.store.advance_time(wall) } else { time }
+    }
+
+    /// Whether a cell that is live at the store's time is so by the clock too.
+    #[inline(always)]
+    pub(crate) fn lasts(&self, cell: LiveCell<'_>) -> bool {
+        cell.expires_at().is_none_or(|at| at > self.now())
+    }
+
+    /// The error for a write that the store has refused.
+    #[cold]
+    pub(crate) fn refusal(&self, full: OutOfMemory) -> EngineError {
+        match (full, &self.log) {
+            (OutOfMemory::Disk, Some(log)) => log.check().err().unwrap_or(EngineError::DiskFull),
+            _ => EngineError::MemoryFull,
+        }
+    }
+
+    /// Waits until all that this thread has written or read is saved. Each call does this before it returns or runs a
+    /// closure, because the journals of all engines note that in the same place.
+    #[inline(always)]
+    pub(crate) fn await_saved(&self) -> Result<(), EngineError> {
+        let Some(log) = &self.log else { return Ok(()) };
+        self.store.journal().take_awaited().map_or(Ok(()), |group| log.save(&self.store, group))
+    }
+}
+
+/// The clock of one write. The versions of a key rise because each is issued under its lock, above the last one.
+#[inline(always)]
+pub(crate) const fn clock() -> HybridClock {
+    HybridClock::new(WriterId::new(WriterId::STANDALONE, 0).expect("there is a first worker"))
+}
+
+/// The expiry time of a key that is to live so long. A part of a millisecond counts as a whole one.
+pub(crate) fn expiry_after(now: WallTime, lifetime: Duration) -> WallTime {
+    now.after(lifetime.min(LIFETIME_MAX) + Duration::from_nanos(999_999))
+}
+
+#[inline(always)]
+pub(crate) const fn check_value(value: &[u8]) -> Result<(), EngineError> {
+    if value.len() > VALUE_BYTES_MAX_BOUND { Err(EngineError::ValueTooLong(value.len())) } else { Ok(()) }
+}
+
+/// The value of a cell, unless it is a collection.
+#[inline(always)]
+pub(crate) fn string_of(cell: LiveCell<'_>) -> Result<&[u8], EngineError> {
+    if cell.value_type().is_collection() { Err(EngineError::WrongType) } else { Ok(cell.value()) }
+}

@@ -1,0 +1,200 @@
+//! The directory of an engine: what survives, what a node makes of it, and what is refused.
+
+use std::cell::Cell;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::{env, fs, thread};
+
+use annulus::{Durability, Engine, EngineError, WriteBatch};
+use rustix::process::Signal;
+use support::harness::{Client, Process, Reply, call, wait_until};
+use support::needs::small_disk;
+use support::scratch::Scratch;
+
+use super::{HOUR, number_in};
+
+/// Names the directory of a test that runs as the child of itself.
+const CHILD: &str = "ENGINE_DIRECTORY";
+
+fn open(path: impl AsRef<Path>) -> Result<Engine, EngineError> {
+    Engine::builder().directory(path.as_ref(), Durability::Interval).open()
+}
+
+/// The arguments that run the present test again.
+fn this_test() -> [String; 4] {
+    let (program, name) = (env::current_exe().unwrap(), thread::current().name().unwrap().to_owned());
+    [program.to_str().unwrap(), "--exact", &name, "--nocapture"].map(String::from)
+}
+
+fn files(directory: &Path, prefix: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory.join("values")).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with(prefix)).collect()
+}
+
+#[test]
+fn every_write_that_has_returned_survives_a_kill() {
+    let keys = |writer: usize| [format!("{writer}:a"), format!("{writer}:b")];
+    if let Some(directory) = env::var_os(CHILD) {
+        let durability = [Durability::Interval, Durability::Always][fastrand::usize(..2)];
+        let engine = Engine::builder().directory(directory, durability).open().unwrap();
+        let write = |writer| {
+            let [a, b] = keys(writer);
+            for number in engine.read(&a, number_in).unwrap() + 1.. {
+                engine
+                    .apply(WriteBatch::new().put(&a, number.to_le_bytes()).put(&b, number.to_le_bytes()))
+                    .unwrap();
+                // It ends when its parent has.
+                writeln!(std::io::stdout(), "\nsaved {writer} {number}").unwrap();
+            }
+        };
+        return thread::scope(|scope| (0..3).for_each(|writer| _ = scope.spawn(move || write(writer))));
+    }
+    let (directory, [program, arguments @ ..], mut told) = (Scratch::unused(), this_test(), [0; 3]);
+    for _ in 0..6 {
+        let mut child = Command::new(&program);
+        let mut child =
+            Process::launch(child.args(&arguments).env(CHILD, &*directory).stdout(Stdio::piped()));
+        let (lines, kills_at) =
+            (BufReader::new(child.child.stdout.take().unwrap()).lines(), fastrand::usize(20..400));
+        for (count, line) in lines.map(Result::unwrap).enumerate() {
+            if count == kills_at {
+                assert!(matches!(open(&directory), Err(EngineError::InUse(_))));
+                child.end(Signal::KILL);
+            }
+            if let ["saved", writer, number] = line.split(' ').collect::<Vec<_>>()[..] {
+                told[writer.parse::<usize>().unwrap()] = number.parse().unwrap();
+            }
+        }
+        let engine = open(&directory).unwrap();
+        for (writer, told) in told.into_iter().enumerate() {
+            let [a, b] = keys(writer).map(|key| engine.read(key, number_in).unwrap());
+            assert!(a == b && a >= told, "{a} {b} {told}");
+        }
+    }
+    assert!(told.iter().sum::<u64>() > 20);
+}
+
+#[test]
+fn a_thread_may_write_while_it_ends() {
+    struct Last(Arc<Engine>);
+    impl Drop for Last {
+        fn drop(&mut self) {
+            self.0.apply(WriteBatch::new().put("a", "last").put("b", "last")).unwrap();
+        }
+    }
+    thread_local!(static LAST: Cell<Option<Last>> = const { Cell::new(None) });
+    let directory = Scratch::unused();
+    let engine = Arc::new(open(&directory).unwrap());
+    let write = move || {
+        // It is destroyed after the thread-local values that the engine uses later.
+        LAST.set(Some(Last(Arc::clone(&engine))));
+        engine.apply(WriteBatch::new().put("a", "first").put("b", "first")).unwrap();
+        engine.get("a").unwrap();
+    };
+    thread::spawn(write).join().unwrap();
+    assert_eq!(
+        open(&directory).unwrap().get_many(&["a", "b"]).unwrap(),
+        [Some(b"last".into()), Some(b"last".into())]
+    );
+}
+
+#[test]
+fn a_node_and_an_engine_take_turns_with_a_directory() {
+    let directory = Scratch::unused();
+    let arguments = ["--data-dir", directory.to_str().unwrap(), "--durability", "interval"];
+    let engine = open(&directory).unwrap();
+    engine.put_for("of-engine", "1", HOUR).unwrap();
+    let refused = Process::command(&arguments).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is in use"));
+    drop(engine);
+
+    let mut node = Process::start(&arguments);
+    let mut client = Client::connect(node.address);
+    assert!(call(&mut client, "TTL of-engine").number() > 3000);
+    let lines =
+        ["INCR of-engine", "HSET hash f v", "RPUSH list a", "SETBIT bits 99999 1", "SETBIT bits 0 1", "SAVE"];
+    for line in lines.into_iter().chain(["SELECT 1", "SET other v"]) {
+        assert!(!matches!(call(&mut client, line), Reply::Error(_)), "{line}");
+    }
+    assert!(matches!(open(&directory), Err(EngineError::InUse(_))));
+    node.end(Signal::KILL);
+
+    let engine = open(&directory).unwrap();
+    assert_eq!(engine.get_many(&["of-engine", "other"]).unwrap(), [Some(b"2".into()), None]);
+    assert_eq!(
+        engine.read("bits", |bits| bits.map(|bits| (bits[0], bits.len()))).unwrap(),
+        Some((128, 12_500))
+    );
+    assert!(matches!(engine.get("hash"), Err(EngineError::WrongType)));
+    assert!(matches!(engine.compare_and_set("hash", None, Some(b"v")), Err(EngineError::WrongType)));
+    assert_eq!((engine.len(), engine.scan().count(), engine.remove("list").unwrap()), (4, 2, true));
+    // A snapshot replaces this log without any call, and has what the engine cannot read.
+    let of_node = files(&directory, "snapshot-");
+    (0..270).for_each(|_| engine.put("long", vec![7; 1 << 20]).unwrap());
+    wait_until("a snapshot is written", || files(&directory, "log-").len() <= 2 && !of_node[0].exists());
+    engine.close().unwrap();
+
+    let node = Process::start(&arguments);
+    let mut client = Client::connect(node.address);
+    let replies = ["HGET hash f", "EXISTS list", "STRLEN long", "SELECT 1", "GET other"]
+        .map(|it| call(&mut client, it));
+    assert_eq!(
+        replies,
+        [Reply::bulk("v"), Reply::Integer(0), Reply::Integer(1 << 20), Reply::ok(), Reply::bulk("v")]
+    );
+}
+
+#[test]
+fn a_directory_that_is_damaged_or_of_a_cluster_is_refused_and_stays_as_it_is() {
+    let directory = Scratch::unused();
+    let engine = open(&directory).unwrap();
+    (0..100_u8).for_each(|number| engine.put([number], [number; 100]).unwrap());
+    engine.close().unwrap();
+    assert!(open(directory.join("values")).unwrap_err().to_string().contains("the directory above it"));
+    let [log] = files(&directory, "log-").try_into().unwrap();
+    let whole = fs::read(&log).unwrap();
+    let value = whole.windows(100).position(|bytes| bytes == [99; 100]).unwrap();
+    fs::File::options().write(true).open(&log).unwrap().write_all_at(b"x", value as u64).unwrap();
+    let error = open(&directory).unwrap_err();
+    assert!(matches!(error, EngineError::Damaged { .. }) && error.to_string().contains("is damaged at byte"));
+    fs::remove_file(&log).unwrap();
+    assert!(open(&directory).unwrap_err().to_string().contains("is missing"));
+    fs::write(&log, whole).unwrap();
+    assert_eq!(open(&directory).unwrap().len(), 100);
+    assert!(matches!(open(&log), Err(EngineError::Directory { .. })));
+
+    let member = Scratch::unused();
+    let of_cluster =
+        ["--id", "n1", "--peer-listen", "127.0.0.1:0", "--replication-factor", "1", "--data-dir"];
+    Process::start(&[&of_cluster[..], &[member.to_str().unwrap()]].concat()).end(Signal::TERM);
+    assert!(matches!(open(&member), Err(EngineError::OfCluster(_))) && !member.join("values/lock").exists());
+}
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn on_a_full_disk_it_refuses_values_until_keys_are_removed_and_loses_nothing() {
+    let Some(disk) = small_disk(200) else { return };
+    let (engine, value) = (open(disk.path.join("data")).unwrap(), vec![7; 100_000]);
+    let put = |number: u32| engine.put(number.to_le_bytes(), &value);
+    let stored = (0..).find(|number| put(*number).is_err()).unwrap();
+    assert!(
+        matches!(put(stored), Err(EngineError::DiskFull)) && stored > 300 && engine.len() == stored as usize
+    );
+    (10..stored).for_each(|number| assert!(engine.remove(number.to_le_bytes()).unwrap()));
+    wait_until("a snapshot has freed their space", || put(10).is_ok());
+
+    // Another program takes the last byte.
+    disk.fill().unwrap();
+    let unsaved = (0..1000)
+        .find_map(|_| engine.apply(WriteBatch::new().remove(vec![1; 60_000]).put("k", &value)).err());
+    assert!(matches!(unsaved, Some(EngineError::Unsaved(_) | EngineError::DiskFull)), "{unsaved:?}");
+    fs::remove_file(disk.path.join("filler")).unwrap();
+    wait_until("there is space", || put(11).is_ok());
+    engine.close().unwrap();
+    let engine = open(disk.path.join("data")).unwrap();
+    assert!((0..12_u32).all(|number| engine.get(number.to_le_bytes()).unwrap().as_ref() == Some(&value)));
+    assert!(engine.len() <= 13);
+}
