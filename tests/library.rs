@@ -5,5 +5,10 @@
 mod decoders;
 mod durability;
 mod history;
+mod lock_free;
 mod mailbox;
 mod protocol;
+
+/// A thread that is stopped in the system's allocator would hold up the others.
+#[global_allocator]
+static ALLOCATOR: annulus::Allocator = annulus::Allocator;

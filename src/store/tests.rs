@@ -11,6 +11,7 @@ mod limit;
 mod locked_shards;
 pub(crate) mod long_values;
 mod model;
+mod readers;
 mod replica;
 mod scan;
 mod shards;

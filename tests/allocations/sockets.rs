@@ -1,9 +1,9 @@
 //! What the workers of a node allocate while clients pipeline requests over sockets.
 //!
 //! Cells of these lengths lie in the store's own slabs. A table is known by what it asks for: of n buckets it is
-//! 9n + 16 bytes aligned to 16. Anything else that a worker allocates fails the test. Only a request that is deferred,
-//! because another worker holds its shard, may allocate. So each connection has shards of its own, except in the last
-//! part, which shows that this is rare.
+//! 9n + 16 bytes aligned to 16. A new table comes with its view and its recent slots. Anything else that a worker
+//! allocates fails the test. Only a request that is deferred, because another worker holds its shard, may allocate. So
+//! each connection has shards of its own, except in the last part, which shows that this is rare.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -15,6 +15,7 @@ use annulus::protocol::client::{encode_request, encode_value, encode_written};
 use annulus::protocol::preamble::{PREAMBLE_BYTES, Preamble, encode_preamble};
 use annulus::server::RunningNode;
 use annulus::types::{KeyHash, Version};
+use support::harness::{Client, wait_until};
 
 use crate::counting_allocator::{Counts, SIZES};
 
@@ -211,6 +212,10 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     let mut clients = Clients::connect(node.address(), dialect);
     clients.run(Kind::Set, 0, KEYS, KEYS);
     clients.run(Kind::Get, 0, 50 * ROUND, KEYS);
+    let mut admin = Client::connect(node.address());
+    let mut await_freeing =
+        || wait_until("former tables are freed", || admin.info("used_memory_retired") == 0);
+    await_freeing();
     let what = |counts: &Counts| format!("{workers} workers, {dialect:?}: {}", counts.describe());
 
     let before = Counts::now();
@@ -229,13 +234,15 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     clients.run(Kind::Set, KEYS, SETS, u64::MAX);
     let mut news = since(&before);
     println!("{SETS} SETs of new keys, {}", what(&news));
-    // The keys doubled, so each shard's table doubled once; one that was about to, or is ahead of the others, twice.
+    // A shard settles when 3/32 as many keys are new as it has buckets, which is about six times while its keys double.
     let mut tables = 0;
     for buckets in (2..).map(|power| 1 << power).take_while(|&buckets| table_bytes(buckets) < SIZES - 1) {
         tables += std::mem::take(&mut news.aligned[table_bytes(buckets)]);
     }
-    assert!((1..=2 * SHARDS).contains(&tables), "{tables} tables of {SHARDS} shards grew");
-    assert_eq!(news.total(), 0, "no tables: {}", what(&news));
+    assert!((1..=8 * SHARDS).contains(&tables), "{tables} tables of {SHARDS} shards");
+    // The epochs allocate for each batch of former tables.
+    assert!(news.total() <= 2 * tables + tables / 8, "beside {tables} tables: {}", what(&news));
+    await_freeing();
 
     let before = Counts::now();
     clients.stride = 7919;

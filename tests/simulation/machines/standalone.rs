@@ -239,6 +239,44 @@ fn holds_and_finds(scenario: fn(&Rc<Cluster>) -> Verdict, bug: SeededBug, reason
     assert_eq!(why.as_deref(), Some(reason));
 }
 
+/// Half of the clients rename one value back and forth. The others must find it under exactly one name, in the last
+/// reply to `reads`.
+fn read_beside_renames(cluster: &Rc<Cluster>, reads: &'static [&'static [&'static str]]) -> Verdict {
+    cluster.served(0, &["SET", "here", "v"])?;
+    cluster.machine(0, |machine| machine.preemption_odds = 2);
+    let are_whole = cluster.at_once(CLIENTS, move |cluster, client| -> std::io::Result<bool> {
+        let mut open = Connection::resp(&cluster.system, 0)?;
+        let renames: [&[&str]; 2] = [&["RENAME", "here", "there"], &["RENAME", "there", "here"]];
+        for round in 0..100 {
+            let requests = if client % 2 == 0 { &renames[round % 2..][..1] } else { reads };
+            open.post(requests)?;
+            let last = requests.iter().map(|_| open.reply()).last().expect("there is one")?;
+            if matches!(last, Reply::List(both) if (both[0] == Reply::Null) == (both[1] == Reply::Null)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    });
+    match are_whole.into_iter().collect::<Result<Vec<bool>, _>>().map_err(|error| error.to_string())? {
+        all if all.contains(&false) => Err("a read has seen two moments".into()),
+        _ => Ok(()),
+    }
+}
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn keys_that_are_read_without_locks_are_those_of_one_moment() {
+    for bug in [SeededBug::KeysReadOnce, SeededBug::AbsenceUncounted] {
+        let scenario = |cluster: &_| read_beside_renames(cluster, &[&["MGET", "here", "there"]]);
+        holds_and_finds(scenario, bug, "a read has seen two moments");
+    }
+    holds_and_finds(
+        |cluster| read_beside_renames(cluster, &[&["MULTI"], &["GET", "here"], &["GET", "there"], &["EXEC"]]),
+        SeededBug::ProgramReadsOnce,
+        "a read has seen two moments",
+    );
+}
+
 #[test]
 fn a_key_that_was_found_expired_stays_so() {
     holds_and_finds(

@@ -1,0 +1,143 @@
+//! Reads without locks: what they see of a commit, when they need the lock, and what they keep allocated.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use super::{Writer, get, store};
+use crate::{LiveCell, Need, Patience, ShardTaken, Store};
+use annulus_core::config::retired::{BATCH_BYTES, BYTES_MIN};
+use annulus_core::message::ExpiryChange;
+use annulus_core::types::WallTime;
+use annulus_value::mutation::{Mutation, NewValue};
+
+const NOW: WallTime = WallTime(1);
+
+/// Reads a key while this thread holds its lock, so that only a read without the lock succeeds.
+fn unlocked(store: &Store, key: &[u8], now: WallTime, need: Need) -> Result<Option<Vec<u8>>, ShardTaken> {
+    let copy = |cell: Option<LiveCell<'_>>| cell.map(|cell| cell.value().to_vec());
+    store.try_get((store.hash(key), key), (now, need), Patience::Spins, copy)
+}
+
+fn string(value: &[u8]) -> Mutation<'_> {
+    Mutation::string(NewValue::Bytes(value), None)
+}
+
+#[test]
+fn a_commit_is_invisible_until_it_ends_whatever_it_does_to_its_keys() {
+    let (store, long) = (store(2, None), [7; 5000]);
+    let mut writer = Writer::new(&store, 1);
+    let before: [(&[u8], Option<&[u8]>); 5] = [
+        (b"same", Some(b"1")),
+        (b"longer", Some(b"1")),
+        (b"long", Some(&long)),
+        (b"gone", Some(b"1")),
+        (b"new", None),
+    ];
+    let after: [Option<&[u8]>; 5] = [Some(b"2"), Some(&long), Some(b"2"), None, Some(b"2")];
+    before.iter().for_each(|(key, value)| _ = value.map(|value| writer.put(key, value).unwrap()));
+    let mut shards = store.lock_all_shards(crate::Access::Exclusive, Patience::Sleeps).unwrap();
+    let mut write =
+        |key: &[u8], mutation| shards.update(store.hash(key), key, &mut writer.clock, |_| (mutation, ()));
+    for ((key, _), value) in before.iter().zip(after) {
+        write(key, string(b"3")).unwrap();
+        write(key, value.map_or(Mutation::Remove, string)).unwrap();
+    }
+    // The shards settle several times, and the records fill several pages.
+    (0..1000_u32).for_each(|number| _ = write(&number.to_le_bytes(), string(b"2")).unwrap());
+    let all = || before.map(|(key, _)| unlocked(&store, key, NOW, Need::Value).unwrap());
+    assert_eq!(all(), before.map(|(_, value)| value.map(Vec::from)));
+    assert_eq!(unlocked(&store, &7_u32.to_le_bytes(), NOW, Need::Value), Ok(None));
+    shards.end_changes(false);
+    assert_eq!(all(), after.map(|value| value.map(Vec::from)));
+}
+
+#[test]
+fn a_read_needs_the_lock_for_an_expired_key_for_an_edited_long_value_and_while_it_is_barred() {
+    let store = store(2, None);
+    let mut writer = Writer::new(&store, 1);
+    writer.put_expiring(b"expiring", b"v", ExpiryChange::At(WallTime(9))).unwrap();
+    writer.put(b"edited", &[7; 5000]).and_then(|_| writer.append(b"edited", b"more")).unwrap();
+    writer.append(b"edited", b"more").unwrap();
+    let mut shards = store.lock_all_shards(crate::Access::Exclusive, Patience::Sleeps).unwrap();
+    assert_eq!(unlocked(&store, b"expiring", WallTime(8), Need::Value), Ok(Some(b"v".into())));
+    assert_eq!(unlocked(&store, b"expiring", WallTime(9), Need::Value), Err(ShardTaken));
+    assert_eq!(unlocked(&store, b"edited", NOW, Need::Value), Err(ShardTaken));
+    assert!(unlocked(&store, b"edited", NOW, Need::Head).unwrap().is_some());
+    assert!(shards.bar_readers());
+    assert_eq!(unlocked(&store, b"absent", NOW, Need::Value), Err(ShardTaken));
+    drop(shards);
+    let _shards = store.lock_all_shards(crate::Access::Exclusive, Patience::Sleeps).unwrap();
+    assert_eq!(unlocked(&store, b"absent", NOW, Need::Value), Ok(None));
+}
+
+#[test]
+fn a_key_that_has_come_and_gone_does_not_count_as_unchanged() {
+    let store = store(2, None);
+    let (mut writer, key) = (Writer::new(&store, 1), (store.hash(b"key"), &b"key"[..]));
+    let sight = || store.sight(key, (NOW, Need::Value), || true, |_| ()).unwrap().1;
+    let absent = sight();
+    (0..20_u8).for_each(|other| _ = writer.put(&[other], b"v").unwrap());
+    assert!(store.is_unchanged(key, absent));
+    writer.put(b"key", b"v").unwrap();
+    let present = sight();
+    writer.remove(b"key");
+    assert!(!store.is_unchanged(key, absent));
+    writer.put(b"key", b"v").unwrap();
+    assert!(!store.is_unchanged(key, present));
+}
+
+#[test]
+fn writers_wait_at_the_bound_while_a_reader_stands_still() {
+    let store = store(2, Some(16 << 20));
+    let (mut writer, values) = (Writer::new(&store, 1), [[1; 3000], [2; 3000]]);
+    let mut put = |value| {
+        let decide = |_: Option<LiveCell<'_>>| (string(value), ());
+        store.try_update((store.hash(b"key"), b"key"), &mut writer.clock, Patience::Spins, decide).is_ok()
+    };
+    let pinned = store.pin();
+    let writes = values.iter().cycle().take(10_000).take_while(|value| put(&value[..])).count();
+    assert!(writes < 10_000 && store.retired_bytes() <= (BYTES_MIN + 2 * BATCH_BYTES) as u64, "{writes}");
+    assert!(get(&store, b"key", NOW).is_some(), "reads go on");
+    drop(pinned);
+    // Readers of other tests may delay this.
+    while !put(&values[0]) || store.attend_readers() || store.retired_bytes() > 0 {
+        thread::yield_now();
+    }
+}
+
+/// `.ci/deep memory-checker` runs it under Valgrind.
+#[test]
+fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {
+    let (store, ends) = (store(2, None), AtomicBool::new(false));
+    let steps =
+        std::env::var("READERS_STEPS").map_or(if cfg!(miri) { 50 } else { 5000 }, |it| it.parse().unwrap());
+    let read = || {
+        while !ends.load(Ordering::Relaxed) {
+            let key = fastrand::u8(..40);
+            store.prefetch_cell(store.hash(&[key]));
+            let value = get(&store, &[key], NOW).map_or(Vec::new(), |entry| entry.value);
+            assert!(
+                value.iter().all(|byte| *byte == value[0]) && value.first().is_none_or(|it| it % 40 == key)
+            );
+        }
+    };
+    let write = |number| {
+        let mut writer = Writer::new(&store, number);
+        for _ in 0..steps {
+            let (byte, length) = (fastrand::u8(..), [8, 8, 100, 2000, 100_000][fastrand::usize(..5)]);
+            match fastrand::u8(..100) {
+                0 => drop(store.clear()),
+                1..10 => _ = store.attend_readers(),
+                10..40 => _ = writer.remove(&[byte % 40]),
+                _ => _ = writer.put(&[byte % 40], &vec![byte; length]).unwrap(),
+            }
+        }
+    };
+    thread::scope(|scope| {
+        let (_readers, writers) =
+            ([(); 2].map(|()| scope.spawn(read)), [1, 2].map(|it| scope.spawn(move || write(it))));
+        let ended = writers.map(thread::ScopedJoinHandle::join);
+        ends.store(true, Ordering::Relaxed);
+        assert!(ended.iter().all(Result::is_ok));
+    });
+}

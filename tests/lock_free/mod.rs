@@ -1,0 +1,6 @@
+//! Reads without locks are right in every order in which threads can meet, and go on beside a writer that stands still.
+#![allow(clippy::unwrap_used)]
+
+mod model;
+mod orders;
+mod stopped;
