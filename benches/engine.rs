@@ -6,11 +6,11 @@
 #![allow(clippy::disallowed_methods, missing_docs)]
 
 mod arguments;
-#[path = "engine/draws.rs"]
-mod draws;
+mod engine {
+    pub(crate) mod draws;
+    pub(crate) mod maps;
+}
 mod keys;
-#[path = "engine/maps.rs"]
-mod maps;
 
 use std::cell::LazyCell;
 use std::process::Command;
@@ -21,6 +21,7 @@ use std::{env, fs, thread};
 
 use annulus::Engine;
 use criterion::{Criterion, Throughput};
+use engine::{draws, maps};
 use keys::key;
 use maps::{Map, Moka, NAMES, Operation, look_at};
 use support::stops::while_stopped;

@@ -63,7 +63,7 @@ pub use node::{
     ClientTls, ClusterConfig, Config, HttpConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig, settings,
 };
 pub use settings::{BUFFERED_SHARE, KEY_BYTES_MAX, Limits};
-pub use values::{LogLevel, parse_duration, parse_size};
+pub use values::{LogLevel, parse_duration, parse_number, parse_size};
 
 /// Default address for clients.
 pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a value is changed in place unless a reply or a message shares it whole; then it is copied once. For a
 //! reader of [segments](crate::segments), only those that change are saved. A long string that was written whole gets a
-//! new cell for a new expiry time, and so stays readable without a lock, unless its segments are being read. The journal
-//! gets the patch, unless the value is short.
+//! new cell for a new expiry time, and so stays readable without a lock, unless its segments are being read. The
+//! journal gets the patch, unless the value is short.
 
 use crate::cell::Cell;
 use crate::entry::Entry;

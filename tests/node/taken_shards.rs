@@ -9,7 +9,13 @@ use annulus::config::work::KEYS_AT_ONCE_MAX;
 use support::harness::{Client, Process, Reply, StopOnDrop, call, request, wait_until};
 
 /// Repeats `act` beside a large write of one key's shard, until the only worker has answered INFO while both waited.
-fn assert_is_deferred(process: &Process, what: &str, mut act: impl FnMut() + Send) {
+fn assert_is_deferred(process: &Process, what: &str, act: impl FnMut() + Send) {
+    beside_a_large_write(process, act, |observer| {
+        wait_until(what, || observer.info("unfinished_commands") == 2)
+    });
+}
+
+fn beside_a_large_write(process: &Process, mut act: impl FnMut() + Send, observe: impl FnOnce(&mut Client)) {
     let (stop, large) =
         (AtomicBool::new(false), request(&[&["DEL"][..], &["key"; KEYS_AT_ONCE_MAX]].concat()));
     let [mut writer, mut observer] = [(); 2].map(|()| Client::connect(process.address));
@@ -26,7 +32,7 @@ fn assert_is_deferred(process: &Process, what: &str, mut act: impl FnMut() + Sen
                 act();
             }
         });
-        wait_until(what, || observer.info("unfinished_commands") == 2);
+        observe(&mut observer);
     });
 }
 
@@ -35,12 +41,11 @@ fn a_request_waits_for_its_shard_and_the_event_loop_does_not() {
     let process = Process::start(&["--workers", "1"]);
     let mut client = Client::connect(process.address);
     let (null, zero) = (Reply::Null, Reply::Integer(0));
-    let nulls = Reply::List(vec![Reply::Null; 2]);
     let requests = [
-        ("GET key", &null),
-        ("HGET key field", &null),
+        ("EVAL_RO return(redis.call('GET',KEYS[1])) 1 key", &null),
+        ("HDEL key field", &zero),
         ("EXPIRE key 10", &zero),
-        ("MGET key other", &nulls),
+        ("DEL key other", &zero),
         ("DBSIZE", &zero),
         ("WATCH other key", &Reply::ok()),
         ("SET key value", &Reply::ok()),
@@ -56,8 +61,33 @@ fn a_request_waits_for_its_shard_and_the_event_loop_does_not() {
     });
     call(&mut client, "DEL key");
     let mut native = NativeClient::connect(process.address).unwrap();
-    assert_is_deferred(&process, "a native read", || assert!(native.get(b"key").unwrap().is_none()));
+    assert_is_deferred(&process, "a native write", || _ = native.put(b"key", b"value").unwrap());
     assert_eq!(client.info("total_error_replies"), 0);
+}
+
+#[test]
+fn reads_of_short_values_do_not_wait_for_their_shard() {
+    let process = Process::start(&["--workers", "1"]);
+    let (mut client, mut native) =
+        (Client::connect(process.address), NativeClient::connect(process.address).unwrap());
+    let read = || {
+        for line in
+            ["GET key", "HGET key field", "MGET key other", "EXISTS key other", "TTL key", "SUNION key other"]
+        {
+            assert!(!matches!(call(&mut client, line), Reply::Error(_)), "{line}");
+        }
+        assert!(native.get(b"key").unwrap().is_none());
+    };
+    beside_a_large_write(&process, read, |observer| {
+        let mut beside_the_write = 0;
+        wait_until("the write was seen often", || {
+            for waiting in (0..100).map(|_| observer.info("unfinished_commands")) {
+                assert!(waiting < 2, "a read was deferred");
+                beside_the_write += waiting;
+            }
+            beside_the_write >= 200
+        });
+    });
 }
 
 #[test]

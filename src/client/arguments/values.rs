@@ -14,7 +14,7 @@ use bytesize::ByteSize;
 use clap::builder::{PathBufValueParser, PossibleValue, StringValueParser, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
 
-use annulus_core::config::parse_size;
+use annulus_core::config::{parse_number, parse_size};
 use annulus_core::message::settings::row::Unit;
 
 /// An invalid value.
@@ -45,7 +45,7 @@ pub fn number(text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i6
         Unit::Names(names) => names.join(", "),
         Unit::EventClasses => "letters of Ag$lshzxeKEtmdn".into(),
     };
-    let number = unit.parse(text).filter(|number| bounds.contains(number));
+    let number = parse_number(text, unit).filter(|number| bounds.contains(number));
     number.ok_or_else(|| OutOfBounds(format!("expected {expected}")))
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::message::settings::row::{MICROSECONDS, MILLISECONDS, Number, SECONDS, SettingRow, Unit};
+use crate::message::settings::{VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT};
 
 /// A row of the table.
 pub struct NodeRow {
@@ -149,8 +150,8 @@ node_settings! {
     }
     /// Maximum size of a hash, a set, a sorted set, a list or a stream. In a cluster, give all nodes the same.
     collection_bytes_max: usize {
-        name: "collection-max", unit: Unit::Bytes, bounds: 1 << 10..=super::VALUE_BYTES_MAX_BOUND as i64,
-        default: super::VALUE_BYTES_MAX_BOUND as i64, flag_before: Some("buffered-max"),
+        name: "collection-max", unit: Unit::Bytes, bounds: 1 << 10..=VALUE_BYTES_MAX_BOUND as i64,
+        default: VALUE_BYTES_MAX_BOUND as i64, flag_before: Some("buffered-max"),
         redis: Some(("collection-max", Nodes::All)),
     }
     /// Milliseconds after which a transaction or script is ended, and has changed nothing; 0 means no limit. In a
@@ -287,7 +288,7 @@ impl Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self::for_values_of(super::VALUE_BYTES_MAX_DEFAULT)
+        Self::for_values_of(VALUE_BYTES_MAX_DEFAULT)
     }
 }
 

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::message::notification::EventClasses;
+use crate::message::settings::row::Unit;
+
 /// The least severe level that is logged.
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[derive(Serialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
@@ -135,6 +138,22 @@ pub fn parse_duration(text: &str, unit: Duration) -> Option<u64> {
             return exactly(total_us, unit.as_micros())?.try_into().ok();
         }
         rest = further;
+    }
+}
+
+/// The number of a setting in a text as the command line takes it, such as `64mb` or `1.5s`.
+#[must_use]
+pub fn parse_number(text: &str, unit: Unit) -> Option<i64> {
+    match unit {
+        Unit::Bytes => parse_size(text)?.try_into().ok(),
+        Unit::Count => text.trim().parse().ok(),
+        Unit::Time(unit_us) => {
+            parse_duration(text, Duration::from_micros(unit_us.unsigned_abs()))?.try_into().ok()
+        }
+        Unit::Names(names) => {
+            names.iter().position(|name| name.eq_ignore_ascii_case(text.trim()))?.try_into().ok()
+        }
+        Unit::EventClasses => Some(EventClasses::parse(text.trim().as_bytes())?.bits().into()),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The settings of a node in the process of another program.
 //!
-//! Invariant: defaults, bounds and guards are those of `annulus node`. Nothing is started unless all settings are valid.
+//! Invariant: defaults, bounds and guards are those of `annulus node`. Nothing is started unless all are met.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,6 +13,7 @@ use annulus_core::config::settings::{NODE_ROWS, unaliased};
 use annulus_core::config::{
     Config, Durability, Eviction, MEMORY_BYTES_MAX_LEAST, PASSWORD_BYTES_MAX, Password,
     UNIX_PERMISSIONS_DEFAULT, UnixConfig, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT, WorkerCount,
+    parse_number,
 };
 use annulus_core::message::address::SocketPath;
 use annulus_core::message::notification::EventClasses;
@@ -37,7 +38,7 @@ fn invalid(why: String) -> io::Error {
 }
 
 fn number(name: &str, text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> io::Result<i64> {
-    unit.parse(text).filter(|number| bounds.contains(number)).ok_or_else(|| {
+    parse_number(text, unit).filter(|number| bounds.contains(number)).ok_or_else(|| {
         let expected = match unit {
             Unit::Names(names) => names.join(", "),
             Unit::EventClasses => "letters of Ag$lshzxeKEtmdn".into(),

@@ -59,23 +59,6 @@ impl Unit {
         }
     }
 
-    /// The number in a text as the command line takes it, such as `64mb` or `1.5s`.
-    #[cfg(feature = "store")]
-    pub fn parse(self, text: &str) -> Option<i64> {
-        use crate::config::{parse_duration, parse_size};
-        match self {
-            Self::Bytes => parse_size(text)?.try_into().ok(),
-            Self::Count => text.trim().parse().ok(),
-            Self::Time(unit_us) => {
-                parse_duration(text, Duration::from_micros(unit_us.unsigned_abs()))?.try_into().ok()
-            }
-            Self::Names(names) => {
-                names.iter().position(|name| name.eq_ignore_ascii_case(text.trim()))?.try_into().ok()
-            }
-            Self::EventClasses => Some(EventClasses::parse(text.trim().as_bytes())?.bits().into()),
-        }
-    }
-
     /// A value as CONFIG GET and the log show it.
     pub fn text(self, number: i64) -> String {
         match self {
