@@ -1,13 +1,13 @@
 //! Shards for the model checker loom, with the store's own slots, undo records and readers.
 //!
-//! A cell is a stand-in with a key and a value in two halves. There is one writer, so no lock is needed. Nothing is
+//! A cell is a stand-in with a key and a value in two halves. Writers take turns, so no lock is needed. Nothing is
 //! freed before all threads have ended, which is what the epochs of crossbeam ensure.
 #![allow(unsafe_code)]
 
 use std::collections::BTreeSet;
 use std::panic::Location;
 use std::sync::atomic::Ordering::{self, Relaxed};
-use std::sync::{LazyLock, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use annulus::store::lock_free::reader::{Met, read, read_quiet};
 use annulus::store::lock_free::slots::{ADDRESS_BITS, OwnedView, Published, Settled, View, with_fingerprint};
@@ -96,11 +96,19 @@ impl Shards {
         assert_eq!(value, other_half, "a value is torn");
         Some(value)
     }
+
+    /// Stores the word of a key again, as an eviction does that lowers its count of uses.
+    fn age(&self, key: u64) {
+        // SAFETY: nothing is freed.
+        let view = unsafe { self.views[key as usize % 2].view() }.expect("it was not flushed");
+        let (slot, word) = view.find(key, has_key(key)).expect("it exists");
+        View::exchange(slot, word);
+    }
 }
 
 /// Does what the store's writer and its commits do, unless one of the [`CLAUSES`] is weakened.
 pub(super) struct Writer<'s> {
-    shards: &'s Shards,
+    shards: &'s Arc<Shards>,
     tables: [Settled<Modelled>; 2],
     undo: Undo<Modelled>,
     opened: Vec<usize>,
@@ -118,7 +126,7 @@ pub(super) const CLAUSES: [&str; 6] = [
 
 impl<'s> Writer<'s> {
     /// Gives each of these keys the value 1. A page has room for one record.
-    pub(super) fn of(shards: &'s Shards, keys: &[u64]) -> Self {
+    pub(super) fn of(shards: &'s Arc<Shards>, keys: &[u64]) -> Self {
         let (tables, undo) = (Default::default(), Undo::new(7));
         let mut writer = Self { shards, tables, undo, opened: Vec::new(), kept: Vec::new() };
         (0..2).for_each(|index| writer.publish(index, Some(OwnedView::of(Settled::with_capacity(3)))));
@@ -175,6 +183,12 @@ impl<'s> Writer<'s> {
     pub(super) fn settle(&mut self, key: u64) {
         let table = self.view(key).settle(4, |_| true, |word| cell_of(word).key.0.load(Relaxed));
         self.publish(key as usize % 2, Some(OwnedView::of(table)));
+    }
+
+    /// Lets another thread have the lock, which ages a key.
+    pub(super) fn age_in_another_thread(&self, key: u64) {
+        let shards = Arc::clone(self.shards);
+        loom::thread::spawn(move || shards.age(key)).join().unwrap();
     }
 
     pub(super) fn flush(&mut self) {

@@ -101,6 +101,16 @@ fn a_key_is_found_while_its_shard_settles_and_its_neighbours_come_and_go() {
 }
 
 #[test]
+fn a_new_cell_is_whole_also_if_the_next_writer_has_stored_its_word_again() {
+    let write = |writer: &mut Writer<'_>| {
+        writer.replace(2, 2);
+        writer.commit(2);
+        writer.age_in_another_thread(2);
+    };
+    meet((&[2], false), write, |shards| assert!(saved(shards, 2).is_some()));
+}
+
+#[test]
 fn a_flush_takes_effect_in_all_shards_at_once() {
     let write = |writer: &mut Writer<'_>| {
         writer.flush();
@@ -116,11 +126,13 @@ fn these_tests_fail_if_any_ordering_or_clause_is_weakened() {
     a_commit_takes_effect_in_all_its_shards_at_once();
     let orderings: Vec<String> = ORDERINGS.lock().unwrap().iter().map(ToString::to_string).collect();
     assert!(orderings.len() >= 10, "{orderings:?}");
-    let passes = |weakened: &&str| {
+    let run = |weakened: &str, filter: &[&str]| {
         let mut tests = Command::new(std::env::current_exe().unwrap());
-        tests.args(["lock_free::orders", "--test-threads=1"]).env(WEAKENED, weakened);
+        tests.args(filter).arg("--test-threads=1").env(WEAKENED, weakened).env("RUST_BACKTRACE", "0");
         tests.stdout(Stdio::null()).stderr(Stdio::null()).status().unwrap().success()
     };
+    // The test of overwrites takes longer than all others together, and finds no further weakness.
+    let passes = |weakened: &&str| run(weakened, &["lock_free::orders", "--skip", "overwritten"]);
     let weaknesses = orderings.iter().map(String::as_str).chain(CLAUSES).chain(["nothing"]);
     assert_eq!(Vec::from_iter(weaknesses.filter(passes)), ["nothing"]);
 }

@@ -45,6 +45,8 @@ pub(crate) struct Machine {
     pub(crate) preemption_odds: u32,
     /// So many of a hundred tries of a shard's lock fail, as if another thread held it.
     pub(crate) taken_shards_percent: u32,
+    /// A thread that its program starts stands still for so long first.
+    pub(crate) new_threads_wait: Duration,
     /// The work between two readings of its clock takes so much longer. A script reads it every 1,000 instructions.
     pub(crate) work_time: Duration,
     /// A thread works so long on each byte that it reads from a socket or writes to one, and keeps its locks meanwhile.
@@ -195,7 +197,10 @@ impl Kernel for System {
     }
 
     fn spawn(&self, run: Box<dyn FnOnce()>) -> Handle {
-        self.start(self.machine(), run)
+        let (thread, wait) =
+            (self.start(self.machine(), run), self.state.borrow().machines[self.machine()].new_threads_wait);
+        self.threads.borrow_mut().hold(thread, self.elapsed() + wait);
+        thread
     }
 
     fn beside(&self, helpers: &[&(dyn Fn() + Sync)], main: &mut dyn FnMut()) {

@@ -1,6 +1,7 @@
 //! No worker of a mirror sleeps on a shard, and a request that has waited for one gives no wrong answer.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
@@ -32,7 +33,7 @@ fn wait_for_shards(cluster: &Cluster, node: MachineId, client: &mut Connection, 
 }
 
 #[test]
-fn each_pass_of_a_capture_waits_for_its_shards_in_later_turns() {
+fn each_pass_of_a_capture_waits_for_its_shards_beside_the_event_loop() {
     let follow = |cluster: &Rc<Cluster>| {
         let [primary, ..] = roles(cluster)?;
         let mut client = cluster.connect(primary)?;
@@ -49,9 +50,11 @@ fn each_pass_of_a_capture_waits_for_its_shards_in_later_turns() {
             }
             Err("the capture has ended")
         };
+        // A helper takes over after some tries. No shard is taken for it, so it is held up instead.
+        cluster.machine(primary, |machine| machine.new_threads_wait = Duration::from_millis(100));
         wait_for_shards(cluster, primary, &mut client, &["CAPTURE", "FOLLOW"])?;
-        set_taken(cluster, primary, false);
         ensure(matches!(client.reply(), Ok(Reply::Integer(_))), "the capture has not begun")?;
+        set_taken(cluster, primary, false);
         ensure(!read_pass(&mut client)?, "the first pass has a key")?;
         write(cluster, primary)?;
         wait_for_shards(cluster, primary, &mut client, &["CAPTURE", "NEXT"])?;
