@@ -11,7 +11,7 @@ use support::harness::{Client, Process, Reply, StopOnDrop, call, request, wait_u
 /// Repeats `act` beside a large write of one key's shard, until the only worker has answered INFO while both waited.
 fn assert_is_deferred(process: &Process, what: &str, act: impl FnMut() + Send) {
     beside_a_large_write(process, act, |observer| {
-        wait_until(what, || observer.info("unfinished_commands") == 2)
+        wait_until(what, || observer.info("unfinished_commands") == 2);
     });
 }
 
