@@ -192,9 +192,14 @@ fn table_bytes(buckets: usize) -> usize {
 fn since(before: &Counts) -> Counts {
     const QUEUES_BYTES: usize = 1024;
     const TABLE_BYTES: usize = 32;
+    const EPOCH_BAG_BYTES: usize = 2072;
     let mut counts = before.since();
     if let (1, 1) | (2, 2) = (counts.aligned[QUEUES_BYTES], counts.narrow[TABLE_BYTES]) {
         (counts.aligned[QUEUES_BYTES], counts.narrow[TABLE_BYTES]) = (0, 0);
+    }
+    // INFO does not count the last few former tables. The periodic work frees them later, through a few epochs.
+    if counts.narrow[EPOCH_BAG_BYTES] <= 16 {
+        counts.narrow[EPOCH_BAG_BYTES] = 0;
     }
     // A buffer of a worker doubles when more connections than ever before have a turn together, whenever that is.
     if counts.narrow[SIZES - 1] <= 2 {
