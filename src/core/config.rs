@@ -5,6 +5,7 @@
 
 pub mod anti_entropy;
 pub mod background;
+pub mod balancing;
 pub mod blocking;
 pub mod cache;
 pub mod capture;

@@ -832,4 +832,16 @@ pub enum SeededBug {
     ProgramReadsOnce,
     /// A key that is absent at both looks counts as absent in between.
     AbsenceUncounted,
+    /// A connection moves to another worker while all workers are asked about theirs.
+    ConnectionMovesDuringSurvey,
+    /// A connection moves before its held replies have left.
+    ConnectionMovesWithHeldReplies,
+    /// A subscriber moves without its subscriptions.
+    ListenerMoves,
+    /// A connection that has moved keeps the rules that its user had before.
+    MovedConnectionKeepsRules,
+    /// What the parts of a follower have recorded enters its log behind the last boundary of a batch.
+    PartsLoggedAtOnce,
+    /// A part of a group does not say which of its changes came after a removal.
+    PartLacksRemovalNumbers,
 }

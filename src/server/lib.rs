@@ -418,6 +418,7 @@ fn share(
             buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
             pause: Default::default(),
             loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
+            moves: shared::moves::Moves::new(count),
             next_id: AtomicU64::new(mirror.as_ref().and(cluster.as_ref()).map_or(1, |it| first_id(&it.own))),
         },
         programs: Default::default(),

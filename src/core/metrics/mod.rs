@@ -165,6 +165,8 @@ pub struct Totals {
     pub connections_refused: u64,
     /// Connections that this worker accepted and another serves.
     pub connections_handed_over: u64,
+    /// Busy connections that were passed to a less loaded worker.
+    pub connections_moved: u64,
     /// Connections closed because of a timeout.
     pub connections_timed_out: u64,
     /// Connections closed because the buffers were full, or because their clients did not read.
@@ -454,6 +456,7 @@ impl Recorder {
         ours.connections_accepted += theirs.connections_accepted;
         ours.connections_refused += theirs.connections_refused;
         ours.connections_handed_over += theirs.connections_handed_over;
+        ours.connections_moved += theirs.connections_moved;
         ours.connections_timed_out += theirs.connections_timed_out;
         ours.connections_cut += theirs.connections_cut;
         ours.wrong_passwords += theirs.wrong_passwords;

@@ -277,6 +277,7 @@ pub(crate) fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder)
         ("connections_accepted", totals.connections_accepted),
         ("connections_refused", totals.connections_refused),
         ("connections_handed_over", totals.connections_handed_over),
+        ("connections_moved", totals.connections_moved),
         ("connections_timed_out", totals.connections_timed_out),
         ("connections_cut", totals.connections_cut),
         ("wrong_passwords", totals.wrong_passwords),
@@ -333,6 +334,7 @@ fn stats(text: &mut String, node: &Facts<'_>) {
     line(text, "total_connections_received", totals.connections_accepted);
     line(text, "rejected_connections", totals.connections_refused);
     line(text, "handed_over_connections", totals.connections_handed_over);
+    line(text, "moved_connections", totals.connections_moved);
     line(text, "timed_out_connections", totals.connections_timed_out);
     line(text, "cut_connections", totals.connections_cut);
     line(text, "wrong_passwords", totals.wrong_passwords);

@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 133] = [
+pub(super) static FAMILIES: [Family; 134] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -81,6 +81,7 @@ pub(super) static FAMILIES: [Family; 133] = [
     counter("connections_accepted", "Connections of clients that were accepted."),
     counter("connections_refused", "Connections of clients that were refused because of the limit."),
     counter("connections_handed_over", "Connections that one event loop accepted and another serves."),
+    counter("connections_moved", "Busy connections that a loaded event loop has passed to an idle one."),
     counter("connections_timed_out", "Connections closed because of a timeout."),
     counter(
         "connections_cut",

@@ -80,6 +80,11 @@ impl Default for Passing {
 }
 
 impl Passing {
+    /// The last change of roles and the last kill that the worker has applied.
+    pub(crate) const fn applied(&self) -> (u64, u64) {
+        (self.change, self.last_kill)
+    }
+
     /// Whether this worker may change the store on its own account.
     pub(super) fn serves(&self) -> bool {
         self.role == WorkerRole::Serves

@@ -50,6 +50,8 @@ pub trait Kernel {
     fn preempt(&self);
     /// Whether the calling thread finds the shard taken that it tries to lock.
     fn is_shard_taken(&self) -> bool;
+    /// A random number, if the calling worker is to pass a connection to another one.
+    fn draw_move(&self) -> Option<usize>;
 
     /// Makes a queue of events.
     fn new_poll(&self) -> Handle;

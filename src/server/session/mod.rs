@@ -1,6 +1,6 @@
 //! The session of a client: protocol, names, consistency level and authentication.
 //!
-//! Invariant: a session ends with its connection, and only one worker uses it.
+//! Invariant: a session ends with its connection, and only one worker uses it at a time.
 
 pub(crate) mod binding;
 pub(crate) mod client_filter;
@@ -172,8 +172,12 @@ impl Session {
 
     /// Whether nothing runs for it, and nothing is sent to it, before its next request.
     pub(crate) fn is_idle(&self) -> bool {
-        let listens = self.is_subscriber() || self.monitoring.is_monitor || self.tracking.is_some();
-        !listens && !self.readiness.waits()
+        !self.listens() && !self.readiness.waits()
+    }
+
+    /// Whether it gets messages, invalidations or the lines of a monitor.
+    pub(crate) const fn listens(&self) -> bool {
+        self.is_subscriber() || self.monitoring.is_monitor || self.tracking.is_some()
     }
 
     /// The selected database.

@@ -32,6 +32,8 @@ pub(crate) enum PortKind {
 pub(crate) enum ToWorker {
     /// Serve this connection of the client at this address.
     Serve(TcpStream, PortKind, Option<SocketAddr>),
+    /// Another worker has passed a connection on to you.
+    Arrived,
     Layout(ToLayout),
     /// Add your data to a census.
     Collect(Arc<Census>),

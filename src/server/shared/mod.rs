@@ -18,6 +18,7 @@ pub(crate) mod key_samples;
 pub(crate) mod kills;
 pub(crate) mod messages;
 pub(crate) mod mirror;
+pub(crate) mod moves;
 pub(crate) mod other_ports;
 pub(crate) mod programs;
 pub(crate) mod published_view;
@@ -79,6 +80,7 @@ pub(crate) struct Clients {
     pub(crate) pause: client_pause::ClientPause,
     /// Number of connections of each worker, including those that are being passed to it.
     pub(crate) loads: Box<[AtomicUsize]>,
+    pub(crate) moves: moves::Moves,
     /// The id of the next connection.
     pub(crate) next_id: AtomicU64,
 }

@@ -18,9 +18,12 @@ use annulus_command::tracking_error::TrackingError;
 impl Connections {
     /// Removes closed clients, answers the searches of all workers, and lets the queries go on whose search has ended.
     pub(crate) fn prepare_tracking(&mut self, engine: &mut Engine) {
+        let searches = mem::take(&mut engine.shared.tracking.notices(self.index).searches);
+        if !searches.is_empty() {
+            self.take_arrivals(engine);
+        }
         let tracking = &mut self.tracking;
         tracking.closed.drain(..).for_each(|slot| engine.tracker.remove(slot));
-        let searches = mem::take(&mut engine.shared.tracking.notices(self.index).searches);
         for search in searches {
             let mut open = self.slab.iter().filter(|(_, connection)| connection.half_closed_since.is_none());
             if let Some((slot, _)) = open.find(|(_, connection)| connection.session.id == search.session) {

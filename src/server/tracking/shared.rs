@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
+use crate::shared::moves::Survey;
 use annulus_core::config::tracking::{HELD_BYTES_MAX, NAME_BYTES};
 use annulus_store::{Changes, Store};
 
@@ -76,6 +77,7 @@ pub(crate) struct Search {
     pub(crate) asker: u16,
     pub(crate) unanswered: AtomicUsize,
     pub(crate) found: OnceLock<Arc<Recipient>>,
+    pub(crate) _survey: Survey,
 }
 
 /// What other workers ask of a worker.

@@ -49,6 +49,7 @@ impl WorkerTracking {
             asker: engine.publishing.worker as u16,
             unanswered: workers.into(),
             found: OnceLock::new(),
+            _survey: engine.shared.clients.moves.begin_survey(),
         })));
         (0..workers)
             .for_each(|worker| engine.shared.tracking.notices(worker).searches.push(Arc::clone(&search)));

@@ -18,3 +18,10 @@ pub(crate) struct WorkerUsers {
     pub(super) version: u64,
     pub(crate) denied: Vec<Denied>,
 }
+
+impl WorkerUsers {
+    /// Has all sessions reviewed before the next request runs, because one may have missed the last review.
+    pub(crate) const fn review_again(&mut self) {
+        self.version = u64::MAX;
+    }
+}

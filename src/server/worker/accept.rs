@@ -179,38 +179,44 @@ pub(super) fn serve(
     engine: &Engine,
     connections: &mut Connections,
     registry: &Registry,
-    mut socket: TcpStream,
+    socket: TcpStream,
     port: PortKind,
     peer: Option<SocketAddr>,
 ) {
     let entry = connections.slab.vacant_entry();
-    let token = Token(entry.key() + FIRST_CONNECTION);
-    let registered = match port {
-        // A Unix socket reports room for output whenever its client has read, which would wake the worker once more
-        // for each reply. So that is asked for only when the socket has been full.
-        PortKind::Unix => registry.register(&mut socket, token, Interest::READABLE),
-        _ => socket.set_nodelay(true).and_then(|()| registry.register(&mut socket, token, BOTH_WAYS)),
-    };
-    let opened = registered.and_then(|()| {
-        match engine.shared.clients.identity.get().filter(|_| port == PortKind::Tls) {
-            Some(identity) => Stream::serve(socket, identity),
-            None => Ok(Stream::open(socket)),
-        }
+    let (slot, tuned) = (entry.key(), if port == PortKind::Unix { Ok(()) } else { socket.set_nodelay(true) });
+    let opened = tuned.and_then(|()| {
+        let stream = match engine.shared.clients.identity.get().filter(|_| port == PortKind::Tls) {
+            Some(identity) => Stream::serve(socket, identity)?,
+            None => Stream::open(socket),
+        };
+        let session = engine.new_session(Binding::Needless);
+        let mut connection = Connection::new(Transport::Socket(stream), peer, session, engine.now);
+        connection.watch(registry, slot).map(|()| connection)
     });
-    let stream = match opened {
-        Ok(stream) => stream,
+    let mut connection = match opened {
+        Ok(connection) => connection,
         Err(error) => {
             tracing::warn!(%error, "cannot serve a connection");
             engine.shared.clients.loads[index].fetch_sub(1, Ordering::Relaxed);
             return;
         }
     };
-    let session = engine.new_session(Binding::Needless);
-    let mut connection = Connection::new(Transport::Socket(stream), peer, session, engine.now);
     connection.begin_session(&engine.shared);
     entry.insert(connection);
     if engine.shared.traces.is_on() {
-        connections.trace(engine, token.0 - FIRST_CONNECTION);
+        connections.trace(engine, slot);
+    }
+}
+
+impl Connection {
+    /// Has the poll report its events.
+    pub(super) fn watch(&mut self, registry: &Registry, slot: usize) -> std::io::Result<()> {
+        let Transport::Socket(stream) = &mut self.stream else { return Ok(()) };
+        // A Unix socket reports room for output whenever its client has read, which would wake the worker once more
+        // for each reply. So that is asked for only when the socket has been full.
+        let interest = if self.is_told_of_room { BOTH_WAYS } else { Interest::READABLE };
+        registry.register(stream.socket(), Token(slot + FIRST_CONNECTION), interest)
     }
 }
 

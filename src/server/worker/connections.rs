@@ -53,6 +53,8 @@ pub(crate) struct Connections {
     pub(super) handshakes: VecDeque<ConnectionId>,
     /// Clients of the Unix socket whose socket has become full for the first time.
     pub(super) congested: Vec<usize>,
+    /// Connections that have come from another worker, and that the poll does not watch yet.
+    pub(super) unwatched: Vec<ConnectionId>,
     #[expect(
         clippy::vec_box,
         reason = "a connection holds one as a pointer, so that an idle one stays small"
@@ -89,6 +91,7 @@ impl Connections {
             queued: Vec::new(),
             handshakes: VecDeque::new(),
             congested: Vec::new(),
+            unwatched: Vec::new(),
             spare_outputs: Vec::new(),
             buffered_bytes: 0,
             written_bytes: 0,
@@ -433,6 +436,7 @@ impl Connections {
 
     /// Closes the connections of all clients. The outcomes of their requests are unknown to them.
     pub(super) fn close_all(&mut self, engine: &Engine) {
+        self.take_arrivals(engine);
         let slots: Vec<usize> = self.slab.iter().map(|(slot, _)| slot).collect();
         tracing::warn!("closed {} client connections: this node was replaced", slots.len());
         slots.into_iter().for_each(|slot| self.close(engine, slot));

@@ -1,8 +1,8 @@
 //! A worker: an event loop that accepts connections, reads and runs requests, and writes replies.
 //!
-//! Invariant: a connection stays with its worker. A request is read, parsed, hashed and executed on this thread, in one
-//! turn unless it must wait, and the replies of a turn are sent with one write per connection. Requests and bytes per
-//! turn are bounded, and the thread blocks only to wait for events.
+//! Invariant: a connection changes its worker only between requests. A request is read, parsed, hashed and executed on
+//! this thread, in one turn unless it must wait, and the replies of a turn are sent with one write per connection.
+//! Requests and bytes per turn are bounded, and the thread blocks only to wait for events.
 //!
 //! ```text
 //! poll -> blocked clients -> read (parse, hash) -> execute (prefetch ahead, run in order) -> write -> other nodes
@@ -11,6 +11,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod admission;
+mod balancing;
 pub(crate) mod batch;
 mod client_pause;
 pub(crate) mod connection;
@@ -23,6 +24,7 @@ mod handshakes;
 mod housekeeping;
 pub(crate) mod intake;
 pub(crate) mod killing;
+mod moving;
 mod queries;
 pub(crate) mod saving;
 mod series;
@@ -47,6 +49,7 @@ use annulus_core::types::Timestamp;
 
 pub(crate) use accept::Listener;
 use accept::{Acceptor, FIRST_CONNECTION, serve};
+use balancing::Balancing;
 use connections::Connections;
 use housekeeping::Housekeeping;
 use intake::Intake;
@@ -72,6 +75,7 @@ pub(crate) struct Worker {
     queries: Queries,
     unfinished: UnfinishedCommands,
     housekeeping: Housekeeping,
+    balancing: Balancing,
     /// When housekeeping or a blocked client is due next.
     due_at: Timestamp,
     /// Duration of busy polling after an event, and when it ends.
@@ -101,6 +105,7 @@ impl Worker {
             queries: Queries::new(index),
             unfinished: UnfinishedCommands::default(),
             housekeeping: Housekeeping::new(index, engine.shared.mailboxes.len()),
+            balancing: Balancing::default(),
             due_at: Timestamp::default(),
             spin,
             awake_until: Timestamp::default(),
@@ -136,6 +141,9 @@ impl Worker {
 
     /// Sleeps until an event arrives or work is due.
     fn wait(&mut self, events: &mut Events) -> io::Result<()> {
+        if !self.connections.unwatched.is_empty() {
+            self.connections.watch_arrivals(&self.engine, self.poll.registry());
+        }
         if !self.connections.congested.is_empty() {
             accept::watch_congested(&self.engine, &mut self.connections, self.poll.registry());
         }
@@ -173,6 +181,10 @@ impl Worker {
     fn serve_clients(&mut self, events: &Events) {
         self.attend_blocked();
         self.unfinished.resume(&mut self.engine, &mut self.connections);
+        if self.balancing.has_step() && self.stop_at.is_none() {
+            let Self { engine, layout, connections, intake, poll, .. } = self;
+            self.balancing.advance((engine, layout), (connections, intake), poll.registry());
+        }
         if self.connections.tracer.is_some() {
             self.connections.serve_traced(&mut self.engine, &mut self.layout, &mut self.intake, events);
         }
@@ -184,6 +196,7 @@ impl Worker {
     fn end_turn(&mut self) {
         self.receive_messages();
         let Self { engine, layout, connections, .. } = self;
+        self.balancing.count_turn(engine, connections);
         layout.ask_to_commit(engine, connections, self.poll.registry());
         connections.bound_buffers(engine);
         for acceptor in &mut self.acceptors {
@@ -212,7 +225,7 @@ impl Worker {
         if unfinished || self.acceptors.iter().any(|acceptor| acceptor.accepting) || !mailbox.is_empty() {
             return Duration::ZERO;
         }
-        self.layout.idle_for(&self.connections, self.engine.now, self.due_at)
+        self.layout.idle_for(&self.connections, self.engine.now, self.due_at.min(self.balancing.due_at()))
     }
 
     /// Records an I/O event.
@@ -303,6 +316,7 @@ impl Worker {
             ToWorker::Serve(socket, port, peer) => {
                 serve(self.index, engine, connections, self.poll.registry(), socket, port, peer);
             }
+            ToWorker::Arrived => connections.take_arrivals(engine),
             ToWorker::Layout(message) => {
                 layout.handle_message(engine, connections, self.poll.registry(), message);
             }
@@ -344,6 +358,7 @@ impl Worker {
         let Self { engine, connections, layout, .. } = self;
         layout.report_progress(self.index, engine.now);
         info::sample(engine);
+        self.balancing.measure(engine, self.index);
         self.housekeeping.keep(engine, connections, layout);
         connections.renew_waiters(engine, layout);
         self.acceptors.iter_mut().for_each(Acceptor::try_again);
@@ -367,6 +382,7 @@ impl Worker {
         if self.stop_at.is_none() {
             self.acceptors.iter_mut().for_each(|acceptor| acceptor.stop(self.poll.registry()));
             Layout::begin_stop(connections, engine.now);
+            self.balancing = Balancing::default();
         }
         // The first call sets the deadline; later turns must not extend it.
         let late = engine.now >= *self.stop_at.get_or_insert(engine.now.after(turn::STOP_TIMEOUT));

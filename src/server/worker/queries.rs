@@ -26,6 +26,7 @@ use crate::session::client_filter::ClientFilter;
 use crate::shared::census::{Census, Collected, Forget, Wanted};
 use crate::shared::kills::Kill;
 use crate::shared::messages::{Requester, ToWorker};
+use crate::shared::moves::Survey;
 use crate::shared::slow_log;
 use crate::users::shared::{Actor, UserTask};
 use crate::users::worker::Denied;
@@ -118,7 +119,7 @@ pub(super) struct Queries {
     /// Index of the worker.
     index: usize,
     /// The present or last census.
-    census: Option<Arc<Census>>,
+    census: Option<(Arc<Census>, Survey)>,
     merged: Option<Merged>,
     served: VecDeque<PendingQuery>,
     /// Queries that wait for the next census.
@@ -226,7 +227,7 @@ impl Queries {
     #[cold]
     fn collect(&mut self, worker: &mut QueryContext<'_>) {
         if self.census.is_none() && self.merged.is_none() {
-            let mut wanted = Wanted::default();
+            let (mut wanted, survey) = (Wanted::default(), worker.engine.shared.clients.moves.begin_survey());
             while let Some(pending) = self.waiting.front_mut()
                 && pending.add_to(&mut wanted)
             {
@@ -235,10 +236,11 @@ impl Queries {
                 }
                 self.served.extend(self.waiting.pop_front());
             }
-            self.census = Some(Census::begin(Some(self.index), wanted, &worker.engine.shared.mailboxes));
+            self.census =
+                Some((Census::begin(Some(self.index), wanted, &worker.engine.shared.mailboxes), survey));
         }
-        let complete = |census: &mut Arc<Census>| census.is_complete();
-        if let Some(census) = self.census.take_if(complete) {
+        let complete = |(census, _): &mut (Arc<Census>, _)| census.is_complete();
+        if let Some((census, _survey)) = self.census.take_if(complete) {
             let own = worker.look_up(&census.wanted);
             self.merged = Some(Merged::of(census.merged(own)));
         }
@@ -286,6 +288,7 @@ impl QueryContext<'_> {
 
     /// Collects this worker's data, and closes the requested connections.
     fn look_up(&mut self, wanted: &Wanted) -> Collected {
+        self.connections.take_arrivals(self.engine);
         info::sample(self.engine);
         for &what in &wanted.forgets {
             self.engine.forget(what);

@@ -1,7 +1,8 @@
 //! A standalone node with four workers is one server: the history of [`Workload`] is strictly serializable as a whole.
 //!
-//! Invariant: the node's threads lose their cores in the middle of turns, and under every other seed they find shards
-//! taken. A crash ends a history, whose last read goes to the next process, and loses nothing that a client was told.
+//! Invariant: the node's threads lose their cores in the middle of turns. Under every other seed they find shards
+//! taken, and under every third one connections move between them. A crash ends a history, whose last read goes to the
+//! next process, and loses nothing that a client was told.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -124,6 +125,7 @@ fn run(seed: u64, is_shown: bool) -> Verdict<Tally> {
     simulate(seed, is_shown, random_layout, move |cluster| {
         let mut total = Tally::default();
         cluster.machine(0, |machine| machine.taken_shards_percent = [0, 25, 0, 95][seed as usize % 4]);
+        cluster.machine(0, |machine| machine.moves_percent = [0, 0, 20][seed as usize % 3]);
         for _ in 0..HISTORIES {
             cluster.machine(0, |machine| machine.preemption_odds = [2, 4, 16][fastrand::usize(..3)]);
             total.add(&judge_a_history(cluster)?);

@@ -57,6 +57,20 @@ impl Connections {
         self.attend_ending(engine.now);
     }
 
+    /// Whether a connection that comes from another worker has missed a kill, or a role that closes it. `applied` is
+    /// what that worker had [applied](crate::layout::passage::Passing::applied).
+    pub(crate) fn has_missed_its_end(
+        &self,
+        engine: &Engine,
+        slot: usize,
+        (change, kill): (u64, u64),
+    ) -> bool {
+        let has_ended = change < self.passing.change && self.passing.role != WorkerRole::Serves;
+        let has_ended = has_ended || change + 1 < self.passing.change;
+        has_ended && self.slab[slot].session.is_bound_to_primary()
+            || self.has_escaped_kill(engine, slot, kill)
+    }
+
     fn adopt_role(&mut self, engine: &Engine, role: WorkerRole, change: u64) {
         let passing = &mut self.passing;
         (passing.role, passing.change, passing.is_adopting) = (role, change, true);

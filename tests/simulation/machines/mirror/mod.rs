@@ -77,12 +77,14 @@ fn random_layout() -> Layout {
 }
 
 /// In half of the runs each, the rates of clocks differ by up to a tenth, and threads lose their cores within turns.
+/// Connections then also move between workers.
 fn vary_machines(cluster: &Cluster) {
     let (drifts, preempts, now) = (fastrand::bool(), fastrand::bool(), cluster.system.elapsed());
     for node in 0..OUTSIDE {
         cluster.machine(node, |machine| {
             machine.drift = (now, if drifts { [-47, 0, 47][fastrand::usize(..3)] } else { 0 });
             machine.preemption_odds = if preempts { [4, 16, 64][fastrand::usize(..3)] } else { 0 };
+            machine.moves_percent = if preempts && cluster.layout.workers > 1 { 5 } else { 0 };
         });
     }
 }

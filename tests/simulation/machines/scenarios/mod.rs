@@ -21,6 +21,7 @@ mod levels;
 mod losses;
 mod messages;
 mod mirror;
+mod moving;
 mod notifications;
 mod patches;
 mod pipelines;

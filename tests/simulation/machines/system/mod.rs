@@ -45,6 +45,8 @@ pub(crate) struct Machine {
     pub(crate) preemption_odds: u32,
     /// So many of a hundred tries of a shard's lock fail, as if another thread held it.
     pub(crate) taken_shards_percent: u32,
+    /// In so many of a hundred turns, a worker passes any connection to another one.
+    pub(crate) moves_percent: u32,
     /// A thread that its program starts stands still for so long first.
     pub(crate) new_threads_wait: Duration,
     /// The work between two readings of its clock takes so much longer. A script reads it every 1,000 instructions.
@@ -245,6 +247,11 @@ impl Kernel for System {
     fn is_shard_taken(&self) -> bool {
         let percent = self.state.borrow().machines[self.machine()].taken_shards_percent;
         percent > 0 && fastrand::u32(..100) < percent
+    }
+
+    fn draw_move(&self) -> Option<usize> {
+        let percent = self.state.borrow().machines[self.machine()].moves_percent;
+        (percent > 0 && fastrand::u32(..100) < percent).then(|| fastrand::usize(..))
     }
 
     fn new_poll(&self) -> Handle {
