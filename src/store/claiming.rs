@@ -20,7 +20,9 @@ impl Table {
         only_exclusive: bool,
         mut visit: impl FnMut(&Claim) -> bool,
     ) -> Option<ClaimId> {
-        if only_exclusive && self.claims.exclusive.load(Ordering::SeqCst) == 0 {
+        if only_exclusive && self.claims.exclusive.load(Ordering::SeqCst) == 0
+            || !self.claims.filter.may_have(hash)
+        {
             return None;
         }
         let counts = |claim: &Claim| !only_exclusive || claim.is_exclusive.load(Ordering::SeqCst);
@@ -67,7 +69,8 @@ impl Store {
     /// Begins a claim without keys, which lasts until [`end_claim`](Self::end_claim).
     #[must_use]
     pub fn begin_claim(&self) -> Arc<Claim> {
-        let claim = Arc::new(Claim::new(ClaimId(self.table.claims.last_id.fetch_add(1, Ordering::Relaxed))));
+        let id = ClaimId(self.table.claims.last_id.fetch_add(1, Ordering::Relaxed));
+        let claim = Arc::new(Claim::new(id, Arc::clone(&self.table.claims.filter)));
         let mut all = write(&self.table.claims.all);
         all.push(Arc::clone(&claim));
         self.journal().observers.set(Observers::CLAIMS, true);
@@ -86,6 +89,9 @@ impl Store {
         let mut all = write(&self.table.claims.all);
         all.retain(|other| other.id != claim.id);
         self.journal().observers.set(Observers::CLAIMS, !all.is_empty());
+        if all.is_empty() {
+            self.table.claims.filter.clear();
+        }
         if claim.is_exclusive.swap(false, Ordering::SeqCst) {
             self.table.claims.exclusive.fetch_sub(1, Ordering::SeqCst);
         }

@@ -27,6 +27,37 @@ struct Scanned {
     patterns: Vec<(Space, Box<[u8]>, Pattern)>,
 }
 
+/// The words of a [`Filter`].
+const FILTER_WORDS: usize = 1 << 10;
+
+/// Tells by atomics alone that no claim covers a key. It forgets keys only when no claim is left.
+pub(crate) struct Filter {
+    bits: [AtomicU64; FILTER_WORDS],
+    has_scans: AtomicBool,
+}
+
+impl Default for Filter {
+    fn default() -> Self {
+        Self { bits: [const { AtomicU64::new(0) }; FILTER_WORDS], has_scans: AtomicBool::new(false) }
+    }
+}
+
+impl Filter {
+    fn place(&self, hash: KeyHash) -> (&AtomicU64, u64) {
+        (&self.bits[(hash.0 >> 6) as usize % FILTER_WORDS], 1 << (hash.0 % 64))
+    }
+
+    pub(crate) fn may_have(&self, hash: KeyHash) -> bool {
+        let (word, bit) = self.place(hash);
+        word.load(Ordering::SeqCst) & bit != 0 || self.has_scans.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn clear(&self) {
+        self.bits.iter().for_each(|word| word.store(0, Ordering::Relaxed));
+        self.has_scans.store(false, Ordering::Relaxed);
+    }
+}
+
 /// The keys on which one program depends.
 pub struct Claim {
     /// The name by which other commands wait for its end.
@@ -34,15 +65,17 @@ pub struct Claim {
     /// In parts, so that no writer waits long while one of them grows.
     hashes: [Mutex<HashTable<u64>>; CLAIM_PARTS],
     scanned: RwLock<Scanned>,
+    filter: Arc<Filter>,
     pub(crate) is_exclusive: AtomicBool,
     pub(crate) is_changed: AtomicBool,
     pub(crate) is_seen: AtomicBool,
 }
 
 impl Claim {
-    pub(crate) fn new(id: ClaimId) -> Self {
+    pub(crate) fn new(id: ClaimId, filter: Arc<Filter>) -> Self {
         Self {
             id,
+            filter,
             hashes: std::array::from_fn(|_| Mutex::default()),
             scanned: RwLock::default(),
             is_exclusive: AtomicBool::new(false),
@@ -60,6 +93,8 @@ impl Claim {
         let mut part = self.part(hash);
         let is_new = part.find(hash.0, |known| *known == hash.0).is_none();
         if is_new {
+            let (word, bit) = self.filter.place(hash);
+            word.fetch_or(bit, Ordering::SeqCst);
             part.insert_unique(hash.0, hash.0, |known| *known);
         }
         is_new
@@ -74,6 +109,7 @@ impl Claim {
         if is_known(&read(&self.scanned)) {
             return false;
         }
+        self.filter.has_scans.store(true, Ordering::SeqCst);
         let compiled = pattern.map(|text| (space, text.into(), Pattern::new(text, KEY_BYTES_MAX)));
         let Scanned { whole, patterns } = &mut *write(&self.scanned);
         match compiled.filter(|_| patterns.len() < CLAIMED_PATTERNS_MAX) {
@@ -121,6 +157,7 @@ impl Claim {
 #[derive(Default)]
 pub(crate) struct Claims {
     pub(crate) all: RwLock<Vec<Arc<Claim>>>,
+    pub(crate) filter: Arc<Filter>,
     pub(crate) exclusive: AtomicUsize,
     pub(crate) last_id: AtomicU64,
 }

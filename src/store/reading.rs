@@ -1,8 +1,8 @@
 //! Reads keys for clients, without a lock where that is possible.
 //!
 //! Invariant: a read takes the lock only for a long value that is edited, for a cell that has expired, while a program
-//! bars readers or has an exclusive claim, and just after a listener was switched on. An expired cell needs it because
-//! a writer with an earlier time may be about to prolong its life. Several keys were as they were
+//! bars readers or may have an exclusive claim on the key, and just after a listener was switched on. An expired cell
+//! needs it because a writer with an earlier time may be about to prolong its life. Several keys were as they were
 //! [sighted](Store::sight) at one moment if each [is unchanged](Store::is_unchanged) afterwards.
 
 use crate::cell::copying::{CellCopy, CopySpace};
@@ -48,7 +48,7 @@ impl Store {
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> R {
         // Fetches the cache lines of shard and slot together, not one after the other.
-        self.table.prefetch_slot(hash);
+        self.table.prefetch_slot(hash, false);
         self.get_prefetched(hash, key, now, read)
     }
 
