@@ -46,7 +46,23 @@ thread_local! {
     /// It has no destructor, because that of a user's thread-local value may still write.
     static TOGETHER: ManuallyDrop<RefCell<(Records, Vec<KeyHash>)>> = ManuallyDrop::default();
     static FREES_TOGETHER: FreesTogether = const { FreesTogether };
-    static IS_TOGETHER: ThreadCell<bool> = const { ThreadCell::new(false) };
+    static RECORDING: ThreadCell<Recording> = const { ThreadCell::new(Recording::Alone) };
+}
+
+/// How the next record of a thread gets into the journal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recording {
+    Alone,
+    /// With the others of its operation.
+    Together,
+    /// Through the caller of [`Journal::collect`].
+    Collected,
+}
+
+/// Whether this thread keeps records of its own, which a simulated thread must not leave to another one.
+#[cfg(all(feature = "simulation", debug_assertions))]
+pub(crate) fn is_collecting() -> bool {
+    RECORDING.get() == Recording::Collected
 }
 
 /// Frees those buffers when its thread ends.
@@ -230,17 +246,17 @@ pub struct Journal {
     domains: [CachePadded<Mutex<Domain>>; DOMAINS],
     /// The last group with a change of each key.
     keys: OnceLock<UnsavedKeys>,
-    /// Number of removals.
-    removals: AtomicU64,
+    /// Number of removals. Like the next two, it has a cache line apart from the flags that every request reads.
+    removals: CachePadded<AtomicU64>,
     /// The last group with any change.
-    last: AtomicU64,
+    last: CachePadded<AtomicU64>,
     /// All groups up to this one are saved.
-    saved: AtomicU64,
+    saved: CachePadded<AtomicU64>,
     syncs_later: AtomicBool,
     /// Whether every expiry is recorded, because other stores must remove the same cells.
     records_expiry: AtomicBool,
     /// Up to this group, a change counts as saved only when it survives a loss of power.
-    synced_until: AtomicU64,
+    synced_until: CachePadded<AtomicU64>,
 }
 
 impl Journal {
@@ -381,11 +397,17 @@ impl Journal {
 
     #[inline(never)]
     fn record(&self, hash: KeyHash, removals: u64, record: &Record<'_>, shareable: Shareable<'_>) {
-        if IS_TOGETHER.get() {
+        let recording = RECORDING.get();
+        if recording != Recording::Alone {
             TOGETHER.with(|together| {
                 let (records, hashes) = &mut *together.borrow_mut();
+                if recording == Recording::Together {
+                    hashes.push(hash);
+                } else if records.is_empty() {
+                    // A snapshot that has seen this change must wait for the open group.
+                    self.last.fetch_max(lock(&self.domains[own_domain()]).group, Ordering::Release);
+                }
                 records.push_after(removals, record, shareable);
-                hashes.push(hash);
             });
         } else {
             let mut domain = lock(&self.domains[own_domain()]);
@@ -551,8 +573,9 @@ impl Journal {
         if domains.iter().all(|domain| domain.records.is_empty()) {
             return None;
         }
-        self.is_behind.store(false, Ordering::Relaxed);
-        self.is_crowded.store(false, Ordering::Relaxed);
+        for flag in [&self.is_behind, &self.is_crowded].into_iter().filter(|it| it.load(Ordering::Relaxed)) {
+            flag.store(false, Ordering::Relaxed);
+        }
         // Once a hash has had expiring fields, any patch may be one of such a hash.
         if self.observers.any(Observers::TIMED_HASHES, Ordering::Relaxed) {
             domains[0].records.generation = Generation::ExpiringFields;
@@ -569,19 +592,35 @@ impl Journal {
     #[inline]
     pub(crate) fn begin_together(&self) {
         if self.is_on() {
-            IS_TOGETHER.set(true);
+            RECORDING.set(Recording::Together);
         }
     }
 
     /// Ends it, before the shards are unlocked.
     #[inline]
     pub(crate) fn end_together(&self) {
-        if IS_TOGETHER.replace(false) {
+        if RECORDING.replace(Recording::Alone) == Recording::Together {
             TOGETHER.with(|together| {
                 let (records, hashes) = &mut *together.borrow_mut();
                 self.record_together(records, hashes);
             });
             FREES_TOGETHER.try_with(|_| ()).unwrap_or_else(|_| drop(FreesTogether));
+        }
+    }
+
+    /// Returns what `change` records, for a follower, whose replies wait for no group. The journal must
+    /// [get](Self::add_collected) that before the next group is taken.
+    pub fn collect(&self, change: impl FnOnce()) -> Records {
+        RECORDING.set(Recording::Collected);
+        change();
+        RECORDING.set(Recording::Alone);
+        TOGETHER.with(|together| mem::take(&mut together.borrow_mut().0))
+    }
+
+    /// Records what any thread has [collected](Self::collect), behind the records of this one.
+    pub fn add_collected(&self, records: &Records) {
+        if !records.is_empty() {
+            lock(&self.domains[own_domain()]).records.append(records);
         }
     }
 

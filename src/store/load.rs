@@ -143,9 +143,7 @@ impl<'s> Loader<'s> {
     fn limit_afterwards(&self) -> Option<u64> {
         match self.purpose {
             Purpose::Starting { memory_bytes_max } => memory_bytes_max,
-            Purpose::Following { .. } | Purpose::CompletingPage(_) | Purpose::Selecting(_) => {
-                self.store.memory_bytes_max()
-            }
+            _ => self.store.memory_bytes_max(),
         }
     }
 
@@ -169,10 +167,19 @@ impl<'s> Loader<'s> {
 
     /// Applies the records of a group; `None` if one is malformed.
     pub fn apply(&mut self, group: &[u8]) -> Option<()> {
+        self.apply_records(Record::all(group), group.len() / RECORD_BYTES_USUAL)
+    }
+
+    /// The same for about `count` records.
+    fn apply_records<'g>(
+        &mut self,
+        records: impl Iterator<Item = Option<Record<'g>>>,
+        count: usize,
+    ) -> Option<()> {
         let (mut removals, mut drops, mut flushes) = (0, Vec::new(), Vec::new());
-        let mut changes = Vec::with_capacity((group.len() / RECORD_BYTES_USUAL).min(1 << 12));
+        let mut changes = Vec::with_capacity(count.min(1 << 12));
         self.position = GroupPosition::default();
-        for record in Record::all(group) {
+        for record in records {
             match record? {
                 Record::Dropped { key, until, number } => drops.push((number, key, until)),
                 Record::Cleared { until, number, spaces } => flushes.push((number, until, spaces)),
@@ -225,8 +232,11 @@ impl<'s> Loader<'s> {
         }
         let mut patches = Vec::new();
         for (index, &(hash, key, removals, ref record)) in changes.iter().enumerate() {
-            changes.get(index + SLOTS_AHEAD).into_iter().for_each(|ahead| self.store.prefetch_slot(ahead.0));
-            changes.get(index + CELLS_AHEAD).into_iter().for_each(|ahead| self.store.prefetch_cell(ahead.0));
+            if index.is_multiple_of(CELLS_AHEAD) {
+                let ahead = |by| changes.iter().skip(index + by).take(CELLS_AHEAD).map(|change| change.0);
+                ahead(SLOTS_AHEAD).for_each(|hash| self.store.prefetch_slot(hash));
+                self.store.prefetch_cells(ahead(CELLS_AHEAD));
+            }
             let cleared = cleared[Space::of(key).0.place()];
             if removals < dropped.get(key).map_or(cleared, |last| cleared.max(*last)) {
                 continue;

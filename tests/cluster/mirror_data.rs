@@ -28,6 +28,26 @@ fn agree(cluster: &Cluster, read: &str) {
     }
 }
 
+#[test]
+fn a_follower_with_several_workers_applies_long_pipelines_on_several_threads() {
+    let cluster = mirror(3, &["--workers", "4", "--durability", "interval"]);
+    let [primary, follower, _] = roles(&cluster);
+    let threads = format!("/proc/{}/task", cluster.nodes[follower].child.id());
+    let is_applier = |thread: std::fs::DirEntry| {
+        std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "apply-1\n")
+    };
+    let (mut client, mut round) = (cluster.resp(primary), 0);
+    wait_until("a second thread applies", || {
+        round += 1;
+        call(&mut client, "FLUSHALL");
+        client.set_all((0..5_000).map(|key| format!("key:{key}")), &[&round.to_string()], 1_000);
+        std::fs::read_dir(&threads).unwrap().flatten().any(is_applier)
+    });
+    agree(&cluster, "DBSIZE");
+    agree(&cluster, "MGET key:0 key:1 key:2 key:2500 key:4998 key:4999");
+    assert_eq!(total(&cluster, "mirror_differences"), 0);
+}
+
 /// Increments a counter through a node until the connection ends; returns the last value that was acknowledged.
 fn count_until_closed(mut client: Client) -> i64 {
     let mut last = 0;

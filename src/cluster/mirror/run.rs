@@ -41,8 +41,7 @@ impl GroupRun {
     /// Whether a group at this position may be the next one.
     #[must_use]
     pub fn is_continued_by(&self, next: GroupPosition) -> bool {
-        let last = self.position();
-        Some(next.number) == last.number.checked_add(1) && next.term >= last.term
+        self.position().is_continued_by(next)
     }
 
     /// Adds the next group.

@@ -101,3 +101,15 @@ pub const DIGEST_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A digest covers the length of a value, and so many bytes at each of its ends.
 pub const DIGESTED_BYTES: usize = 2 << 10;
+
+/// A follower reads up to about so many bytes of groups that have arrived, and then applies them together, …
+pub const GATHERED_BYTES_MAX: usize = 1 << 20;
+
+/// … on a thread for each so many of their records, if these are enough for two, …
+pub const PART_RECORDS_MIN: usize = 192;
+
+/// … and on at most as many threads as it has workers, or so many.
+pub const APPLIERS_MAX: usize = 8;
+
+/// Such a thread ends when it has had no work for so long.
+pub const APPLIER_IDLE_MAX: Duration = Duration::from_secs(1);

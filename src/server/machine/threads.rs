@@ -26,6 +26,12 @@ pub(crate) fn park_timeout(timeout: Duration) {
     thread::park_timeout(timeout);
 }
 
+/// Marks a point at which the simulator may take the core from a thread that holds no lock.
+#[inline(always)]
+pub(crate) fn let_others_run() {
+    simulate!(kernel => kernel.preempt());
+}
+
 /// Takes a lock whose holder may be calling the system, and may lose its core there.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     simulate!(kernel => loop {

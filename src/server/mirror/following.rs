@@ -18,7 +18,7 @@ use crate::net::link::LinkError;
 use crate::shared::mirror::PrimaryAddress;
 use crate::shared::mirror::handover::LeftFiles;
 use annulus_cluster::mirror::{Contact, Timeouts};
-use annulus_core::config::mirror::{BEAT_INTERVAL, UNWRITTEN_BYTES_MAX};
+use annulus_core::config::mirror::{BEAT_INTERVAL, GATHERED_BYTES_MAX, UNWRITTEN_BYTES_MAX};
 use annulus_core::message::topology::{ProtocolVersions, Standing, Topology};
 use annulus_core::protocol::handshake::Purpose;
 use annulus_core::protocol::mirror::{Beat, ToPrimary};
@@ -186,11 +186,22 @@ impl Following {
         }
         let left_files = if self.is_after_loss { LeftFiles::KeepAside } else { LeftFiles::Replace };
         let mut answers = Vec::new();
-        while let Some(frame) = end.next_frame() {
-            let handled = receiver.handle(host, history, self.term, &frame, &mut answers);
-            handled.map_err(|trouble| trouble.report(host, history))?;
-            receiver.settle(host, history, left_files);
-        }
+        let received = loop {
+            while let Some(frame) = end.next_frame() {
+                let handled = receiver.handle(host, history, self.term, &frame, &mut answers);
+                handled.map_err(|trouble| trouble.report(host, history))?;
+                receiver.settle(host, history, left_files);
+            }
+            // A follower that is behind finds more groups, and so wakes its threads less often for each.
+            let wants_more = (1..GATHERED_BYTES_MAX).contains(&receiver.gathered_bytes());
+            match wants_more.then(|| end.receive()) {
+                Some(Ok(true)) => {}
+                received => break received.transpose(),
+            }
+        };
+        receiver.apply_gathered(host, history, self.term).map_err(|trouble| trouble.report(host, history))?;
+        receiver.settle(host, history, left_files);
+        received?;
         history.save_applied(host);
         history.attend_files(host);
         history.trim(host, u64::MAX);

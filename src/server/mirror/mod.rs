@@ -10,6 +10,7 @@
 //!    └── committed ◄── a majority holds them ◄──────┘
 //! ```
 
+mod appliers;
 mod callers;
 mod dialing;
 mod feed;

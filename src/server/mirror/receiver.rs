@@ -1,11 +1,13 @@
 //! Applies the messages of a primary's stream to a follower's store.
 //!
-//! Invariant: a group is applied only if it continues the follower's position. `following` has the connection.
+//! Invariant: a group is applied only if it continues the follower's position. With several workers, groups that
+//! arrive together are *gathered*, and applied before any other message takes effect. `following` has the connection.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use crate::mirror::appliers::Appliers;
 use crate::mirror::history::{MemberGroups, Replacement};
 use crate::mirror::host::Host;
 use crate::mirror::link::Frame;
@@ -18,7 +20,7 @@ use annulus_core::protocol::mirror::{
 };
 use annulus_core::protocol::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::{Stamp, Token as RingToken, TokenSpan};
+use annulus_core::types::{Stamp, Token as RingToken, TokenSpan, WallTime};
 use annulus_store::{Loader, Records};
 
 /// What the stream is doing for this follower.
@@ -36,11 +38,20 @@ pub(super) enum Phase {
     Follows,
 }
 
+/// A group that is about to be applied.
+struct Gathered {
+    frame: Bytes,
+    records: Bytes,
+    is_synced: bool,
+}
+
 /// The state of one stream.
 #[derive(Default)]
 pub(super) struct Receiver {
     /// The page of a copy whose last piece is still to come.
     page: Option<ArrivingPage>,
+    gathered: Vec<Gathered>,
+    appliers: Appliers,
     pub(super) phase: Phase,
     pub(super) beat: Beat,
     pub(super) told: Option<FollowerState>,
@@ -132,17 +143,22 @@ impl Receiver {
         answers: &mut Vec<Bytes>,
     ) -> Result<(), Trouble> {
         let (head, records) = decode_streamed(frame).ok_or(Trouble::Misplaced)?;
+        if !matches!(head, ToFollower::Beat(_) | ToFollower::Group { .. }) {
+            self.apply_gathered(host, history, term)?;
+        }
         match (head, self.phase) {
             (ToFollower::Beat(beat), _) => {
                 host.shared.store.advance_time(beat.time);
                 self.beat = beat;
             }
+            (ToFollower::Group { is_synced }, Phase::CatchesUp(_) | Phase::Follows)
+                if host.shared.mailboxes.len() > 1 && history.stage() != Some(Replacement::Torn) =>
+            {
+                let (head_bytes, frame) = (frame.len() - records.len(), frame.to_bytes());
+                self.gathered.push(Gathered { records: frame.slice(head_bytes..), frame, is_synced });
+            }
             (ToFollower::Group { is_synced }, Phase::Copies(_) | Phase::CatchesUp(_) | Phase::Follows) => {
-                self.apply(host, history, term, frame, records)?;
-                seeded_bug!(DurableGroupNotSynced => let is_synced = false);
-                if is_synced && host.journal().is_on() {
-                    host.journal().begin_synced_group();
-                }
+                self.apply(host, history, term, (frame, records), is_synced)?;
             }
             (ToFollower::Resume { until }, Phase::Begun) => self.phase = Phase::CatchesUp(until),
             (ToFollower::Rewind { common }, Phase::Begun) if history.backlog.run().has(common) => {
@@ -203,20 +219,77 @@ impl Receiver {
         load(host, history, None, complete).ok_or(Trouble::Misplaced)
     }
 
+    /// Bytes of the groups that are about to be applied.
+    pub(super) fn gathered_bytes(&self) -> usize {
+        self.gathered.iter().map(|group| group.frame.len()).sum()
+    }
+
+    /// Applies the gathered groups, on several threads if they have many records.
+    pub(super) fn apply_gathered(
+        &mut self,
+        host: &Host,
+        history: &mut MemberGroups,
+        term: u64,
+    ) -> Result<(), Trouble> {
+        let mut gathered = std::mem::take(&mut self.gathered);
+        let mut rest = &gathered[..];
+        while !rest.is_empty() {
+            let records = rest.iter().map(|group| &group.records);
+            let parts =
+                if history.followed.has_unpatched() { 1 } else { Appliers::parts_for(&host.shared, records) };
+            let divided = if parts > 1 { self.apply_in_parts(host, history, term, rest, parts)? } else { 0 };
+            let alone = if parts > 1 { rest.len().min(divided + 1) } else { rest.len() };
+            for Gathered { frame, records, is_synced } in &rest[divided..alone] {
+                self.apply(host, history, term, (&Frame::Own(frame.clone()), records), *is_synced)?;
+            }
+            rest = &rest[alone..];
+        }
+        gathered.clear();
+        self.gathered = gathered;
+        Ok(())
+    }
+
+    /// Applies groups on so many threads, up to one that must be applied alone. Returns how many it has applied.
+    fn apply_in_parts(
+        &self,
+        host: &Host,
+        history: &mut MemberGroups,
+        term: u64,
+        groups: &[Gathered],
+        parts: usize,
+    ) -> Result<usize, Trouble> {
+        let mut last = history.position();
+        let head = |group: &Gathered| head_of(&group.records, last, term).ok().inspect(|head| last = head.0);
+        let heads: Vec<_> = groups.iter().map_while(head).collect();
+        heads.last().into_iter().for_each(|(_, time)| _ = host.shared.store.advance_time(*time));
+        host.mirror().applied_ms.store(0, Ordering::SeqCst);
+        let records = groups[..heads.len()].iter().map(|group| &group.records);
+        let applied = self.appliers.apply(&host.shared, records, parts);
+        let count = applied[0].recorded.len();
+        for (number, (group, head)) in groups.iter().zip(&heads).take(count).enumerate() {
+            history.mark_group(host, head.0, head.1);
+            let logged = number..number + 1;
+            seeded_bug!(PartsLoggedAtOnce => let logged = 0..if number + 1 == count { count } else { 0 });
+            applied
+                .iter()
+                .flat_map(|it| &it.recorded[logged.clone()])
+                .for_each(|it| host.journal().add_collected(it));
+            keep(host, history, head.0, &Frame::Own(group.frame.clone()), group.is_synced);
+        }
+        applied.into_iter().for_each(|it| history.followed.join(it.followed));
+        let unpatched = load(host, history, None, |loader| loader.unpatched_keys());
+        heads[..count].last().map_or(Ok(()), |head| self.conclude(host, *head, unpatched)).map(|()| count)
+    }
+
     fn apply(
         &mut self,
         host: &Host,
         history: &mut MemberGroups,
         term: u64,
-        frame: &Frame<'_>,
-        records: &[u8],
+        (frame, records): (&Frame<'_>, &[u8]),
+        is_synced: bool,
     ) -> Result<(), Trouble> {
-        let Some((Record::Position { position, time }, _)) = Record::decode(records) else {
-            return Err(Trouble::Misplaced);
-        };
-        if position.term > term || !history.backlog.run().is_continued_by(position) {
-            return Err(Trouble::Misplaced);
-        }
+        let (position, time) = head_of(records, history.position(), term)?;
         host.shared.store.advance_time(time);
         if history.stage() == Some(Replacement::Torn) {
             host.shared.store.assume_removals_before(time);
@@ -229,7 +302,17 @@ impl Receiver {
         if let Some(page) = &mut self.page {
             page.keep_passing(records, |key| host.shared.store.hash(key).token());
         }
-        history.keep_group(host, position, frame);
+        keep(host, history, position, frame, is_synced);
+        self.conclude(host, (position, time), unpatched)
+    }
+
+    /// Records that the store is the result of the groups up to this one, unless some keys are `unpatched`.
+    fn conclude(
+        &self,
+        host: &Host,
+        (position, time): (GroupPosition, WallTime),
+        unpatched: usize,
+    ) -> Result<(), Trouble> {
         if self.phase == Phase::Follows {
             host.mirror().applied_ms.store(time.0, Ordering::SeqCst);
         }
@@ -250,6 +333,33 @@ impl Receiver {
             history.remembers_with = Some(until);
             tracing::info!(group = history.position().number, "caught up with the primary");
         }
+    }
+}
+
+/// The position and the time of a group, which must follow the `last` one and be of no later term.
+fn head_of(records: &[u8], last: GroupPosition, term: u64) -> Result<(GroupPosition, WallTime), Trouble> {
+    match Record::decode(records) {
+        Some((Record::Position { position, time }, _))
+            if position.term <= term && last.is_continued_by(position) =>
+        {
+            Ok((position, time))
+        }
+        _ => Err(Trouble::Misplaced),
+    }
+}
+
+/// Adds a group that was applied to the history.
+fn keep(
+    host: &Host,
+    history: &mut MemberGroups,
+    position: GroupPosition,
+    frame: &Frame<'_>,
+    is_synced: bool,
+) {
+    history.keep_group(host, position, frame);
+    seeded_bug!(DurableGroupNotSynced => let is_synced = false);
+    if is_synced && host.journal().is_on() {
+        host.journal().begin_synced_group();
     }
 }
 

@@ -6,10 +6,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cell::Cell;
 use crate::compare::hash_of;
-use crate::load::{Followed, Loader, Purpose};
+use crate::load::{Followed, Loader, Purpose, RECORD_BYTES_USUAL};
 use crate::peer_cell::describe;
+use crate::shard::prefetch;
 use crate::{CellPage, Garbage, Records, Store};
 use annulus_core::config::mirror::DIGESTED_BYTES;
+use annulus_core::config::turn::SLOTS_AHEAD;
 use annulus_core::protocol::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WallTime};
@@ -24,6 +26,21 @@ impl<'s> Loader<'s> {
         Self { latest, unpatched, ..Self::for_purpose(store, purpose) }
     }
 
+    /// Applies one of the parts into which a group was [divided](Store::divide_group), beside loaders of the others.
+    pub fn apply_part(&mut self, group: &[u8], offsets: &[usize]) {
+        // Another core has read the group last.
+        offsets.iter().take(SLOTS_AHEAD).for_each(|offset| prefetch(group.as_ptr().addr() + offset));
+        let decode = |(place, offset): (usize, &usize)| {
+            offsets
+                .get(place + SLOTS_AHEAD)
+                .into_iter()
+                .for_each(|ahead| prefetch(group.as_ptr().addr() + ahead));
+            Some(Record::decode(&group[*offset..])?.0)
+        };
+        self.apply_records(offsets.iter().enumerate().map(decode), offsets.len())
+            .expect("they were decoded before");
+    }
+
     /// Has a new loader change only the keys of a page, because the others have had the next groups already.
     pub fn confine_to_page(&mut self, span: TokenSpan) {
         seeded_bug!(PassingFlushRepeated => return);
@@ -36,7 +53,7 @@ impl<'s> Loader<'s> {
         self.store.table.note_issued(self.latest);
         let garbage = match self.purpose {
             Purpose::Following { garbage, .. } => garbage,
-            Purpose::Starting { .. } | Purpose::CompletingPage(_) | Purpose::Selecting(_) => Vec::new(),
+            _ => Vec::new(),
         };
         (Followed { latest: self.latest, unpatched: self.unpatched }, garbage)
     }
@@ -49,6 +66,18 @@ impl<'s> Loader<'s> {
 }
 
 impl Followed {
+    /// Adds what the loader of an arc has met.
+    pub fn join(&mut self, other: Self) {
+        self.latest = self.latest.max(other.latest);
+        self.unpatched.extend(other.unpatched);
+    }
+
+    /// Whether a patch has lacked its base. Only this state's own loader notices that such a key is removed.
+    #[must_use]
+    pub fn has_unpatched(&self) -> bool {
+        !self.unpatched.is_empty()
+    }
+
     /// Forgets the patches that have lacked their base, when the store is emptied.
     pub fn forget_keys(&mut self) {
         seeded_bug!(MissingBaseOutlivesStore => return);
@@ -71,6 +100,34 @@ fn and_cell(digest: u64, token: Token, cell: &Cell) -> u64 {
 }
 
 impl Store {
+    /// The offsets of a group's records, for each of so many equal arcs of the ring. `None` if the group is malformed,
+    /// or has a flush, which must be applied in its order with all keys.
+    #[must_use]
+    pub fn divide_group(&self, group: &[u8], arcs: usize) -> Option<Vec<Vec<usize>>> {
+        let capacity = (group.len() / RECORD_BYTES_USUAL / arcs).min(1 << 12);
+        let mut parts = Vec::from_iter((0..arcs).map(|_| Vec::with_capacity(capacity)));
+        let (mut rest, mut removals) = (group, None);
+        while !rest.is_empty() {
+            let (offset, (record, others)) = (group.len() - rest.len(), Record::decode(rest)?);
+            match record {
+                Record::Stored { key, .. } | Record::Patched { key, .. } | Record::Dropped { key, .. } => {
+                    let part =
+                        &mut parts[((u128::from(self.hash(key).token().0) * arcs as u128) >> 64) as usize];
+                    // A change needs the number of the last removal before it.
+                    let number = removals.filter(|number| part.last() < Some(number));
+                    seeded_bug!(PartLacksRemovalNumbers => let number = None);
+                    part.extend(number);
+                    part.push(offset);
+                }
+                Record::Removals(_) => removals = Some(offset),
+                Record::Position { .. } => {}
+                Record::Cleared { .. } => return None,
+            }
+            rest = others;
+        }
+        Some(parts)
+    }
+
     /// Has later snapshots say that keys were removed until this time. The cells of a copy show no removal, so an undo
     /// would take them for the state of an earlier time.
     pub fn assume_removals_before(&self, time: WallTime) {

@@ -38,6 +38,14 @@ pub struct GroupPosition {
     pub number: u64,
 }
 
+impl GroupPosition {
+    /// Whether a group at the `next` position may follow the one at this.
+    #[must_use]
+    pub fn is_continued_by(self, next: Self) -> bool {
+        Some(next.number) == self.number.checked_add(1) && next.term >= self.term
+    }
+}
+
 /// One process of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MemberProcess {

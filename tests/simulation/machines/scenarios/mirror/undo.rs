@@ -11,8 +11,8 @@ use annulus::server::{PastState, PastValues};
 use annulus::types::WallTime;
 
 use super::catching_up::die_with_an_own_write;
-use super::{copying, crash, member, mirror, roles, stores_agree, watch};
-use crate::machines::cluster::{Cluster, Verdict};
+use super::{DIFFER, copying, crash, member, mirror, roles, stores_agree, watch};
+use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::scenarios::{Scenario, ensure};
 use crate::machines::system::MachineId;
 
@@ -80,6 +80,50 @@ fn a_follower_has_the_state_after_each_group_that_it_has_caught_up_with() {
         has_states(cluster, away, &times, "1 2 3")
     };
     Scenario(mirror(Durability::Always), catch_up).holds().finds(SeededBug::GroupsUnmarked, "states are");
+}
+
+/// A follower with several workers gets many groups at once, among them a flush and patches.
+fn catch_up_in_parts(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, _, away] = roles(cluster)?;
+    crash(cluster, away);
+    let commands: [&[&str]; 8] = [
+        &["MSET", "a", "v", "b", "v", "c", "v"],
+        &["SETRANGE", "long", "5000", "x"],
+        &["APPEND", "long", "y"],
+        &["FLUSHALL"],
+        &["MSET", "d", "v", "e", "v"],
+        &["SETRANGE", "long", "6000", "x"],
+        &["RENAME", "d", "e"],
+        &["APPEND", "long", "y"],
+    ];
+    let times = commands.iter().map(|command| time_after(cluster, primary, command));
+    let times = times.collect::<Verdict<Vec<_>>>()?;
+    cluster.machine(away, |machine| machine.preemption_odds = 2);
+    cluster.start(away);
+    stores_agree(cluster)?;
+    ensure(member(cluster, away).copies == 0, "it has needed a copy")?;
+    has_states(cluster, away, &times, "3 4 4 0 2 3 2 2")
+}
+
+#[test]
+fn a_follower_that_applies_on_several_threads_logs_each_group_apart() {
+    Scenario(Layout { workers: 3, ..mirror(Durability::Always) }, catch_up_in_parts)
+        .holds()
+        .finds(SeededBug::PartsLoggedAtOnce, "states are");
+}
+
+#[test]
+fn a_key_that_one_group_removes_and_stores_again_stays_on_such_a_follower() {
+    let renew = |cluster: &Rc<Cluster>| {
+        let [primary, ..] = roles(cluster)?;
+        cluster.served(primary, &["SET", "key", "old"])?;
+        let mut client = cluster.post(primary, &[&["DEL", "key"], &["SET", "key", "new"]])?;
+        (0..2).try_for_each(|_| client.reply().map(drop)).map_err(|error| error.to_string())?;
+        stores_agree(cluster)
+    };
+    Scenario(Layout { workers: 2, ..mirror(Durability::None) }, renew)
+        .holds()
+        .finds(SeededBug::PartLacksRemovalNumbers, DIFFER);
 }
 
 /// While a member is away, keys are only removed, so no cell of its copy tells how late that copy is.
