@@ -1,18 +1,19 @@
 //! Cache mode: makes room for a write at the memory limit by removing other keys, the least used ones first.
 //!
 //! Invariant: keys are removed only after enough of them were found, so a write that is refused removes none. A write
-//! at the limit frees what it lacks, and the node's periodic work frees what exceeds a lowered limit.
-//! [`uses`](super::uses) chooses the keys. Without cache mode nothing here runs. A replica only chooses keys, which its
-//! node then removes from all replicas.
+//! at the limit frees what it lacks and a little for the next writes of its thread, and the node's periodic work frees
+//! what exceeds a lowered limit. [`uses`](super::uses) chooses the keys. Without cache mode nothing here runs. A
+//! replica only chooses keys, which its node then removes from all replicas.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam::utils::CachePadded;
 
 use crate::memory::{Exchange, Memory, OutOfMemory, own_domain};
-use crate::table::{Evictable, Table};
+use crate::table::{Evictable, Table, sample_number};
 use annulus_core::cells::Source;
 use annulus_core::config::Eviction;
+use annulus_core::config::cache::{EVICTED_AHEAD_BYTES_MAX, EVICTED_AHEAD_SHARE};
 use annulus_core::config::store::{DOMAINS, LUMP_BYTES};
 use annulus_core::types::{KeyHash, Version};
 
@@ -134,18 +135,21 @@ impl Evictor {
             return Err(error);
         }
         let bytes = exchange.values_bytes();
-        let mut freed_bytes = self.free_for(table, memory, bytes)?;
+        let Ok(mut freed_bytes) = self.free_for(table, memory, bytes) else {
+            // What other threads have freed for their next writes may suffice.
+            memory.leave_to_domains(0);
+            return memory.exchange(exchange, Source::Client);
+        };
         // Other writes may take what was freed. This one is stored at the latest when it has freed all that it takes,
         // or when others have removed the last keys that it counted on.
         while let Err(error) = memory.exchange(exchange, Source::Client) {
-            let more = if freed_bytes < bytes { self.evict_one(table, memory) } else { None };
-            match more {
-                Some(more) => freed_bytes += more,
-                None if freed_bytes == 0 => return Err(error),
-                None => {
+            match self.evict(table, bytes - freed_bytes, |freed| memory.release(freed)) {
+                0 if freed_bytes == 0 => return Err(error),
+                0 => {
                     memory.charge_anyway(bytes);
                     break;
                 }
+                more => freed_bytes += more,
             }
         }
         Ok(())
@@ -156,43 +160,54 @@ impl Evictor {
     pub(crate) fn free_for(&self, table: &Table, memory: &Memory, bytes: i64) -> Result<i64, OutOfMemory> {
         // Above a lowered limit, a write frees only its own size, so that no single client waits for the rest.
         let lacking = bytes - memory.free_bytes().clamp(0, bytes.max(0));
-        let fits = memory.bytes_max().is_some_and(|max| bytes.unsigned_abs() <= max / WRITE_SHARE_MAX as u64);
-        if !fits || !table.can_free(self.evictable(), self.random(), lacking) {
-            return Err(OutOfMemory::Values);
-        }
-        let mut freed_bytes = 0;
-        while freed_bytes < lacking + bytes.min(LUMP_BYTES)
-            && let Some(more) = self.evict_one(table, memory)
-        {
-            freed_bytes += more;
-        }
-        Ok(freed_bytes)
+        let max = memory.bytes_max().filter(|max| bytes.unsigned_abs() <= max / WRITE_SHARE_MAX as u64);
+        let max = max.filter(|_| table.can_free(self.evictable(), self.next_sample(), lacking));
+        let ahead =
+            (max.ok_or(OutOfMemory::Values)? / EVICTED_AHEAD_SHARE).min(EVICTED_AHEAD_BYTES_MAX) as i64;
+        memory.leave_to_domains(2 * ahead);
+        Ok(self.evict(table, lacking + bytes.min(LUMP_BYTES).max(ahead), |freed| memory.release(freed)))
     }
 
     fn evictable(&self) -> Evictable {
         Evictable { must_expire: self.policy() == Eviction::Volatile }
     }
 
-    /// Removes the least used of a few cells; returns the freed bytes, or `None` if no shard has a suitable cell.
-    pub(crate) fn evict_one(&self, table: &Table, memory: &Memory) -> Option<i64> {
-        let bytes = table.evict(table.choose(self.evictable(), self.random(), |_| true, &mut 0)?);
-        memory.release_at_once(bytes);
-        self.note_evicted();
-        Some(bytes)
+    /// Removes little used cells until so many bytes are freed, or no shard has a suitable cell. Passes the bytes of
+    /// each to `release`, and returns their sum.
+    pub(crate) fn evict(&self, table: &Table, bytes: i64, release: impl Fn(i64)) -> i64 {
+        let (mut freed_bytes, mut count) = (0, 0);
+        while freed_bytes < bytes {
+            let random = self.begin_sample();
+            table.prefetch_sample(self.next_sample());
+            let sample = table.sample(self.evictable(), random, |_| true, &mut 0);
+            if sample.chosen().next().is_none() {
+                break;
+            }
+            for freed in sample.chosen().filter_map(|chosen| table.evict(chosen)) {
+                release(freed);
+                (freed_bytes, count) = (freed_bytes + freed, count + 1);
+                if freed_bytes >= bytes {
+                    break;
+                }
+            }
+        }
+        self.counts[own_domain()].evicted.fetch_add(count, Ordering::Relaxed);
+        freed_bytes
     }
 
-    /// A pseudo-random number (`SplitMix64`; Steele, Lea and Flood, 2014).
-    pub(crate) fn random(&self) -> u64 {
-        const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
+    /// The number that says where the next sample of this thread begins.
+    fn next_sample(&self) -> u64 {
+        sample_number(self.counts[own_domain()].samples.load(Ordering::Relaxed))
+    }
+
+    /// The same for a sample that is taken now.
+    pub(crate) fn begin_sample(&self) -> u64 {
         let samples = &self.counts[own_domain()].samples;
-        let number = 1 + match samples.load(Ordering::Relaxed) {
+        let index = match samples.load(Ordering::Relaxed) {
             0 => self.samplers.fetch_add(1, Ordering::Relaxed) << 48,
-            number => number,
+            index => index,
         };
-        samples.store(number, Ordering::Relaxed);
-        let mut mixed = number.wrapping_mul(GAMMA);
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        samples.store(index + 1, Ordering::Relaxed);
+        sample_number(index)
     }
 }

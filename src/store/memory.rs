@@ -9,7 +9,7 @@
 //!
 //! Threads charge memory in lumps, so that they rarely write the same cache line. Near the limit, unused parts of the
 //! lumps are returned first. A write is refused too early only if other threads take memory at the same moment. No
-//! lump lies above the limit, where any write could take it.
+//! lump lies above the limit, where any write could take it. In a full cache each thread keeps what it has evicted.
 
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
@@ -36,6 +36,8 @@ pub(crate) struct Memory {
     used: CachePadded<AtomicI64>,
     /// What each domain has charged to `used` and not used yet. Never negative.
     spare: [CachePadded<AtomicI64>; DOMAINS],
+    /// In a full cache, a domain keeps so much of that when another one lacks memory, which then evicts instead.
+    kept_spare: AtomicI64,
     /// The present limit: lower than the configured one while the allocator holds much unused memory.
     max: AtomicI64,
     max_set: AtomicI64,
@@ -163,6 +165,7 @@ impl Memory {
         Self {
             used: CachePadded::new(AtomicI64::new(0)),
             spare: [const { CachePadded::new(AtomicI64::new(0)) }; DOMAINS],
+            kept_spare: AtomicI64::new(0),
             max: AtomicI64::new(signed(bytes_max)),
             max_set: AtomicI64::new(signed(bytes_max)),
             max_of_others: AtomicI64::new(i64::MAX),
@@ -208,7 +211,7 @@ impl Memory {
         let before = self.max.swap(max, Ordering::Relaxed);
         if before > max {
             // The unused parts of lumps may exceed the new limit.
-            self.give_spare_back();
+            self.give_spare_back(0);
             // What was taken of the reserve stays taken.
             self.used_when_lowered.fetch_max(self.in_use().min(before), Ordering::Relaxed);
         }
@@ -403,7 +406,7 @@ impl Memory {
         if add(bytes, max) {
             return Ok(());
         }
-        self.give_spare_back();
+        self.give_spare_back(self.kept_spare.load(Ordering::Relaxed));
         if add(bytes, max) { Ok(()) } else { Err(OutOfMemory::Values) }
     }
 
@@ -412,11 +415,18 @@ impl Memory {
         &self.spare[own_domain()]
     }
 
-    /// Returns the unused parts of all lumps, so that any domain may use them.
+    /// Sets how much of its lumps each domain keeps when another one lacks memory.
+    pub(crate) fn leave_to_domains(&self, bytes: i64) {
+        if self.kept_spare.load(Ordering::Relaxed) != bytes {
+            self.kept_spare.store(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the unused parts of lumps, so that any domain may use them. Other domains keep those up to `kept` bytes.
     #[cold]
-    fn give_spare_back(&self) {
-        for spare in &self.spare {
-            if spare.load(Ordering::Relaxed) > 0 {
+    fn give_spare_back(&self, kept: i64) {
+        for (domain, spare) in self.spare.iter().enumerate() {
+            if spare.load(Ordering::Relaxed) > if domain == own_domain() { 0 } else { kept } {
                 self.used.fetch_sub(spare.swap(0, Ordering::Relaxed), Ordering::Relaxed);
             }
         }
@@ -460,6 +470,16 @@ impl Memory {
     fn in_use(&self) -> i64 {
         let used = self.used.load(Ordering::Relaxed);
         used - self.spare.iter().map(|spare| spare.load(Ordering::Relaxed)).sum::<i64>()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn shared_account(&self) -> i64 {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Whether clients may still add so many bytes.
+    pub(crate) fn has_room(&self, bytes: i64) -> bool {
+        (1..=self.own_spare().load(Ordering::Relaxed)).contains(&bytes) || bytes <= self.free_bytes()
     }
 
     /// Bytes that clients may still add; negative above a lowered limit.

@@ -7,6 +7,7 @@ use crate::Store;
 use crate::cell::Cell;
 use crate::evict::{Pressure, Victim, WRITE_SHARE_MAX};
 use crate::memory::OutOfMemory;
+use crate::shard::Found;
 use crate::table::Evictable;
 use crate::uses::Uses;
 use annulus_core::cell_size::cell_bytes;
@@ -65,11 +66,25 @@ impl Store {
         shards: &mut usize,
     ) -> Option<Victim> {
         let may_go = |cell: &Cell| !evicted(self.hash(cell.key()));
-        let chosen =
-            self.table.choose(Evictable { must_expire: expiring }, self.evictor.random(), may_go, shards)?;
-        let cell = chosen.cell();
-        let (key, version, bytes) = (cell.key(), cell.version(), cell.charged_bytes());
-        Some(Victim { key: key.into(), hash: self.hash(key), version, bytes, expires: cell.expires() })
+        loop {
+            let sample = self.table.sample(
+                Evictable { must_expire: expiring },
+                self.evictor.begin_sample(),
+                may_go,
+                shards,
+            );
+            let chosen = sample.chosen().next()?;
+            let victim = self.table.with_chosen(chosen, |_, Found { cell, .. }| Victim {
+                key: cell.key().into(),
+                hash: chosen.hash,
+                version: cell.version(),
+                bytes: cell.charged_bytes(),
+                expires: cell.expires(),
+            });
+            if victim.is_some() {
+                return victim;
+            }
+        }
     }
 
     /// Draws whether a read that one replica answers is shown to the others, which would otherwise evict its key as
@@ -115,7 +130,7 @@ impl Store {
     /// [`OutOfMemory`] if no room can be made; then nothing was removed.
     pub fn make_room(&self, bytes: usize) -> Result<(), OutOfMemory> {
         let bytes = bytes as i64;
-        if self.evictor.policy() == Eviction::Never || bytes <= self.memory.free_bytes() {
+        if self.evictor.policy() == Eviction::Never || self.memory.has_room(bytes) {
             return Ok(());
         }
         self.journal().check_space()?;
@@ -136,6 +151,6 @@ impl Store {
     pub fn evict_excess(&self) -> bool {
         self.evictor.policy() != Eviction::Never
             && self.memory.bytes_max().is_some_and(|max| self.used_bytes() > max)
-            && self.evictor.evict_one(&self.table, &self.memory).is_some()
+            && self.evictor.evict(&self.table, 1, |freed| self.memory.release_at_once(freed)) > 0
     }
 }

@@ -1,4 +1,4 @@
-//! The policy of a cache: counts how often keys are used, and chooses the least used one of a sample.
+//! The policy of a cache: counts how often keys are used, and chooses the least used ones of a sample.
 //!
 //! Each cell has a count up to [`USES_MAX`], which a read or an overwrite raises. A new key has none, so it is *on
 //! probation*, and a scan displaces only such keys. Counts are lowered (*aged*) just so much that the share of keys on
@@ -11,10 +11,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use crate::cell::{Cell, USES_MAX};
-use crate::shard::Found;
+use crate::shard::{Found, prefetch};
 use annulus_core::config::cache::{
-    AGED_SAMPLE_INTERVAL, OBSERVED_EVENTS, OBSERVED_KEY_INTERVAL, SAMPLE_STEPS_MAX, SAMPLED_CELLS,
-    SAMPLED_UNUSED_MIN,
+    AGED_SAMPLE_INTERVAL, CHOSEN_MAX, OBSERVED_EVENTS, OBSERVED_KEY_INTERVAL, SAMPLE_STEPS_MAX,
+    SAMPLED_CELLS, SAMPLED_UNUSED_MIN, UNUSED_PER_CHOSEN,
 };
 use annulus_core::types::{KeyHash, Version};
 
@@ -90,7 +90,7 @@ impl Uses {
     }
 }
 
-/// The cells that were looked at for one eviction.
+/// The cells that were looked at for a few evictions.
 #[derive(Default)]
 pub(crate) struct Sample {
     ages: bool,
@@ -100,34 +100,96 @@ pub(crate) struct Sample {
     unused: u32,
     /// Number of shards and cells that were passed, in the sample or not.
     steps: u32,
-    /// The count and the version of the best cell to evict.
-    best: Option<(u8, Version)>,
+    /// The best cells to evict, the very best first.
+    best: [Option<Chosen>; CHOSEN_MAX],
+}
+
+/// A cell that may be evicted.
+#[derive(Clone, Copy)]
+pub(crate) struct Chosen {
+    pub(crate) hash: KeyHash,
+    address: usize,
+    uses: u8,
+    version: Version,
+}
+
+impl Chosen {
+    pub(crate) fn is(&self, cell: &Cell) -> bool {
+        cell.address() == self.address && cell.version() == self.version && !cell.is_dead()
+    }
 }
 
 impl Sample {
-    /// Adds a cell, and returns whether it is the best one so far: the least used that `may_go`, and of those on
-    /// probation the oldest. For most cells, only the pointer is read.
-    pub(crate) fn add(&mut self, found: Found<'_>, may_go: impl Fn(&Cell) -> bool) -> bool {
-        let (cell, uses) = (&*found.cell, found.cell.uses());
-        self.cells += 1;
-        self.unused += u32::from(uses == 0);
-        if self.ages && uses > 0 {
-            found.overwrite_uses(uses * 3 / 4);
+    /// Adds those cells that `may_count` by their pointer. The best are the least used ones, and of those on probation
+    /// the oldest, for which `choose` returns a hash. Of most cells, only the pointer is read.
+    #[inline(always)]
+    pub(crate) fn add(
+        &mut self,
+        slots: &[Found<'_>],
+        may_count: impl Fn(&Cell) -> bool,
+        choose: impl Fn(&Cell) -> Option<KeyHash>,
+    ) {
+        let (mut counted, mut unused) = (0_u64, 0_u64);
+        for (place, Found { cell, .. }) in slots.iter().enumerate() {
+            counted |= u64::from(may_count(cell)) << place;
+            unused |= u64::from(cell.uses() == 0) << place;
         }
-        let is_better = |(least, version)| uses < least || uses == 0 && cell.version() < version;
-        let is_best = self.best.is_none_or(is_better) && may_go(cell);
-        if is_best {
-            self.best = Some((uses, cell.version()));
+        let (unused, used) = (counted & unused, counted & !unused);
+        (self.cells, self.unused) = (self.cells + counted.count_ones(), self.unused + unused.count_ones());
+        places_in(unused).for_each(|place| prefetch(slots[place].cell.address()));
+        places_in(unused).for_each(|place| self.offer(&slots[place].cell, &choose));
+        if self.best[0].is_none_or(|best| best.uses > 0) {
+            for cell in places_in(used).map(|place| &slots[place].cell) {
+                if self.best[0].is_none_or(|best| cell.uses() < best.uses) {
+                    self.offer(cell, &choose);
+                }
+            }
         }
-        is_best
+        if self.ages {
+            places_in(used).for_each(|place| slots[place].overwrite_uses(slots[place].cell.uses() * 3 / 4));
+        }
     }
 
-    /// Counts a shard or a cell that is passed; returns `false` instead if the sample is complete.
-    pub(crate) fn step(&mut self) -> bool {
-        self.steps = self.steps.saturating_add(1);
-        self.best.is_none_or(|(least, _)| {
-            let has_choice = least == 0 && self.unused >= self.unused_wanted.max(SAMPLED_UNUSED_MIN);
+    #[inline(always)]
+    fn offer(&mut self, cell: &Cell, choose: impl Fn(&Cell) -> Option<KeyHash>) {
+        let (uses, version) = (cell.uses(), cell.version());
+        let is_worse =
+            |other: &Option<Chosen>| other.is_none_or(|it| (uses, version) < (it.uses, it.version));
+        if is_worse(&self.best[CHOSEN_MAX - 1])
+            && let Some(hash) = choose(cell)
+        {
+            let mut place = CHOSEN_MAX - 1;
+            while place > 0 && is_worse(&self.best[place - 1]) {
+                (self.best[place], place) = (self.best[place - 1], place - 1);
+            }
+            self.best[place] = Some(Chosen { hash, address: cell.address(), uses, version });
+        }
+    }
+
+    /// Counts shards or cells that are passed, and returns whether the sample needs more.
+    #[inline]
+    pub(crate) fn goes_on(&mut self, steps: u32) -> bool {
+        self.steps = self.steps.saturating_add(steps);
+        self.best[0].is_none_or(|best| {
+            let has_choice = best.uses == 0 && self.unused >= self.unused_wanted.max(SAMPLED_UNUSED_MIN);
             !has_choice && self.cells < SAMPLED_CELLS && self.steps < SAMPLE_STEPS_MAX
         })
     }
+
+    /// The cells that should go, the best first: one, or a share of those on probation.
+    pub(crate) fn chosen(&self) -> impl Iterator<Item = Chosen> {
+        let [first, others @ ..] = self.best;
+        let further = (self.unused / UNUSED_PER_CHOSEN).saturating_sub(1) as usize;
+        first.into_iter().chain(others.into_iter().flatten().take(further).filter(|it| it.uses == 0))
+    }
+}
+
+/// The places of the bits that are set.
+#[inline(always)]
+fn places_in(mut bits: u64) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let place = (bits != 0).then(|| bits.trailing_zeros() as usize);
+        bits &= bits.wrapping_sub(1);
+        place
+    })
 }

@@ -10,7 +10,15 @@ pub const SAMPLED_CELLS: u32 = 64;
 pub const SAMPLED_UNUSED_MIN: u32 = 16;
 /// … or when it has any cell and has passed this many shards and other cells.
 pub const SAMPLE_STEPS_MAX: u32 = 2048;
-/// One of so many samples is aged in any case: each key once while the cache replaces four times its keys.
+/// A sample yields one cell to evict for so many on probation, …
+pub const UNUSED_PER_CHOSEN: u32 = 4;
+/// … and at most so many.
+pub const CHOSEN_MAX: usize = 6;
+/// A write at the limit makes room for the next ones of its thread too: the limit divided by this, …
+pub const EVICTED_AHEAD_SHARE: u64 = 4096;
+/// … and at most so many bytes. Until that is used up, the thread writes no cache line that others use for evictions.
+pub const EVICTED_AHEAD_BYTES_MAX: u64 = 4 << 10;
+/// One of so many samples is aged in any case: each key once while the cache replaces its keys 4 to 24 times.
 pub const AGED_SAMPLE_INTERVAL: u64 = 4 * SAMPLED_CELLS as u64;
 /// How often new keys are used is observed for one of so many keys, …
 pub const OBSERVED_KEY_INTERVAL: u64 = 8;

@@ -1,17 +1,18 @@
-//! The table in cache mode: samples cells to find one to evict.
+//! The table in cache mode: samples cells to find some to evict.
 //!
 //! Invariant: nothing here waits for the exclusive lock of a shard. A shard that is locked, perhaps by the caller, is
 //! left out. [`uses`](crate::uses) has the policy.
 
-use super::{Table, Writing};
-use crate::cell::{Cell, CellRef};
+use super::Table;
+use crate::cell::Cell;
+use crate::lock_free::slots::WINDOW_PLACES;
 use crate::observers::Fate;
 use crate::shard::{Found, prefetch};
 use crate::unresolved::is_locked;
-use crate::writer::{Exclusive, signed};
-use annulus_core::config::cache::SAMPLED_UNUSED_MIN;
+use crate::uses::{Chosen, Sample};
+use crate::writer::{Exclusive, Writer, signed};
 use annulus_core::message::notification::KeyEvent;
-use annulus_core::types::Token;
+use annulus_core::types::{KeyHash, Token};
 
 /// Which cells may be evicted.
 #[derive(Clone, Copy)]
@@ -21,8 +22,9 @@ pub(crate) struct Evictable {
 
 impl Evictable {
     /// The test as far as the pointer tells.
+    #[inline(always)]
     fn may_include(self, cell: &Cell) -> bool {
-        !cell.is_dead() && (cell.expires() || !self.must_expire)
+        !cell.is_dead() & (cell.expires() | !self.must_expire)
     }
 
     /// Whether a cell is such a value of a client, and no transaction holds it.
@@ -31,39 +33,35 @@ impl Evictable {
     }
 }
 
-/// A cell that was chosen for eviction, with the lock of its shard.
-pub(crate) struct Chosen<'t> {
-    shard: Writing<'t>,
-    slot: usize,
+/// The bits of a sample's number: the highest ones choose its shard, and those from here on its place.
+const PLACE_SHIFT: u32 = 16;
+const SHARD_SHIFT: u32 = 40;
+
+/// The number of the sample with this index. Its parts are multiples of the golden ratio and of the roots of 2 and 3,
+/// which cover the table evenly. Random samples would often meet the same keys several times, and evict new ones.
+pub(crate) const fn sample_number(index: u64) -> u64 {
+    let (shard, place) =
+        (index.wrapping_mul(0x9e37_79b9_7f4a_7c15), index.wrapping_mul(0x6a09_e667_f3bc_c909));
+    // A small table looks only at the low bits of a window's number.
+    let place = place.reverse_bits() << (PLACE_SHIFT + WINDOW_PLACES.ilog2()) & ((1 << SHARD_SHIFT) - 1);
+    shard >> SHARD_SHIFT << SHARD_SHIFT
+        | place
+        | index.wrapping_mul(0xbb67_ae85_84ca_a73b) >> (64 - PLACE_SHIFT)
 }
 
-impl Chosen<'_> {
-    pub(crate) fn cell(&self) -> CellRef<'_> {
-        self.shard.numbered(self.slot).expect("it was found under this lock").cell
-    }
-}
-
-/// The same slots. The cells on probation, whose versions a sample compares, are fetched several at a time.
-fn fetching_unused<'s>(
-    mut slots: impl Iterator<Item = (usize, Found<'s>)>,
-) -> impl Iterator<Item = (usize, Found<'s>)> {
-    let (mut some, mut next) = ([None; SAMPLED_UNUSED_MIN as usize], SAMPLED_UNUSED_MIN as usize);
-    let fetch = |(_, found): &(_, Found<'_>)| {
-        if found.cell.uses() == 0 {
-            prefetch(found.cell.address());
-        }
-    };
-    std::iter::from_fn(move || {
-        if next == some.len() {
-            some.fill_with(|| slots.next().inspect(fetch));
-            next = 0;
-        }
-        next += 1;
-        some[next - 1]
-    })
+/// The place at which a sample begins in each shard.
+const fn place_of(number: u64) -> usize {
+    (number >> PLACE_SHIFT) as usize
 }
 
 impl Table {
+    /// Prefetches where a sample with this number begins.
+    pub(crate) fn prefetch_sample(&self, random: u64) {
+        let (_, _, head, lock) = self.parts_of(Token(random).hash());
+        prefetch(std::ptr::from_ref(lock).addr());
+        head.prefetch_windows(place_of(random));
+    }
+
     /// The shards that may have evictable cells, from the one that `random` selects on.
     fn shards_with(&self, evictable: Evictable, random: u64) -> impl Iterator<Item = usize> {
         let first = self.shard_of(Token(random));
@@ -83,54 +81,58 @@ impl Table {
             })
     }
 
-    /// Chooses an evictable cell that `may_go`, among neighbours in as many shards as it takes to have a choice. Adds
+    /// Compares evictable cells that `may_go`, among neighbours in as many shards as it takes to have a choice. Adds
     /// the number of those to `shards`.
-    pub(crate) fn choose(
+    pub(crate) fn sample(
         &self,
         evictable: Evictable,
         random: u64,
         may_go: impl Fn(&Cell) -> bool,
         shards: &mut usize,
-    ) -> Option<Chosen<'_>> {
-        let (mut sample, mut chosen) = (self.uses.sample(random), None);
+    ) -> Sample {
+        let mut sample = self.uses.sample(random);
         for index in self.shards_with(evictable, random) {
-            if !sample.step() {
+            if !sample.goes_on(1) {
                 break;
             }
             *shards += 1;
             let Some(shard) = self.try_write(index) else { continue };
-            let mut best = None;
-            for (slot, found) in fetching_unused(shard.slots_from((random >> 16) as u32 as usize, usize::MAX))
-            {
-                if !sample.step() {
-                    break;
-                }
-                if evictable.may_include(&found.cell)
-                    && sample.add(found, |it| evictable.includes(it) && may_go(it))
-                {
-                    best = Some(slot);
-                }
-            }
-            if let Some(slot) = best {
-                chosen = Some(Chosen { shard, slot });
-            }
+            shard.visit_windows(place_of(random), |slots| {
+                let choose = |cell: &Cell| {
+                    (evictable.includes(cell) && may_go(cell)).then(|| KeyHash::of(cell.key(), self.seed))
+                };
+                sample.add(slots, |cell| evictable.may_include(cell), choose);
+                sample.goes_on(slots.len() as u32)
+            });
         }
         self.uses.conclude(&sample);
-        chosen
+        sample
+    }
+
+    /// Locks the shard of a cell that was chosen, and passes its slot to `act`, unless it was changed meanwhile.
+    pub(crate) fn with_chosen<R>(
+        &self,
+        chosen: Chosen,
+        act: impl FnOnce(Writer<'_>, Found<'_>) -> R,
+    ) -> Option<R> {
+        let mut shard = self.try_write(self.shard_of(chosen.hash.token()))?;
+        let writer = shard.writer();
+        let found = writer.shard().find_by(chosen.hash, |cell| chosen.is(cell))?;
+        Some(act(writer, found))
     }
 
     /// Removes a cell; returns the bytes that this frees, in the table too.
-    pub(crate) fn evict(&self, Chosen { mut shard, slot }: Chosen<'_>) -> i64 {
-        let mut writer = shard.writer();
-        let found = writer.shard().numbered(slot).expect("it was found under this lock");
-        let (cell, hash) = (&*found.cell, writer.hash_of(&found.cell));
-        self.notes.note_removed(writer.index, cell.version().stamp);
-        self.tell_observers(writer.commit, cell, Fate::Lost);
-        if self.journal.is_on() {
-            self.journal.record_dropped(hash, cell.key(), cell.version().stamp);
-        }
-        writer.remove(hash, found);
-        self.announcements.add_showing(cell.key(), [Some(KeyEvent::Evicted)], || writer.show());
-        signed(cell.charged_bytes()) - writer.shrink_if_sparse()
+    pub(crate) fn evict(&self, chosen: Chosen) -> Option<i64> {
+        self.with_chosen(chosen, |mut writer, found| {
+            let (cell, hash) = (&*found.cell, chosen.hash);
+            self.notes.note_removed(writer.index, cell.version().stamp);
+            self.tell_observers(writer.commit, cell, Fate::Lost);
+            if self.journal.is_on() {
+                self.journal.record_dropped(hash, cell.key(), cell.version().stamp);
+            }
+            writer.remove(hash, found);
+            self.announcements.add_showing(cell.key(), [Some(KeyEvent::Evicted)], || writer.show());
+            signed(cell.charged_bytes()) - writer.shrink_if_sparse()
+        })
     }
 }

@@ -116,3 +116,20 @@ fn reads_are_counted_only_by_a_cache_and_only_up_to_a_maximum() {
     store.set_eviction(Eviction::Volatile);
     assert_eq!([uses_after(3), uses_after(20)], [3, 7]);
 }
+
+#[test]
+#[cfg_attr(miri, ignore = "it takes too long")]
+fn the_threads_of_a_full_cache_rarely_write_its_memory_account() {
+    let store = store(64, Some(16 << 20));
+    store.set_eviction(Eviction::All);
+    let mut client = Client { writer: Writer::new(&store, 0), value: vec![b'v'; 64] };
+    (0..200_000).for_each(|key| client.put(key));
+    let writes = (200_000..210_000).filter(|key| {
+        let before = store.memory.shared_account();
+        // Two domains take turns.
+        crate::memory::in_domain(*key as usize % 2, || client.put(*key));
+        store.memory.shared_account() != before
+    });
+    let writes = writes.count();
+    assert!(writes < 600 && store.used_bytes() <= 16 << 20, "{writes} of 10,000");
+}
