@@ -93,7 +93,7 @@ fn workloads(criterion: &mut Criterion) {
             let mut group = criterion.benchmark_group(format!("{workload}/{keys}/{threads}"));
             for (name, map) in &maps {
                 group.throughput(Throughput::Elements(1)).bench_function(*name, |bencher| {
-                    let map: &dyn Map = &***map;
+                    let (map, draws): (&dyn Map, &[u32]) = (&***map, draws);
                     let run = |numbers: &_| {
                         _ = map
                             .run(&std::array::from_fn::<_, BATCH, _>(|at| operation(workload, numbers, at)));
@@ -115,7 +115,7 @@ fn batched_reads(criterion: &mut Criterion) {
         for threads in thread_counts() {
             let mut group = criterion.benchmark_group(format!("reads/{keys}/{threads}/engine"));
             group.throughput(Throughput::Elements(1)).bench_function("get_many", |bencher| {
-                let engine: &Engine = &engine;
+                let (engine, draws): (&Engine, &[u32]) = (&engine, draws);
                 let run = |numbers: &[u32; BATCH]| {
                     let values = engine.get_many(&numbers.map(|number| key(number.into()))).expect("strings");
                     assert_eq!(values.iter().map(|value| look_at(value.as_deref())).sum::<usize>(), BATCH);

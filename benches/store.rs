@@ -94,9 +94,7 @@ fn get_batch<const N: usize>(store: &Store, mut next_key: impl FnMut() -> [u8; 1
         hash
     });
     let _pinned = store.pin();
-    for hash in hashes {
-        store.prefetch_cell(hash);
-    }
+    store.prefetch_cells(hashes.into_iter());
     for (hash, key) in hashes.into_iter().zip(&keys) {
         store.get(hash, key, NOW, |view| out.copy_from_slice(view.expect("stored").value()));
         black_box(&out);

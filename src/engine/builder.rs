@@ -11,8 +11,8 @@ use crate::keeper::Keeper;
 use crate::log::Log;
 use crate::snapshots::Snapshots;
 use crate::state::State;
-use annulus_core::config::engine::MEMORY_BYTES_LEAST;
-use annulus_core::config::{Durability, Eviction, StoreConfig};
+use annulus_core::config::engine::{BYTES_PER_SHARD, MEMORY_BYTES_LEAST, SHARDS_LEAST};
+use annulus_core::config::{Durability, Eviction, SHARDS_DEFAULT, ShardCount, StoreConfig};
 use annulus_store::Store;
 
 /// The settings of an [`Engine`].
@@ -53,8 +53,14 @@ impl EngineBuilder {
     /// [`EngineError`]: a setting is invalid, or the directory is in use, damaged, or belongs to a cluster.
     pub fn open(self) -> Result<Engine, EngineError> {
         self.check().map_err(EngineError::Setting)?;
+        let shards = self.store.memory_bytes_max.map_or(SHARDS_DEFAULT, |bytes| {
+            ((bytes / BYTES_PER_SHARD).min(SHARDS_DEFAULT as u64) as usize)
+                .next_power_of_two()
+                .max(SHARDS_LEAST)
+        });
+        let shards = ShardCount::new(shards).expect("it is a power of two within the bounds");
         // With a secret seed, nobody can choose keys that are all in one shard.
-        let config = StoreConfig { hash_seed: RandomState::new().hash_one(()), ..self.store };
+        let config = StoreConfig { hash_seed: RandomState::new().hash_one(()), shards, ..self.store };
         let (state, snapshots) = match self.directory {
             None => (State { store: Store::new(&config), log: None }, None),
             Some((path, durability)) => {

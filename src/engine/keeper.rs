@@ -13,10 +13,11 @@ use crate::state::State;
 use annulus_core::config::control::SLEW_SHARE;
 use annulus_core::config::durability::SYNC_INTERVAL;
 use annulus_core::config::engine::{MEASURING_INTERVAL, STEP_TIME_MAX};
+use annulus_core::config::huge_pages;
 use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::types::{Timestamp, WallTime};
-use annulus_store::Sweeper;
 use annulus_store::defragmentation::{Defragmentation, PassPlanner};
+use annulus_store::{Sweeper, collapse_next_span};
 
 pub(crate) struct Keeper {
     thread: JoinHandle<()>,
@@ -37,6 +38,7 @@ impl Keeper {
             begun,
             synced_at: begun,
             measured_at: begun,
+            collapsing: has_huge_pages().then_some(Collapsing { next_span: None, used_bytes: 0 }),
         };
         let thread =
             thread::Builder::new().name("annulus-engine".into()).spawn(move || rounds.run(&stopped))?;
@@ -61,6 +63,20 @@ struct Rounds {
     begun: Instant,
     synced_at: Instant,
     measured_at: Instant,
+    collapsing: Option<Collapsing>,
+}
+
+/// The passes that give dense slabs huge pages.
+struct Collapsing {
+    next_span: Option<usize>,
+    /// The size of the store when the last pass began.
+    used_bytes: u64,
+}
+
+/// Whether the operator allows them. The kernel would not ask that of a collapse.
+fn has_huge_pages() -> bool {
+    let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    setting.is_ok_and(|setting| !setting.contains("[never]"))
 }
 
 impl Rounds {
@@ -71,9 +87,23 @@ impl Rounds {
             let store = &self.state.store;
             let frees = store.attend_readers() | step(|| store.evict_excess());
             let is_busy = frees | self.sweep() | self.defragment() | self.save();
-            pause =
-                if is_busy { Duration::ZERO } else { SYNC_INTERVAL.saturating_sub(self.synced_at.elapsed()) };
+            let pause_max = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
+            let until_sync = SYNC_INTERVAL.saturating_sub(self.synced_at.elapsed());
+            pause = if is_busy { Duration::ZERO } else { until_sync.min(pause_max) };
         }
+    }
+
+    /// Collapses a span, and returns whether the pass goes on. One begins when the store's size has changed much.
+    fn collapse(&mut self) -> bool {
+        let (Some(pass), used_bytes) = (&mut self.collapsing, self.state.store.used_bytes()) else {
+            return false;
+        };
+        let has_changed = used_bytes.abs_diff(pass.used_bytes) > pass.used_bytes / huge_pages::TOLD_SHARE;
+        if pass.next_span.is_none() && has_changed {
+            *pass = Collapsing { next_span: Some(0), used_bytes };
+        }
+        pass.next_span = pass.next_span.and_then(collapse_next_span);
+        pass.next_span.is_some()
     }
 
     /// After the clock was set back, the time goes on a little slower until the clock has caught up, as in a node.

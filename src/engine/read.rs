@@ -55,8 +55,11 @@ impl Engine {
     /// other, because their memory is fetched together.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Vec<u8>>>, EngineError> {
         let state = &self.state;
-        let keys = keys.iter().map(K::as_ref).map(|key| Ok((state.hash(key)?, key)));
-        let keys = keys.collect::<Result<Vec<_>, EngineError>>()?;
+        let mut hashed = Vec::with_capacity(keys.len());
+        keys.iter()
+            .map(K::as_ref)
+            .try_for_each(|key| state.hash(key).map(|hash| hashed.push((hash, key))))?;
+        let keys = hashed;
         let unlocked = (0..UNLOCKED_TRIES).find_map(|_| state.copy_unlocked(&keys));
         let values = unlocked.unwrap_or_else(|| state.copy_locked(&keys));
         state.await_saved().and(values)
@@ -106,25 +109,27 @@ impl State {
     /// Returns `None` if a key needs its lock, or has changed or expired meanwhile.
     fn copy_unlocked(&self, keys: &[(KeyHash, &[u8])]) -> Option<Result<Values, EngineError>> {
         let (mut values, mut sightings) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
-        let mut soonest = None;
+        let (mut soonest, mut failure) = (None, None);
         for some in keys.chunks(PREFETCHED_KEYS) {
-            let pinned = self.store.pin();
+            let _pinned = self.store.pin();
             some.iter().for_each(|(hash, _)| self.store.prefetch_slot_to_read(*hash));
-            some.iter().for_each(|(hash, _)| self.store.prefetch_cell(*hash));
-            drop(pinned);
+            self.store.prefetch_cells(some.iter().map(|(hash, _)| *hash));
             for key in some {
                 let copy = |cell: Option<LiveCell<'_>>| {
                     soonest = cell.and_then(LiveCell::expires_at).into_iter().chain(soonest).min();
                     copy_of(cell)
                 };
                 let (value, sighting) = self.store.sight(*key, (WallTime(0), Need::Value), || true, copy)?;
-                values.push(value);
+                match value {
+                    Ok(value) => values.push(value),
+                    Err(error) => failure = failure.or(Some(error)),
+                }
                 sightings.push(sighting);
             }
         }
         let are_live = soonest.is_none_or(|at| at > self.now());
         let is_unchanged = |(key, sighting): (&_, _)| self.store.is_unchanged(*key, sighting);
-        (are_live && keys.iter().zip(sightings).all(is_unchanged)).then(|| values.into_iter().collect())
+        (are_live && keys.iter().zip(sightings).all(is_unchanged)).then(|| failure.map_or(Ok(values), Err))
     }
 
     #[cold]

@@ -5,6 +5,7 @@
 //! allocated until the commit ends, and is retired then.
 
 use std::cell::Cell as ThreadCell;
+use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -36,20 +37,27 @@ struct Buffers {
     opened: Vec<u32>,
     retirees: Vec<Retiree>,
     changes: Changes,
+    /// Whether their thread will pass them on when it ends. The destructor of a user's thread-local value may write.
+    may_stay: bool,
 }
 
 #[expect(clippy::vec_box, reason = "a commit takes them as a box")]
 static SPARE: Mutex<Vec<Box<Buffers>>> = Mutex::new(Vec::new());
 
-struct Kept(ThreadCell<Option<Box<Buffers>>>);
-
-impl Drop for Kept {
-    fn drop(&mut self) {
-        self.0.take().into_iter().for_each(spare);
-    }
+thread_local! {
+    /// The buffers of this thread's last commit. Without a destructor, an access is a single instruction.
+    static KEPT: ManuallyDrop<ThreadCell<Option<Box<Buffers>>>> = const { ManuallyDrop::new(ThreadCell::new(None)) };
+    static SPARES_KEPT: SparesKept = const { SparesKept };
 }
 
-thread_local!(static KEPT: Kept = const { Kept(ThreadCell::new(None)) });
+/// Leaves those buffers to other threads when its own one ends.
+struct SparesKept;
+
+impl Drop for SparesKept {
+    fn drop(&mut self) {
+        KEPT.with(|kept| kept.take()).into_iter().for_each(spare);
+    }
+}
 
 #[cold]
 fn spare(buffers: Box<Buffers>) {
@@ -61,10 +69,12 @@ fn spare_or_new() -> Box<Buffers> {
     let spare = SPARE.lock().unwrap_or_else(PoisonError::into_inner).pop();
     // A reader who meets the records of this thread must find closed the marks of the last one.
     fence(Ordering::Release);
-    spare.unwrap_or_else(|| {
-        let (opened, retirees, changes) = Default::default();
-        Box::new(Buffers { undo: Undo::new(UNDO_PAGE_WORDS), opened, retirees, changes })
-    })
+    let mut buffers = spare.unwrap_or_else(|| {
+        let (opened, retirees, changes, may_stay) = Default::default();
+        Box::new(Buffers { undo: Undo::new(UNDO_PAGE_WORDS), opened, retirees, changes, may_stay })
+    });
+    buffers.may_stay = SPARES_KEPT.try_with(|_| ()).is_ok();
+    buffers
 }
 
 /// A commit. Its owner calls [`finish`](Self::finish) before it unlocks, and [`end`](Self::end) afterwards.
@@ -78,7 +88,7 @@ pub(crate) struct Commit {
 impl Commit {
     #[inline(always)]
     fn buffers(&mut self) -> &mut Buffers {
-        let take = || KEPT.try_with(|kept| kept.0.take()).ok().flatten().unwrap_or_else(spare_or_new);
+        let take = || KEPT.with(|kept| kept.take()).unwrap_or_else(spare_or_new);
         self.buffers.get_or_insert_with(take)
     }
 
@@ -123,7 +133,9 @@ impl Commit {
     /// Has the changes so far take effect.
     #[inline(always)]
     pub(crate) fn show(&mut self, outlets: &Outlets) {
-        let Some(Buffers { undo, opened, retirees, changes }) = self.buffers.as_deref_mut() else { return };
+        let Some(Buffers { undo, opened, retirees, changes, .. }) = self.buffers.as_deref_mut() else {
+            return;
+        };
         if changes.is_empty() {
             undo.show();
         } else {
@@ -152,12 +164,11 @@ impl Commit {
         let Some(mut buffers) = self.buffers.take() else { return };
         if !buffers.retirees.is_empty() {
             outlets.retired.add(&mut buffers.retirees);
-            buffers.retirees.shrink_to(KEPT_ITEMS_MAX);
         }
         // An eviction is a commit within another one, and has left its own buffers there.
-        let mut own = Some(buffers);
-        let displaced = KEPT.try_with(|kept| kept.0.replace(own.take())).unwrap_or(None);
-        if let Some(buffers) = displaced.or(own) {
+        let left =
+            if buffers.may_stay { KEPT.with(|kept| kept.replace(Some(buffers))) } else { Some(buffers) };
+        if let Some(buffers) = left {
             spare(buffers);
         }
     }

@@ -72,6 +72,12 @@ impl<'t, G: Exclusive> Entry<'t, G> {
         self.found.as_ref().map(|found| &*found.cell)
     }
 
+    /// Does what dropping it does, but inlined.
+    #[inline(always)]
+    pub(crate) fn unlock(self) {
+        self.lock.unlock();
+    }
+
     /// Passes the cell to `change`, with what saves its words for readers.
     #[inline(always)]
     fn in_place<R>(&mut self, change: impl FnOnce(&mut Cell, Saver<'_>) -> R) -> Option<R> {
@@ -91,7 +97,15 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     ) -> bool {
         self.in_place(
             #[inline(always)]
-            |cell, saver| cell.change_in_place(renewal, value_type, value, |words| saver.save(words)),
+            |cell, saver| {
+                cell.change_in_place(
+                    renewal,
+                    value_type,
+                    value,
+                    #[inline(always)]
+                    |words| saver.save(words),
+                )
+            },
         ) == Some(true)
     }
 
@@ -150,9 +164,11 @@ impl<'t, G: Exclusive> Entry<'t, G> {
         0
     }
 
-    #[inline]
+    #[inline(always)]
     fn note_expiry(&self, cell: &Cell) {
-        cell.expires_at().into_iter().for_each(|at| self.table.notes.note_expiry(self.index, at));
+        if let Some(at) = cell.expires_at() {
+            self.table.notes.note_expiry(self.index, at);
+        }
     }
 
     /// Records when the fields of a value expire that the key gets, before that change is recorded. A patch does this
@@ -165,9 +181,11 @@ impl<'t, G: Exclusive> Entry<'t, G> {
     }
 
     /// Records for the sweep and the commit log that the cell was changed in place.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn record_change(&mut self) {
-        self.cell().into_iter().for_each(|cell| self.note_expiry(cell));
+        if let Some(cell) = self.cell() {
+            self.note_expiry(cell);
+        }
         if self.table.has(Observers::OF_OVERWRITES) {
             self.tell_of_change_in_place(None);
         }

@@ -4,6 +4,9 @@
 //! script, no closure of a user and no wait. The epochs only pass [`Grace`] periods and free nothing themselves, so no
 //! reader runs a destructor of the store. They are the store's own, so other users of crossbeam cannot delay them.
 
+use std::cell::Cell;
+use std::marker::PhantomData;
+use std::mem::{self, ManuallyDrop};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,14 +22,41 @@ static PASSED: CachePadded<AtomicU64> = CachePadded::new(AtomicU64::new(0));
 /// A period passes when the epoch has advanced twice. A thread that is not pinned advances it once with each flush.
 const FLUSHES: usize = 3;
 
-thread_local!(static HANDLE: LocalHandle = COLLECTOR.register());
+thread_local! {
+    static HANDLE: LocalHandle = COLLECTOR.register();
+    /// The number of this thread's pins, and their one guard. Without destructors, an access is a single instruction.
+    static PINS: Cell<usize> = const { Cell::new(0) };
+    static GUARD: ManuallyDrop<Cell<Option<Guard>>> = const { ManuallyDrop::new(Cell::new(None)) };
+}
 
-/// While a thread has this, it may read shards without their locks. Further pins of the thread cost little.
-pub struct Pinned(Guard);
+/// While a thread has this, it may read shards without their locks. Further pins of the thread are only counted.
+pub struct Pinned(PhantomData<*const ()>);
 
-#[inline]
+#[inline(always)]
 pub(crate) fn pin() -> Pinned {
-    Pinned(HANDLE.try_with(LocalHandle::pin).unwrap_or_else(|_| pin_while_exiting()))
+    if PINS.replace(PINS.get() + 1) == 0 {
+        GUARD.with(|kept| mem::forget(kept.replace(Some(guard()))));
+    }
+    Pinned(PhantomData)
+}
+
+impl Drop for Pinned {
+    #[inline(always)]
+    fn drop(&mut self) {
+        if PINS.replace(PINS.get() - 1) == 1 {
+            unpin();
+        }
+    }
+}
+
+#[inline(never)]
+fn unpin() {
+    GUARD.with(|kept| drop(kept.take()));
+}
+
+#[inline(never)]
+fn guard() -> Guard {
+    HANDLE.try_with(LocalHandle::pin).unwrap_or_else(|_| pin_while_exiting())
 }
 
 #[cold]
@@ -56,7 +86,7 @@ impl Grace {
             return Self(0);
         }
         // What was unlinked before an earlier period began is thereby unlinked before this one too.
-        let (number, Pinned(guard)) = (BEGUN.fetch_add(1, Ordering::AcqRel) + 1, pin());
+        let (number, guard) = (BEGUN.fetch_add(1, Ordering::AcqRel) + 1, guard());
         guard.defer(move || PASSED.fetch_max(number, Ordering::Release));
         guard.flush();
         Self(number)
@@ -69,7 +99,7 @@ impl Grace {
 
     /// Advances the epochs as far as the readers allow, and returns whether it has passed then. It never waits.
     pub(crate) fn try_to_pass(self) -> bool {
-        (0..FLUSHES).take_while(|_| !self.has_passed()).for_each(|_| pin().0.flush());
+        (0..FLUSHES).take_while(|_| !self.has_passed()).for_each(|_| guard().flush());
         self.has_passed()
     }
 }

@@ -9,7 +9,7 @@
 //! `get` and `update` take the store's own [time](Store::time) instead if that is later.
 //!
 //! The requests of a turn (one iteration of a worker's event loop) run in three steps, so that their cache misses
-//! overlap: [`Store::prefetch_slot`] for each key, then [`Store::prefetch_cell`] for each, then the operations in
+//! overlap: [`Store::prefetch_slot`] for each key, then [`Store::prefetch_cells`], then the operations in
 //! order.
 
 mod absences;
@@ -107,7 +107,7 @@ pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage, Scanner};
 pub use segments::UnreadValue;
 pub use sharing::{Shareable, is_long};
-pub use slabs::SlabUsage;
+pub use slabs::{SlabUsage, collapse_next_span};
 pub use space_counts::CellCounts;
 pub use sweep::{Garbage, Sweeper};
 pub use table::defragmenting::{Defragmented, Defragmenter};
@@ -310,26 +310,25 @@ impl Store {
     /// Prefetches the cache lines of the key's slot, and of its shard's lock.
     #[inline]
     pub fn prefetch_slot(&self, hash: KeyHash) {
-        self.table.prefetch_lock(hash);
-        self.table.prefetch_slot(hash);
+        self.table.prefetch_slot(hash, true);
     }
 
     /// The same for a read that takes no lock, and so leaves that line to the writers.
     #[inline]
     pub fn prefetch_slot_to_read(&self, hash: KeyHash) {
-        self.table.prefetch_slot(hash);
+        self.table.prefetch_slot(hash, false);
     }
 
-    /// Prefetches the cache lines of the key's cell; waits for those of its slot.
+    /// Prefetches the cache lines of the cells of these keys; waits for those of their slots.
     #[inline(always)]
-    pub fn prefetch_cell(&self, hash: KeyHash) {
-        self.table.prefetch_cell::<2>(hash);
+    pub fn prefetch_cells(&self, hashes: impl Iterator<Item = KeyHash>) {
+        self.table.prefetch_cells::<2>(hashes);
     }
 
-    /// Prefetches as many cache lines of the key's cell as a collection of about ten short elements takes.
+    /// Prefetches as many cache lines of each cell as a collection of about ten short elements takes.
     #[inline(always)]
-    pub fn prefetch_small_collection(&self, hash: KeyHash) {
-        self.table.prefetch_cell::<5>(hash);
+    pub fn prefetch_small_collections(&self, hashes: impl Iterator<Item = KeyHash>) {
+        self.table.prefetch_cells::<5>(hashes);
     }
 
     /// Prefetches the promises for this hash.
@@ -358,7 +357,7 @@ impl Store {
     ///
     /// # Errors
     /// The outer error is [`ShardTaken`].
-    #[inline]
+    #[inline(always)]
     pub fn try_update<'v, R>(
         &self,
         (hash, key): (KeyHash, &[u8]),
@@ -371,7 +370,7 @@ impl Store {
         Ok(self.update_entry(entry, key, clock, decide))
     }
 
-    #[inline]
+    #[inline(always)]
     fn update_entry<'v, R, G: Exclusive>(
         &self,
         entry: Entry<'_, G>,
@@ -414,6 +413,7 @@ impl Store {
     /// Sets which keys may be removed to make room.
     pub fn set_eviction(&self, policy: Eviction) {
         self.evictor.set_policy(policy);
+        self.memory.leave_to_domains(0);
         self.table.journal.observers.set(Observers::USES, policy != Eviction::Never);
     }
 
@@ -562,7 +562,7 @@ impl Store {
     }
 
     /// Stores a value; returns how many of its bytes were copied.
-    #[inline]
+    #[inline(always)]
     fn store<G: Exclusive>(
         &self,
         mut entry: Entry<'_, G>,
@@ -579,21 +579,36 @@ impl Store {
             false => Err(full),
         })?;
         let mut digits = itoa::Buffer::new();
-        let present_bytes = entry.cell().map_or(0, |cell| cell.value().len());
+        let present_bytes = || entry.cell().map_or(0, |cell| cell.value().len());
         let (kept_bytes, added) = match value {
             NewValue::Bytes(bytes) => (0, bytes),
             NewValue::Held(bytes) => (0, &bytes[..]),
             NewValue::Integer(number) => (0, digits.format(number).as_bytes()),
-            NewValue::Appended(suffix) if present_bytes <= PATCHED_BYTES_ABOVE => (present_bytes, suffix),
-            NewValue::Unchanged if present_bytes <= PATCHED_BYTES_ABOVE => (present_bytes, &[][..]),
+            NewValue::Appended(suffix) if present_bytes() <= PATCHED_BYTES_ABOVE => (present_bytes(), suffix),
+            NewValue::Unchanged if present_bytes() <= PATCHED_BYTES_ABOVE => (present_bytes(), &[][..]),
             NewValue::Appended(_) | NewValue::Unchanged | NewValue::Spliced { .. } | NewValue::Patched(_) => {
                 return self.store_changed(entry, key, version, expires_at, value);
             }
         };
         if entry.overwrite((version, expires_at), value_type, (kept_bytes, added)) {
             entry.record_change();
+            entry.unlock();
             return Ok(added.len());
         }
+        self.store_anew(entry, key, (version, expires_at, value_type), value, (kept_bytes, added))
+    }
+
+    /// Stores a value in a new cell: so many bytes of the present one, and then those that are `added`.
+    #[inline(never)]
+    fn store_anew<G: Exclusive>(
+        &self,
+        entry: Entry<'_, G>,
+        key: &[u8],
+        (version, expires_at, value_type): (Version, Option<WallTime>, ValueType),
+        value: NewValue<'_>,
+        (kept_bytes, added): (usize, &[u8]),
+    ) -> Result<usize, OutOfMemory> {
+        let keeps_value = || matches!(value, NewValue::Unchanged);
         let bytes = cell_bytes(key.len(), kept_bytes + added.len(), expires_at.is_some());
         let growth = entry.growth_bytes();
         let exchange = Exchange::new(entry.cell(), bytes, false, growth);

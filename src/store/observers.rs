@@ -29,8 +29,7 @@ impl Observers {
     /// A value that is overwritten in place creates no key, and neither gains nor loses its expiring fields.
     pub(crate) const OF_OVERWRITES: Self = Self(Self::OF_LOOKUPS.0 | Self::TRACKING.0);
     /// Those that concern a read without a lock.
-    pub(crate) const OF_UNLOCKED_READS: Self =
-        Self(Self::JOURNAL.0 | Self::USES.0 | Self::CLAIMS.0 | Self::NEW_LISTENER.0);
+    pub(crate) const OF_UNLOCKED_READS: Self = Self(Self::USES.0 | Self::CLAIMS.0 | Self::NEW_LISTENER.0);
     pub(crate) const ALL: Self = Self(u8::MAX);
 }
 

@@ -290,7 +290,7 @@ impl Store {
     /// Passes the key's cell to `read`, also if it has expired, under the shard's shared lock.
     #[inline]
     pub fn inspect<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
-        self.table.prefetch_slot(hash);
+        self.table.prefetch_slot(hash, true);
         self.table.read(hash, key, |cell| read(cell.map(describe)))
     }
 

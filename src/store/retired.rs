@@ -14,7 +14,7 @@ use crate::cell::Cell;
 use crate::grace::Grace;
 use crate::lock_free::slots::{OwnedView, bytes_of};
 use crate::memory::own_domain;
-use annulus_core::config::retired::{BATCH_BYTES, BATCH_ITEMS, BYTES_MAX, BYTES_MIN, SHARE};
+use annulus_core::config::retired::{BATCH_BYTES, BATCH_ITEMS, BYTES_MAX, BYTES_MIN, KEPT_ITEMS_MAX, SHARE};
 use annulus_core::config::store::DOMAINS;
 
 /// Memory that a reader may still look at.
@@ -99,6 +99,7 @@ impl Retired {
             }
         }
         if batches > 0 {
+            retirees.shrink_to(KEPT_ITEMS_MAX);
             self.free_batches(&mut queue, batches + 1, Grace::has_passed);
         }
     }

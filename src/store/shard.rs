@@ -8,7 +8,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cell::{Cell, CellRef, with_uses};
-use crate::lock_free::slots::{self, OwnedView, Published, View, buckets_for, bytes_of};
+use crate::lock_free::slots::{
+    self, OwnedView, Published, View, WINDOW_PLACES, WINDOW_SLOTS, buckets_for, bytes_of,
+};
 use annulus_core::config::store::SHRINK_BUCKETS_MIN;
 use annulus_core::types::KeyHash;
 
@@ -63,6 +65,19 @@ impl Head {
         prefetch(control.wrapping_add(bucket));
         prefetch(control.wrapping_sub((bucket + 1) * size_of::<u64>()));
         prefetch(control.wrapping_sub((bucket + 8) * size_of::<u64>()));
+    }
+
+    /// Prefetches the view, and the slots of the next windows from a place on.
+    #[inline]
+    pub(crate) fn prefetch_windows(&self, place: usize) {
+        let first = place & !(WINDOW_PLACES - 1);
+        let hint = self.hint.load(Ordering::Relaxed);
+        let (control, mask) = ((hint >> HINT_LOG_BITS) as usize, buckets_of(hint) - 1);
+        prefetch(self.published.address() as usize);
+        prefetch(control.wrapping_add(first & mask));
+        for bucket in (first..first + (3 * WINDOW_PLACES).min(mask + 1)).step_by(8) {
+            prefetch(control.wrapping_sub(((bucket & mask) + 1) * size_of::<u64>()));
+        }
     }
 
     /// Publishes another view, and returns the former one.
@@ -193,8 +208,7 @@ impl Shard {
         self.cells().inspect(move |_| prefetch_next())
     }
 
-    /// The slots of so many places from any one on. Each comes with a number for [`numbered`](Self::numbered), which
-    /// is twice its place, or one more.
+    /// The slots of so many places from any one on. Each comes with a number, which is twice its place, or one more.
     #[inline]
     pub(crate) fn slots_from(&self, first: usize, places: usize) -> impl Iterator<Item = (usize, Found<'_>)> {
         let (view, mask) = (self.view(), (2 * self.places()).wrapping_sub(1));
@@ -202,8 +216,22 @@ impl Shard {
         numbers.filter_map(move |number| Some((number, self.found(view?.at(number / 2, number % 2 == 1)?))))
     }
 
-    pub(crate) fn numbered(&self, number: usize) -> Option<Found<'_>> {
-        self.view()?.at(number / 2, number % 2 == 1).map(|slot| self.found(slot))
+    /// Passes the slots of all places to `visit`, a few at a time and from any place on, while it returns `true`.
+    #[inline(always)]
+    pub(crate) fn visit_windows<'s>(&'s self, place: usize, mut visit: impl FnMut(&[Found<'s>]) -> bool) {
+        static NONE: AtomicU64 = AtomicU64::new(1);
+        let Some(view) = self.view() else { return };
+        let (mut slots, mut all) = ([&NONE; WINDOW_SLOTS], [self.found((&NONE, 1)); WINDOW_SLOTS]);
+        for step in (0..view.places()).step_by(WINDOW_PLACES) {
+            let first = (place + step) & (view.places() - 1) & !(WINDOW_PLACES - 1);
+            let count = view.window(first, &mut slots);
+            for (found, slot) in all.iter_mut().zip(&slots[..count]) {
+                *found = self.found((slot, slot.load(Ordering::Relaxed)));
+            }
+            if !visit(&all[..count]) {
+                return;
+            }
+        }
     }
 
     /// The number of buckets after the shard has settled to make room for a key.

@@ -504,6 +504,33 @@ impl SlabUsage {
     }
 }
 
+/// Has the kernel back the first dense span of small blocks from this number on by a huge page, which spares reads a
+/// miss of the TLB. Returns the number of the next span; `None` after the last one. Threads that touch the span wait
+/// for about a millisecond, unless it is such a page already.
+pub fn collapse_next_span(from: usize) -> Option<usize> {
+    let pool = lock(&SMALL_POOL);
+    let (regions, carved_bytes) =
+        (pool.regions.clone(), pool.regions.len() * REGION_BYTES - pool.region_bytes);
+    drop(pool);
+    // SAFETY: callers pass offsets of slabs that were carved before the lock was released.
+    let block_at =
+        |offset: usize| unsafe { regions[offset / REGION_BYTES].blocks.add(offset % REGION_BYTES) };
+    let is_dense = |span: &usize| {
+        let slabs = (span * SPAN_BYTES..(span + 1) * SPAN_BYTES).step_by(SMALL_SLAB_BYTES);
+        let used: u32 = slabs.map(|offset| Slab::of(block_at(offset), SMALL_SLAB_BYTES).used.get()).sum();
+        used as usize >= SPAN_BYTES / 16 * 15
+    };
+    let span = (from..carved_bytes / SPAN_BYTES).find(is_dense)?;
+    let start = block_at(span * SPAN_BYTES).as_ptr().map_addr(|address| address & !(SPAN_BYTES - 1));
+    #[cfg(all(target_os = "linux", target_env = "gnu", not(miri)))]
+    // SAFETY: the call changes physical pages, and neither addresses nor contents. A failure leaves them as they are.
+    unsafe {
+        libc::madvise(start.cast(), SPAN_BYTES, libc::MADV_COLLAPSE);
+    }
+    let _ = start;
+    Some(span + 1)
+}
+
 #[cfg(test)]
 mod tests {
     use std::thread;

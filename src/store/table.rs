@@ -23,7 +23,7 @@ use dashmap::{DashMap, RwLock};
 
 pub use self::locks::{Access, Patience, ShardTaken};
 pub(crate) use self::locks::{Writing, slept};
-pub(crate) use self::sampling::Evictable;
+pub(crate) use self::sampling::{Evictable, sample_number};
 pub(crate) use self::several::{HeldShards, Locked};
 use crate::absences::Absences;
 use crate::announcements::Announcements;
@@ -35,6 +35,7 @@ use crate::commit::Outlets;
 use crate::entry::Entry;
 use crate::journal::Journal;
 use crate::lock_free::slots::Slot;
+use crate::lock_free::undo::Mark;
 use crate::observers::Observers;
 use crate::shard::{Detached, Head, Settled, Shard, prefetch};
 use crate::shard_notes::ShardNotes;
@@ -100,13 +101,22 @@ impl Table {
     /// The shard of a token. DashMap itself would choose another one, and is never asked.
     #[inline(always)]
     pub(crate) fn shard_of(&self, token: Token) -> usize {
-        let shard = self.arcs.shard_of(token);
-        // SAFETY: there are as many arcs as shards, heads and marks. This saves each request several checks of bounds.
+        self.arcs.shard_of(token)
+    }
+
+    /// The shard of a hash, with its mark, its head and its lock.
+    #[inline(always)]
+    fn parts_of(&self, hash: KeyHash) -> (usize, &Mark<AtomicU64>, &Head, &RwLock<Settled>) {
+        let (index, locks) = (self.shard_of(hash.token()), self.map.shards());
+        // SAFETY: there are as many arcs as marks, heads and locks. This saves each request several checks of bounds.
         unsafe {
-            std::hint::assert_unchecked(shard < self.map.shards().len() && shard < self.heads.len());
-            std::hint::assert_unchecked(shard < self.outlets.marks.len());
+            (
+                index,
+                self.outlets.marks.get_unchecked(index),
+                self.heads.get_unchecked(index),
+                locks.get_unchecked(index),
+            )
         }
-        shard
     }
 
     /// Whether a shard has no slots, and so no cells. Takes no lock; cells that were stored before this call are taken
@@ -131,18 +141,16 @@ impl Table {
         &self.map.shards()[shard]
     }
 
-    /// The first step of a batch: prefetches what a read needs of the shard, and the probable slot. Takes no lock.
-    #[inline]
-    pub(crate) fn prefetch_slot(&self, hash: KeyHash) {
-        let shard = self.shard_of(hash.token());
-        prefetch(std::ptr::from_ref(&self.outlets.marks[shard]).addr());
-        self.heads[shard].prefetch(hash);
-    }
-
-    /// Prefetches the lock of a shard, for an operation that takes it.
-    #[inline]
-    pub(crate) fn prefetch_lock(&self, hash: KeyHash) {
-        prefetch(std::ptr::from_ref(self.lock(self.shard_of(hash.token()))).addr());
+    /// The first step of a batch: prefetches the probable slot, and what an operation needs of its shard. That is also
+    /// the lock if it `locks`.
+    #[inline(always)]
+    pub(crate) fn prefetch_slot(&self, hash: KeyHash, locks: bool) {
+        let (_, mark, head, lock) = self.parts_of(hash);
+        prefetch(std::ptr::from_ref(mark).addr());
+        if locks {
+            prefetch(std::ptr::from_ref(lock).addr());
+        }
+        head.prefetch(hash);
     }
 
     /// Passes the key's cell to `read` under the shard's shared lock.
@@ -209,13 +217,12 @@ impl Table {
     }
 
     /// Does what [`entry`](Self::entry) does, with any patience.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn try_entry(
         &self,
         (hash, key): (KeyHash, &[u8]),
         patience: Patience,
     ) -> Result<Entry<'_>, ShardTaken> {
-        self.prefetch_slot(hash);
         Ok(Entry::find(self, self.writing(self.shard_of(hash.token()), patience)?, hash, key))
     }
 

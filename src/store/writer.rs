@@ -33,8 +33,12 @@ pub(crate) struct Writer<'w> {
 }
 
 /// The exclusive lock of a shard, or a loan of it.
-pub(crate) trait Exclusive {
+pub(crate) trait Exclusive: Sized {
     fn writer(&mut self) -> Writer<'_>;
+
+    /// Drops it. The compiler does not inline a destructor that has many callers.
+    #[inline(always)]
+    fn unlock(self) {}
 }
 
 impl Exclusive for Writer<'_> {

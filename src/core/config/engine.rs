@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
-/// The lowest memory limit. The tables of all shards take an eighth of it as soon as each has a key.
+/// The lowest memory limit.
 pub const MEMORY_BYTES_LEAST: u64 = 1 << 20;
+
+/// An engine with a low limit has a shard for about so many bytes of it, so that their heads stay in a core's cache, …
+pub const BYTES_PER_SHARD: u64 = 64 << 10;
+/// … but at least so many.
+pub const SHARDS_LEAST: usize = 256;
 
 /// A longer lifetime counts as this one, which is about 10,000 years. Some later times have special meanings.
 pub const LIFETIME_MAX: Duration = Duration::from_secs(10_000 * 365 * 86_400);

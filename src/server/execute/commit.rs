@@ -271,7 +271,7 @@ fn prefetch(store: &Store, hashes: &mut Vec<KeyHash>) {
     hashes.dedup();
     if (2..=HELD_KEYS_MAX).contains(&hashes.len()) {
         hashes.iter().for_each(|hash| store.prefetch_slot(*hash));
-        hashes.iter().for_each(|hash| store.prefetch_small_collection(*hash));
+        store.prefetch_small_collections(hashes.iter().copied());
     }
 }
 
@@ -379,7 +379,10 @@ impl<'a> Pass<'a> {
             node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
             let mut source = Locked::new(shared, &mut shards, now, heeds, hashes);
             source.copies = (self.unlocked_tries > 0).then(|| (copies.cleared(), self.manner));
+            // No script runs without locks, and a worker neither sleeps nor works long.
+            let pinned = (self.unlocked_tries > 0 && engine.patience == Patience::Spins).then(|| store.pin());
             let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
+            drop(pinned);
             let bytes = outcome.reply.len() + evaluator.writes.bytes();
             budget.charge(source.looks * STEPS_PER_KEY + bytes / BYTES_PER_STEP);
             if matches!(result, Err(Unfinished::Large)) {

@@ -15,7 +15,7 @@ use crate::execute::engine::Engine;
 use crate::execute::hindrance::taken;
 use crate::execute::reads;
 use crate::net::output::Output;
-use annulus_command::{CommandError, Dialect, PerKey, Read};
+use annulus_command::{CommandError, Dialect, PerKey};
 use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::config::turn::KEYS_AHEAD;
 use annulus_core::config::work;
@@ -56,8 +56,7 @@ impl Act {
             for hash in group {
                 if each.changes() { store.prefetch_slot(*hash) } else { store.prefetch_slot_to_read(*hash) }
             }
-            let _pinned = store.pin();
-            group.iter().for_each(|hash| store.prefetch_cell(*hash));
+            store.prefetch_cells(group.iter().copied());
         }
         let (keys, before) = (hashes.iter().copied().zip(keys()), out.waiting_bytes());
         let values = words.iter_from(each.place(numbers.start) + 1, 2);
@@ -102,12 +101,7 @@ impl Act {
                 lasts_until =
                     cell.and_then(LiveCell::expires_at).map_or(lasts_until, |at| at.min(lasts_until));
                 if need == Need::Value {
-                    reads::answer(
-                        out,
-                        self.dialect,
-                        &Read::ValueOrNil.evaluate(cell.map(LiveCell::current), now),
-                        cell,
-                    );
+                    reads::answer_value(out, self.dialect, cell, false);
                 }
             };
             let sighting = store.sight(key, (now, need), || true, answer);
@@ -147,8 +141,7 @@ impl Act {
             engine.recorder.found(cell.is_some());
             self.count += i64::from(cell.is_some());
             if self.each == PerKey::Get {
-                let reply = Read::ValueOrNil.evaluate(cell.map(LiveCell::current), shards.now());
-                reads::answer(out, self.dialect, &reply, cell);
+                reads::answer_value(out, self.dialect, cell, false);
                 if out.waiting_bytes() > bytes_max {
                     return Err(CommandError::AnswerTooLarge(bytes_max));
                 }

@@ -46,6 +46,28 @@ pub(super) fn answer(
     }
 }
 
+/// Writes the value of a string; returns how many bytes of a long one were copied. A collection is an error if the
+/// command `is_strict`, and otherwise counts as absent.
+#[inline(always)]
+pub(super) fn answer_value(
+    out: &mut Output,
+    dialect: Dialect,
+    view: Option<LiveCell<'_>>,
+    is_strict: bool,
+) -> usize {
+    match view {
+        Some(cell) if !cell.value_type().is_collection() => match cell.value() {
+            value if value.len() > INLINE_VALUE_BYTES_MAX => answer_long(out, dialect, cell, value),
+            value => {
+                write_value(dialect, &cell.current(), value, out.bytes());
+                0
+            }
+        },
+        Some(_) if is_strict => answer(out, dialect, &Reply::Error(WRONG_TYPE), None),
+        _ => answer(out, dialect, &Reply::Nil, None),
+    }
+}
+
 fn answer_long(out: &mut Output, dialect: Dialect, view: LiveCell<'_>, part: &[u8]) -> usize {
     if is_long(part)
         && part.len() == view.value().len()
@@ -98,7 +120,7 @@ pub(crate) fn read_one(
         (now, need),
         engine.patience,
         #[inline(always)]
-        |view| {
+        move |view| {
             // The time that is left of a key never rises from one worker's reply to another's.
             let now = if matches!(read, Read::Value) { now } else { now.max(store.time()) };
             let dialect = dialect.into();
@@ -178,5 +200,20 @@ pub(crate) fn get(
     out: &mut Output,
 ) -> Result<(), CommandError> {
     engine.check_key(space, key)?;
-    read_one(engine, hash, key, Read::Value, version, out).map_err(taken)
+    let (found, bytes) = engine
+        .shared
+        .store
+        .try_get(
+            (hash, key),
+            (engine.clock.wall(), Need::Value),
+            engine.patience,
+            #[inline(always)]
+            move |view| (view.is_some(), answer_value(out, version.into(), view, true)),
+        )
+        .map_err(taken)?;
+    engine.recorder.found(found);
+    if bytes > 0 {
+        engine.charge_bytes(bytes);
+    }
+    Ok(())
 }

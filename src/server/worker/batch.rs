@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use crate::session::{Protocol, Session};
 use annulus_command::parse::database;
-use annulus_command::spec::{self, CommandId, GET, SET, Subject};
+use annulus_command::spec::{self, CommandId, GET, SET};
 use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::{BATCH_COUNT_MAX, Limits, UNAUTHENTICATED_REQUEST_BYTES_MAX, turn};
@@ -100,8 +100,9 @@ pub(crate) struct Request {
     pub(crate) hash: Option<KeyHash>,
     /// Whether it is a GET or SET without options.
     pub(crate) is_short: bool,
-    /// Whether the next request is a command of a collection.
-    pub(crate) is_followed: bool,
+    /// Whether its command may be a part of a series, and whether so may the next one of its connection.
+    pub(crate) may_join_series: bool,
+    pub(crate) begins_series: bool,
 }
 
 impl Request {
@@ -119,6 +120,8 @@ pub(crate) struct Batch {
     pub(crate) arguments: Vec<Argument>,
     pub(crate) scratch: Vec<u8>,
     pub(crate) keys: Vec<u8>,
+    /// The cells of the requests before this index were prefetched.
+    pub(super) prefetched: Cell<usize>,
     /// The database of the request that is parsed next.
     space: Space,
     pub(crate) frame_limits: FrameLimits,
@@ -167,6 +170,7 @@ impl Batch {
     }
 
     pub(crate) fn clear(&mut self) {
+        self.prefetched.set(0);
         self.spans.clear();
         self.requests.clear();
         self.arguments.clear();
@@ -295,8 +299,10 @@ impl Batch {
                 request.hash = Some(hash_in(self.space, key, &mut self.keys, seed));
             }
             match (id, arguments.len()) {
-                _ if matches!(spec.subject, Subject::Collection(_)) => {
-                    self.requests.last_mut().into_iter().for_each(|last| last.is_followed = true);
+                _ if spec.may_join_series() => {
+                    let last = self.requests.last_mut().filter(|last| last.start < at);
+                    last.into_iter().for_each(|last| last.begins_series = last.may_join_series);
+                    request.may_join_series = true;
                 }
                 (GET, 2) | (SET, 3) => request.is_short = true,
                 (SELECT, 2) => self.space = database(&arguments[1]).unwrap_or(self.space),
@@ -331,8 +337,19 @@ impl Batch {
     #[inline(always)]
     fn request(&self, kind: Kind, start: usize, hash: Option<KeyHash>) -> Request {
         let (end_argument, space, key_at) = (self.arguments.len(), self.space, self.keys.len());
-        let (first_argument, is_short, is_followed) = (end_argument, false, false);
-        Request { kind, start, first_argument, end_argument, space, key_at, hash, is_short, is_followed }
+        let (first_argument, [is_short, may_join_series, begins_series]) = (end_argument, [false; 3]);
+        Request {
+            kind,
+            start,
+            first_argument,
+            end_argument,
+            space,
+            key_at,
+            hash,
+            is_short,
+            may_join_series,
+            begins_series,
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use crate::session::Session;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::worker::admission::{Admission, Later};
-use crate::worker::batch::{Failure, Kind, Ran, Request};
+use crate::worker::batch::{Batch, Failure, Kind, Ran, Request};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
 use crate::worker::series::Series;
@@ -37,27 +37,36 @@ const PARSE_BACKOFF: u8 = 7;
 
 /// Whether the client's reads are answered from the local store at once.
 #[inline]
-pub(super) fn looks_here(engine: &Engine, session: &Session) -> bool {
+fn looks_here(engine: &Engine, session: &Session) -> bool {
     engine.has_all_keys || session.context.level == Level::One
 }
 
-/// Prefetches the slot of a request's key if the local store is used. In a cluster, replicas prefetch themselves.
-#[inline]
-pub(super) fn prefetch_slot(engine: &Engine, request: &Request, here: bool) {
-    match request.hash.filter(|_| here) {
-        Some(hash) if request.is_get() && engine.has_all_keys => {
-            engine.shared.store.prefetch_slot_to_read(hash);
+impl Batch {
+    /// Prefetches the cells of the requests from this index on, and the slots of those behind them, as far as that has
+    /// not been done. A series prefetches its own, and so do replicas.
+    #[inline(never)]
+    fn prefetch(&self, engine: &Engine, session: &Session, index: usize) {
+        let (store, is_first) = (&engine.shared.store, self.prefetched.get() <= index);
+        let some = |from: usize, to: usize| {
+            let requests = self.requests.get(from..to.min(self.requests.len())).unwrap_or_default();
+            requests.iter().filter(|it| !it.begins_series).filter_map(|it| Some((it.hash?, it.is_get())))
+        };
+        let (first, end) = (self.prefetched.get().max(index), index + SLOTS_AHEAD);
+        self.prefetched.set(end);
+        if looks_here(engine, session) {
+            for (hash, is_get) in some(if is_first { first } else { first + CELLS_AHEAD }, end + CELLS_AHEAD)
+            {
+                if is_get && engine.has_all_keys {
+                    store.prefetch_slot_to_read(hash);
+                } else {
+                    store.prefetch_slot(hash);
+                }
+            }
+            // A single request would wait for its cell just as long.
+            if self.requests.len() > 1 {
+                store.prefetch_cells(some(first, end).map(|(hash, _)| hash));
+            }
         }
-        Some(hash) => engine.shared.store.prefetch_slot(hash),
-        None => {}
-    }
-}
-
-/// Prefetches the cell of a request's key if the local store is used.
-#[inline]
-pub(super) fn prefetch_cell(engine: &Engine, request: &Request, here: bool) {
-    if let Some(hash) = request.hash.filter(|_| here) {
-        engine.shared.store.prefetch_cell(hash);
     }
 }
 
@@ -156,7 +165,6 @@ impl Ran<'_> {
         output_bytes_high: usize,
     ) -> (Option<usize>, Option<Box<Pause>>) {
         let requests = &self.batch.requests;
-        let here = looks_here(engine, &connection.session);
         // No short request changes this, and what another worker does after the requests have arrived is concurrent.
         let mut runs_short = allows_short(engine);
         let (mut indexes, mut pinned) = (first..self.requests.end, None);
@@ -169,11 +177,8 @@ impl Ran<'_> {
             if output.waiting_bytes() >= output_bytes_high {
                 return (Some(request.start), None);
             }
-            if let Some(ahead) = requests.get(index + SLOTS_AHEAD) {
-                prefetch_slot(engine, ahead, here);
-            }
-            if let Some(ahead) = requests.get(index + CELLS_AHEAD) {
-                prefetch_cell(engine, ahead, here);
+            if index + CELLS_AHEAD >= self.batch.prefetched.get() {
+                self.batch.prefetch(engine, &connection.session, index);
             }
             let pause = match self.admit(engine, layout, &mut connection.session, request) {
                 Admission::Run if connection.session.is_plain() => {
@@ -187,8 +192,11 @@ impl Ran<'_> {
                         && runs_short
                         && self.run_short(engine, &connection.session, output, request)
                     {
+                        if !engine.ends_turn {
+                            continue;
+                        }
                         None
-                    } else if request.is_followed
+                    } else if request.begins_series
                         && let Some(series) = self.run_series(engine, &mut connection.session, output, index)
                     {
                         let Series::Ran(count, pause) = series else { return (Some(request.start), None) };

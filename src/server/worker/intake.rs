@@ -18,9 +18,9 @@ use crate::session::{ConnectionId, Protocol};
 use crate::worker::batch::{Batch, Behind, Failure, Kind, Ran, Source, Span};
 use crate::worker::connection::{Connection, Received, output_bytes_max};
 use crate::worker::connections::Connections;
-use crate::worker::execute::{fail, looks_here, prefetch_cell, prefetch_slot};
+use crate::worker::execute::fail;
 use annulus_core::config::Limits;
-use annulus_core::config::turn::{self, CELLS_AHEAD, SLOTS_AHEAD, SPARES_MAX};
+use annulus_core::config::turn::{self, SPARES_MAX};
 use annulus_core::protocol::resp::request::ParseProgress;
 use annulus_core::types::Timestamp;
 
@@ -151,17 +151,12 @@ impl Intake {
         layout: &mut Layout,
         connections: &mut Connections,
     ) {
-        let Some(first) = self.batch.spans.first() else { return };
+        if self.batch.spans.is_empty() {
+            return;
+        }
         // Whatever was read after a change of users was answered is subject to it.
         connections.adopt_users(engine);
-        let here = looks_here(engine, &connections.slab[first.connection].session);
         layout.begin_batch(engine);
-        for request in self.batch.requests.iter().take(SLOTS_AHEAD) {
-            prefetch_slot(engine, request, here);
-        }
-        for request in self.batch.requests.iter().take(CELLS_AHEAD) {
-            prefetch_cell(engine, request, here);
-        }
         engine.key_samples.count(self.batch.requests.len(), |index| self.batch.requests[index].hash);
         for index in 0..self.batch.spans.len() {
             self.execute_span(engine, layout, connections, index);

@@ -36,7 +36,7 @@ pub(super) enum Series {
 fn command_of(request: &Request) -> Option<CommandId> {
     let Kind::Command(id) = request.kind else { return None };
     let words = request.end_argument - request.first_argument;
-    Some(id).filter(|id| entry(*id).may_join_series() && entry(*id).fits(words))
+    Some(id).filter(|id| request.may_join_series && entry(*id).fits(words))
 }
 
 /// Whether a series may lock so many keys. Other workers must rarely meet them with their own.

@@ -48,7 +48,7 @@ impl Details {
 
     /// The shape of a narrow cell. Of a wide one it tells the offsets up to the key.
     #[inline(always)]
-    const fn shape(self) -> Shape {
+    pub(super) const fn shape(self) -> Shape {
         let (key_bytes, value_bytes) = (self.key_bytes as usize, self.value_bytes as usize);
         Shape {
             wide: self.flags & WIDE != 0,
@@ -70,7 +70,7 @@ impl<'c> CellRef<'c> {
     }
 
     #[inline(always)]
-    fn details(self) -> Details {
+    pub(super) fn details(self) -> Details {
         // SAFETY: every cell has a header.
         Details::of(unsafe { self.word_at(1) }.load(Ordering::Relaxed))
     }

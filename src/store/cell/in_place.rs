@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::copying::{Details, WORD_BYTES};
-use super::{Cell, HEADER_BYTES, SEALED, Shape, Wide};
+use super::{Cell, EXPIRES, HEADER_BYTES, SEALED, Shape, TYPE_SHIFT, Wide};
 use crate::segments::HeldValue;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -59,11 +59,13 @@ impl Cell {
         renewal: Renewal,
         save: impl FnOnce(&[AtomicU64]),
     ) -> &[AtomicU64] {
-        // SAFETY: all words of a narrow cell were written when it was made, and `&mut self` excludes plain reads.
+        let words_of = |shape: Shape| (shape.value_offset() + shape.value_bytes).div_ceil(WORD_BYTES);
+        // SAFETY: both shapes lie within the size class. All words of a narrow cell were written when it was made, and
+        // `&mut self` excludes plain reads.
         let words = unsafe {
-            std::slice::from_raw_parts(self.base().cast().as_ptr(), before.allocated_bytes() / WORD_BYTES)
+            std::slice::from_raw_parts(self.base().cast().as_ptr(), words_of(before).max(words_of(after)))
         };
-        save(&words[..(before.value_offset() + before.value_bytes).div_ceil(WORD_BYTES)]);
+        save(&words[..words_of(before)]);
         self.write_header(before, renewal, after.value_bytes as u16);
         words
     }
@@ -91,11 +93,19 @@ impl Cell {
         (kept_bytes, added): (usize, &[u8]),
         save: impl FnOnce(&[AtomicU64]),
     ) -> bool {
-        let before = self.shape();
+        let details = self.lend().details();
+        // No other flag is set in a narrow cell with a value.
+        if details.flags != (value_type as u8) << TYPE_SHIFT | if expires_at.is_some() { EXPIRES } else { 0 }
+        {
+            return false;
+        }
+        let before = Shape { wide: false, expires: expires_at.is_some(), ..details.shape() };
         assert!(kept_bytes <= before.value_bytes, "no more can be kept than there is");
-        let after = Shape::new(before.key_bytes, kept_bytes + added.len(), expires_at.is_some());
-        let fits = after.allocated_bytes() == before.allocated_bytes() && value_type == self.value_type();
-        if before.wide || after.wide || after.expires != before.expires || !fits || self.is_dead() {
+        let after = Shape { value_bytes: kept_bytes + added.len(), ..before };
+        let fits = || {
+            after.value_bytes <= INLINE_VALUE_BYTES_MAX && after.allocated_bytes() == before.allocated_bytes()
+        };
+        if after.value_bytes != before.value_bytes && !fits() {
             return false;
         }
         if value_type == ValueType::Hash

@@ -26,10 +26,16 @@ const FINGERPRINT: u64 = ((1 << 13) - 1) << ADDRESS_BITS;
 
 /// A table has so many buckets for each recent slot, which costs a byte for each bucket.
 const BUCKETS_PER_RECENT: usize = 8;
+/// A small table has more, so that a full cache of few keys does not settle after every few of them.
 const RECENT_MIN: usize = 4;
+const RECENT_OF_SMALL_TABLES: usize = 8;
 
 /// Up to so many recent slots may all be used. Longer runs of used slots would slow down a search.
 const RECENT_FILLED_MAX: usize = 8;
+
+/// The places that a sample visits at once, and a bound of their slots.
+pub(crate) const WINDOW_PLACES: usize = 32;
+pub(crate) const WINDOW_SLOTS: usize = 2 * WINDOW_PLACES;
 
 /// A slot of DashMap's table.
 pub struct Slot<W>(W);
@@ -80,7 +86,7 @@ const fn may_be(word: u64, hash: u64) -> bool {
 /// The number of recent slots beside a table with so many buckets.
 #[inline]
 fn recent_slots(buckets: usize) -> usize {
-    (buckets / BUCKETS_PER_RECENT).max(RECENT_MIN)
+    (buckets / BUCKETS_PER_RECENT).max((buckets / 2).clamp(RECENT_MIN, RECENT_OF_SMALL_TABLES))
 }
 
 /// Bytes of the slots of a view with so many buckets. A table without keys has one bucket, which is static.
@@ -155,6 +161,12 @@ impl<W: Word> View<W> {
         if let Some((slot, _)) = settled {
             return Some((&slot.0, word));
         }
+        self.find_recent(hash, is_key)
+    }
+
+    /// The same among the recent keys.
+    #[inline(always)]
+    pub(crate) fn find_recent(&self, hash: u64, mut is_key: impl FnMut(u64) -> bool) -> Option<(&W, u64)> {
         let words = self.probed(hash).map(|slot| (slot, slot.load(Acquire)));
         words.take_while(|(_, word)| *word != EMPTY).find(|(_, word)| may_be(*word, hash) && is_key(*word))
     }
@@ -243,6 +255,26 @@ impl<W: Word> View<W> {
         with_word(unsafe {
             (place < table.buckets() && table.is_bucket_full(place))
                 .then(|| &table.bucket(place).as_ref().0.0)?
+        })
+    }
+
+    /// Puts the slots with a key among the [`WINDOW_PLACES`] from a multiple of that on into `slots`, and returns their
+    /// number. It has no branch that depends on a slot.
+    #[inline]
+    pub(crate) fn window<'v>(&'v self, first: usize, slots: &mut [&'v W; WINDOW_SLOTS]) -> usize {
+        let (table, mut full, mut count) = (&*self.settled, [0; WINDOW_PLACES], 0);
+        for place in first..table.buckets().min(first + WINDOW_PLACES) {
+            full[count % WINDOW_PLACES] = place;
+            // SAFETY: the bucket exists.
+            count += usize::from(unsafe { table.is_bucket_full(place) });
+        }
+        // SAFETY: these buckets exist and are full, and the table outlives the references.
+        let settled = full[..count].iter().map(|place| unsafe { &table.bucket(*place).as_ref().0.0 });
+        let shift = self.places().trailing_zeros() - self.recent.len().trailing_zeros();
+        let recent = self.recent.iter().skip(first >> shift).take(WINDOW_PLACES >> shift);
+        settled.chain(recent).fold(0, |count, slot| {
+            slots[count % WINDOW_SLOTS] = slot;
+            count + usize::from(slot.load(Relaxed) > REMOVED)
         })
     }
 

@@ -201,8 +201,9 @@ pub struct Undo<W: 'static> {
     /// Its first word says whether the commit is shown.
     first: &'static [W],
     further: Vec<Vec<W>>,
-    /// The number of used words of the last page.
+    /// The numbers of used words of the first page, and of the last further one.
     used: usize,
+    used_of_last: usize,
 }
 
 impl<W: Word> Undo<W> {
@@ -211,7 +212,7 @@ impl<W: Word> Undo<W> {
     pub fn new(page_words: usize) -> Self {
         let first = Box::leak(zeros(page_words));
         assert!(address(first.as_ptr()) >> ADDRESS_BITS == 0 && (page_words as u64) < WAS_VIEW);
-        Self { first, further: Vec::new(), used: 1 }
+        Self { first, further: Vec::new(), used: 1, used_of_last: 0 }
     }
 
     /// Adds a record to a shard that the caller has locked exclusively. Returns whether that has opened its mark.
@@ -222,15 +223,17 @@ impl<W: Word> Undo<W> {
             Before::Cell(word, words) => (words.len() as u64, word, words),
             Before::View(view) => (WAS_VIEW, view, &[][..]),
         };
-        if self.used + HEAD_WORDS + words.len() > self.first.len() {
-            self.add_page();
-        }
-        let page = self.further.last().map_or(self.first, Vec::as_slice);
-        let record = &page[self.used..][..HEAD_WORDS + words.len()];
-        self.used += record.len();
+        let (first, length_of_record) = (self.first, HEAD_WORDS + words.len());
+        let record = match first.get(self.used..self.used + length_of_record) {
+            Some(record) => {
+                self.used += length_of_record;
+                record
+            }
+            None => self.in_further_page(length_of_record),
+        };
         let count = mark.count.load(Relaxed);
         let earlier = if count & OPEN == 0 { 0 } else { mark.newest.load(Relaxed) };
-        let head = [earlier, hash, length << ADDRESS_BITS | address(self.first.as_ptr()), word];
+        let head = [earlier, hash, length << ADDRESS_BITS | address(first.as_ptr()), word];
         record.iter().zip(head).for_each(|(to, word)| to.store(word, Relaxed));
         record[HEAD_WORDS..].iter().zip(words).for_each(|(to, word)| to.store(word.load(Relaxed), Relaxed));
         mark.newest.store(address(record.as_ptr()), Release);
@@ -239,9 +242,14 @@ impl<W: Word> Undo<W> {
     }
 
     #[cold]
-    fn add_page(&mut self) {
-        self.further.push(zeros(self.first.len()).into_vec());
-        self.used = 0;
+    fn in_further_page(&mut self, words: usize) -> &[W] {
+        let page_words = self.first.len();
+        if self.further.is_empty() || self.used_of_last + words > page_words {
+            self.further.push(zeros(page_words).into_vec());
+            self.used_of_last = 0;
+        }
+        self.used_of_last += words;
+        &self.further[self.further.len() - 1][self.used_of_last - words..self.used_of_last]
     }
 
     /// Has the commit take effect, in all its shards at once.

@@ -4,6 +4,7 @@
 //! takes effect before the lock is released, and retires what it has unlinked afterwards.
 #![allow(unsafe_code)]
 
+use std::mem::ManuallyDrop;
 use std::ops::Deref;
 
 use dashmap::{RwLockReadGuard, RwLockWriteGuard};
@@ -112,6 +113,16 @@ impl Exclusive for Writing<'_> {
     fn writer(&mut self) -> Writer<'_> {
         // SAFETY: the lock is that of this index.
         unsafe { self.committing.writer(self.index, &mut self.lock) }
+    }
+
+    #[inline(always)]
+    fn unlock(self) {
+        let mut all = ManuallyDrop::new(self);
+        all.committing.finish();
+        // SAFETY: the guard is not used again. The commit owns nothing when it has ended.
+        drop(unsafe { std::ptr::read(&raw const all.lock) });
+        let Committing { table, commit } = &mut all.committing;
+        commit.end(&table.outlets);
     }
 }
 
@@ -310,6 +321,7 @@ impl Table {
     #[inline(never)]
     fn switch_if_unlocked(&self) {
         if let Some(switch) = crate::switching::switch()
+            && !crate::journal::is_collecting()
             && (0..self.shards()).all(|index| !self.lock(index).is_locked())
         {
             switch();

@@ -19,28 +19,48 @@ use annulus_core::types::KeyHash;
 
 const CACHE_LINE_BYTES: usize = 64;
 
+/// The cells of so many recent keys of a batch are prefetched.
+const RECENT_KEYS_MAX: usize = 4;
+
 /// A cell, or else the number of removals in the shard of an absent key.
 pub(crate) type Seen<'c> = Result<CellRef<'c>, u32>;
 
 /// The same with the word of the cell; `None` if the reader needs the lock.
 type Copied = Option<Result<u64, u32>>;
 
+/// Returns the word of a cell, whose second cache line is then fetched together with its first.
+#[inline(always)]
+fn fetching_rest(word: u64) -> u64 {
+    // SAFETY: the cell is not read.
+    prefetch(unsafe { CellRef::of_word(word) }.address() + CACHE_LINE_BYTES);
+    word
+}
+
 impl Table {
-    /// The second step of a batch, when the slots are in the cache: prefetches so many cache lines of the cell, or else
-    /// the recent slots.
+    /// The second step of a batch, when the slots are in the cache: prefetches so many cache lines of each cell.
     #[inline(always)]
-    pub(crate) fn prefetch_cell<const LINES: usize>(&self, hash: KeyHash) {
+    pub(crate) fn prefetch_cells<const LINES: usize>(&self, hashes: impl Iterator<Item = KeyHash>) {
         let _pinned = pin();
-        // SAFETY: the thread is pinned.
-        let view = unsafe { self.heads[self.shard_of(hash.token())].published.view() };
-        match view.map(|view| view.guess(hash.0)) {
-            Some(Ok(word)) => {
-                // SAFETY: the cell is not read.
-                let address = unsafe { CellRef::of_word(word) }.address();
-                (0..LINES).for_each(|line| prefetch(address + line * CACHE_LINE_BYTES));
+        let fetch = |word| {
+            // SAFETY: the cell is not read.
+            let address = unsafe { CellRef::of_word(word) }.address();
+            (0..LINES).for_each(|line| prefetch(address + line * CACHE_LINE_BYTES));
+        };
+        // The slots of recent keys are not in the cache yet, so these come last.
+        let (mut recent, mut count) = ([None; RECENT_KEYS_MAX], 0);
+        for hash in hashes {
+            // SAFETY: the thread is pinned.
+            let Some(view) = (unsafe { self.parts_of(hash).2.published.view() }) else { continue };
+            match view.guess(hash.0) {
+                Ok(word) => fetch(word),
+                Err(slot) => {
+                    prefetch(std::ptr::from_ref(slot).addr());
+                    (recent[count % RECENT_KEYS_MAX], count) = (Some((view, hash)), count + 1);
+                }
             }
-            Some(Err(recent)) => prefetch(std::ptr::from_ref(recent).addr()),
-            None => {}
+        }
+        for (view, hash) in recent.into_iter().map_while(|key| key) {
+            view.find_recent(hash.0, |_| true).into_iter().for_each(|(_, word)| fetch(word));
         }
     }
 
@@ -53,16 +73,23 @@ impl Table {
         (copy, need): (&'c mut CellCopy<'_>, Need),
         accept: impl Fn() -> bool,
     ) -> Option<(Seen<'c>, Look)> {
-        let (index, _pinned) = (self.shard_of(hash.token()), pin());
-        let shard = (&self.outlets.marks[index], &self.heads[index].published);
+        let (_pinned, (index, mark, head, _)) = (pin(), self.parts_of(hash));
         // SAFETY: the thread is pinned, and the reader passes only words of this shard, with the words that were saved.
         // The result is the copy of a cell that no writer has changed meanwhile.
         let (seen, look) = unsafe {
-            let take =
-                |met: Option<Met<'_, _>>| self.take_met((index, hash), met, (&mut *copy, need), &accept);
-            let (seen, look) = match reader::read_quiet(shard, (hash.0, |word| has_key(word, key)), take) {
-                Some(read) => read,
-                None => self.read_beside_writer((hash, key), (copy, need), accept)?,
+            // The first cell with the key's fingerprint is nearly always its own.
+            let first = reader::read_quiet(
+                (mark, &head.published),
+                (hash.0, |_| true),
+                #[inline(always)]
+                |met| match met {
+                    Some(Met { word, .. }) if !has_key(fetching_rest(word), key) => None,
+                    _ => Some(self.take_met((index, hash), met, (&mut *copy, need), &accept)),
+                },
+            );
+            let (seen, look) = match first {
+                Some((Some(seen), look)) => (seen, look),
+                _ => self.read_patiently((hash, key), (copy, need), accept)?,
             };
             (seen?.map(|word| CellRef::of_word(word)), look)
         };
@@ -71,11 +98,13 @@ impl Table {
         Some((seen, look))
     }
 
+    /// Reads a key beside a writer, or behind another one with the same fingerprint.
+    ///
     /// # Safety
     /// The thread is pinned.
     #[cold]
     #[inline(never)]
-    unsafe fn read_beside_writer(
+    unsafe fn read_patiently(
         &self,
         (hash, key): (KeyHash, &[u8]),
         (copy, need): (&mut CellCopy<'_>, Need),
@@ -118,7 +147,7 @@ impl Table {
     #[inline(never)]
     unsafe fn tell_of_unlocked_read(&self, hash: KeyHash, slot: Option<(&AtomicU64, u64)>) -> Option<()> {
         let is_claimed = self.has(Observers::CLAIMS) && self.claims.exclusive.load(Ordering::SeqCst) > 0;
-        if is_claimed || self.has(Observers::NEW_LISTENER) {
+        if is_claimed && self.claims.filter.may_have(hash) || self.has(Observers::NEW_LISTENER) {
             return None;
         }
         if let Some(slot) = slot.filter(|_| self.has(Observers::USES)) {
@@ -131,6 +160,6 @@ impl Table {
     /// Whether a shard surely is as it was at a look.
     #[inline]
     pub(crate) fn is_as_at(&self, hash: KeyHash, look: Look) -> bool {
-        look.is_quiet() && self.outlets.marks[self.shard_of(hash.token())].lasts(look)
+        look.is_quiet() && self.parts_of(hash).1.lasts(look)
     }
 }

@@ -67,7 +67,7 @@ fn a_thread_that_may_not_sleep_does_nothing_in_a_shard_that_is_taken() {
     writer.put(taken.1, b"1").unwrap();
     let both = [taken.0, free.0].into_iter();
     let held = store.lock_shards([taken.0].into_iter());
-    store.prefetch_cell(taken.0);
+    store.prefetch_cells([taken.0].into_iter());
     assert_eq!(store.try_peek(taken, NOW, spins, |_| ()), Err(ShardTaken));
     assert_eq!(
         store.try_update(taken, &mut writer.clock, spins, |_| (Mutation::Remove, ())),

@@ -114,7 +114,7 @@ fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {
     let read = || {
         while !ends.load(Ordering::Relaxed) {
             let key = fastrand::u8(..40);
-            store.prefetch_cell(store.hash(&[key]));
+            store.prefetch_cells([store.hash(&[key])].into_iter());
             let value = get(&store, &[key], NOW).map_or(Vec::new(), |entry| entry.value);
             assert!(
                 value.iter().all(|byte| *byte == value[0]) && value.first().is_none_or(|it| it % 40 == key)
@@ -140,4 +140,34 @@ fn readers_find_whole_values_while_cells_and_tables_are_replaced_and_freed() {
         ends.store(true, Ordering::Relaxed);
         assert!(ended.iter().all(Result::is_ok));
     });
+}
+
+#[test]
+fn keys_with_the_same_hash_are_told_apart() {
+    let (store, hash) = (store(2, None), annulus_core::types::KeyHash(7));
+    let (mut writer, keys) = (Writer::new(&store, 0), [b"first", b"other", b"never"]);
+    for key in &keys[..2] {
+        let mutation = Mutation::string(NewValue::Bytes(*key), None);
+        store.update(hash, *key, &mut writer.clock, |_| (mutation, ())).unwrap();
+    }
+    let found = keys.map(|key| store.get(hash, key, WallTime(0), |cell| cell.map(|it| it.value() == key)));
+    assert_eq!(found, [Some(true), Some(true), None]);
+}
+
+#[test]
+fn an_exclusive_claim_learns_of_the_reads_of_its_keys_and_leaves_others_without_locks() {
+    let store = store(2, None);
+    let is_unlocked =
+        |key: &[u8]| store.sight((store.hash(key), key), (NOW, Need::Value), || true, |_| ()).is_some();
+    let claim = store.begin_claim();
+    claim.add(store.hash(b"claimed"));
+    store.exclude_readers(&claim);
+    assert!(is_unlocked(b"other") && !is_unlocked(b"claimed") && !claim.is_seen());
+    get(&store, b"claimed", NOW);
+    assert!(claim.is_seen());
+    claim.add_scan(annulus_core::space::Space::DEFAULT, None);
+    assert!(!is_unlocked(b"other"));
+    store.end_claim(&claim);
+    store.exclude_readers(&store.begin_claim());
+    assert!(is_unlocked(b"other") && is_unlocked(b"claimed"));
 }

@@ -51,7 +51,7 @@ impl Answer {
                 ahead.clone().filter_map(|request| request.ok().and_then(|envelope| envelope.request.key()));
             let store = &engine.shared.store;
             keys.clone().for_each(|key| store.prefetch_slot(store.hash(key)));
-            keys.for_each(|key| store.prefetch_cell(store.hash(key)));
+            store.prefetch_cells(keys.map(|key| store.hash(key)));
             for _ in 0..BATCH_KEYS_AHEAD {
                 if requests.rest().count() == 0 || engine.budget.is_spent() || self.unfinished.is_some() {
                     return requests.rest();

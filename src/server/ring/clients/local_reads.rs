@@ -48,7 +48,7 @@ impl CommandSeries {
             return false;
         }
         let keys = self.commands.iter().take(count).filter_map(SeriesCommand::read_key);
-        keys.for_each(|(_, hash)| store.prefetch_cell(hash));
+        store.prefetch_cells(keys.map(|(_, hash)| hash));
         self.local_reads = LocalReads { missing: 0, confirmed: 0 };
         for place in 0..count {
             let (command, before) =

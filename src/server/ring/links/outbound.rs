@@ -89,7 +89,7 @@ impl Listeners<'_> {
             (hashes[count], count) = (hash, count + 1);
         }
         hashes[..count].iter().for_each(|hash| self.store.prefetch_slot(*hash));
-        hashes[..count].iter().for_each(|hash| self.store.prefetch_cell(*hash));
+        self.store.prefetch_cells(hashes[..count].iter().copied());
     }
 
     fn handle_message(&mut self, node: NodeNumber, incoming: ReceivedMessage<'_>) -> Result<(), LinkError> {

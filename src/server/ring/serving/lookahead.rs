@@ -48,11 +48,9 @@ impl<'a> Lookahead<'a> {
     #[inline]
     pub(crate) fn messages(&self, store: &Store) -> impl Iterator<Item = &PeerMessage<'a>> {
         let messages = || self.messages[..self.count].iter().flatten();
-        for (message, hash) in messages().zip(self.hashes) {
-            if matches!(message, PeerMessage::ReplicaRequest(_)) {
-                store.prefetch_cell(hash);
-            }
-        }
+        let requests =
+            messages().zip(self.hashes).filter(|(it, _)| matches!(it, PeerMessage::ReplicaRequest(_)));
+        store.prefetch_cells(requests.map(|(_, hash)| hash));
         messages()
     }
 }
