@@ -64,7 +64,8 @@ impl Head {
         prefetch(self.published.address() as usize);
         prefetch(control.wrapping_add(bucket));
         prefetch(control.wrapping_sub((bucket + 1) * size_of::<u64>()));
-        prefetch(control.wrapping_sub((bucket + 8) * size_of::<u64>()));
+        // Few keys lie further from their first bucket.
+        prefetch(control.wrapping_sub((bucket + 4) * size_of::<u64>()));
     }
 
     /// Prefetches the view, and the slots of the next windows from a place on.

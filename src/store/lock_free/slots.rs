@@ -112,7 +112,8 @@ fn table_of<W>(buckets: usize) -> Settled<W> {
     table
 }
 
-/// The slots of a shard between two times at which it settles. It does not own the cells.
+/// The slots of a shard between two times at which it settles. It does not own the cells, and fills one cache line.
+#[repr(align(64))]
 pub struct View<W> {
     /// While the view is published, this is an alias of DashMap's table.
     settled: ManuallyDrop<Settled<W>>,
