@@ -135,21 +135,20 @@ impl Evictor {
             return Err(error);
         }
         let bytes = exchange.values_bytes();
-        let Ok(mut freed_bytes) = self.free_for(table, memory, bytes) else {
-            // What other threads have freed for their next writes may suffice.
-            memory.leave_to_domains(0);
-            return memory.exchange(exchange, Source::Client);
-        };
+        let freed = self.free_for(table, memory, bytes).ok();
+        let mut freed_bytes = freed.unwrap_or(0);
         // Other writes may take what was freed. This one is stored at the latest when it has freed all that it takes,
         // or when others have removed the last keys that it counted on.
-        while let Err(error) = memory.exchange(exchange, Source::Client) {
-            match self.evict(table, bytes - freed_bytes, |freed| memory.release(freed)) {
-                0 if freed_bytes == 0 => return Err(error),
-                0 => {
-                    memory.charge_anyway(bytes);
-                    break;
-                }
-                more => freed_bytes += more,
+        while memory.exchange(exchange, Source::Client).is_err() {
+            let wanted = freed.map_or(0, |_| (bytes - freed_bytes).min(1));
+            let more = self.evict(table, wanted, |freed| memory.release(freed));
+            freed_bytes += more;
+            if more == 0 {
+                // What other threads have freed for their next writes may suffice.
+                memory.leave_to_domains(0);
+                let charged = memory.exchange(exchange, Source::Client);
+                return charged
+                    .or_else(|error| (freed_bytes > 0).then(|| memory.charge_anyway(bytes)).ok_or(error));
             }
         }
         Ok(())

@@ -99,9 +99,7 @@ impl Connections {
             let slot = self.slab.insert(Connection { input, received_at, readable: true, ..new });
             self.unwatched.push(self.slab[slot].id(slot));
             self.queue(slot);
-            if self.has_missed_its_end(engine, slot, applied) {
-                self.close(engine, slot);
-            }
+            self.catch_up_on_roles(engine, slot, applied);
             seeded_bug!(MovedConnectionKeepsRules => continue);
             self.users.review_again();
         }

@@ -133,3 +133,18 @@ fn the_threads_of_a_full_cache_rarely_write_its_memory_account() {
     let writes = writes.count();
     assert!(writes < 600 && store.used_bytes() <= 16 << 20, "{writes} of 10,000");
 }
+
+#[test]
+#[cfg_attr(miri, ignore = "it takes too long")]
+fn a_write_takes_what_another_thread_has_evicted_when_no_key_can_go() {
+    let store = store(64, Some(16 << 20));
+    store.set_eviction(Eviction::Volatile);
+    let mut writer = Writer::new(&store, 0);
+    let expiry = annulus_core::message::ExpiryChange::AfterMs(1 << 30);
+    writer.put_expiring(b"expiring", &[b'v'; 3000], expiry).unwrap();
+    let mut put =
+        |domain, key: u64| crate::memory::in_domain(domain, || writer.put(&key.to_be_bytes(), &[b'v'; 64]));
+    let last = (0..).find(|key| put(0, *key).is_ok() && store.evictor().evicted() > 0).unwrap();
+    let stored = (last + 1..last + 11).filter(|key| put(1, *key).is_ok()).count();
+    assert!(stored > 0 && store.used_bytes() <= 16 << 20, "{stored}");
+}

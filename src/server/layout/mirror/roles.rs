@@ -57,18 +57,17 @@ impl Connections {
         self.attend_ending(engine.now);
     }
 
-    /// Whether a connection that comes from another worker has missed a kill, or a role that closes it. `applied` is
-    /// what that worker had [applied](crate::layout::passage::Passing::applied).
-    pub(crate) fn has_missed_its_end(
-        &self,
-        engine: &Engine,
-        slot: usize,
-        (change, kill): (u64, u64),
-    ) -> bool {
-        let has_ended = change < self.passing.change && self.passing.role != WorkerRole::Serves;
-        let has_ended = has_ended || change + 1 < self.passing.change;
-        has_ended && self.slab[slot].session.is_bound_to_primary()
-            || self.has_escaped_kill(engine, slot, kill)
+    /// Applies the roles and kills to a connection that its former worker had not
+    /// [applied](crate::layout::passage::Passing::applied) yet.
+    pub(crate) fn catch_up_on_roles(&mut self, engine: &Engine, slot: usize, (change, kill): (u64, u64)) {
+        let (missed, is_killed) =
+            (self.passing.change.saturating_sub(change), self.has_escaped_kill(engine, slot, kill));
+        let has_ended = missed > u64::from(self.passing.role == WorkerRole::Serves);
+        let session = &mut self.slab[slot].session;
+        session.closing |= is_killed || has_ended && session.is_bound_to_primary();
+        if missed > 0 && matches!(session.binding(), Binding::Refused(_)) {
+            session.set_binding(Binding::Unbound);
+        }
     }
 
     fn adopt_role(&mut self, engine: &Engine, role: WorkerRole, change: u64) {
