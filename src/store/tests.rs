@@ -35,6 +35,13 @@ pub(crate) fn store(shards: usize, memory_bytes_max: Option<u64>) -> Store {
     Store::new(&StoreConfig { shards, memory_bytes_max, ..StoreConfig::default() })
 }
 
+/// Frees what writers have retired. The epochs belong to the process, so readers of other tests may delay that.
+fn free_retired(store: &Store) {
+    while store.attend_readers() || store.retired_bytes() > 0 {
+        std::thread::yield_now();
+    }
+}
+
 /// A copy of a key's cell.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Entry {

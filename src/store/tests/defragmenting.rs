@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Writer, get, store};
+use super::{Writer, free_retired, get, store};
 use crate::{Defragmented, Defragmenter, Store};
 use annulus_core::config::defragmentation::TRIES_MAX;
 use annulus_core::message::ExpiryChange;
@@ -33,6 +33,7 @@ fn address(store: &Store, key: &[u8]) -> usize {
 fn pass(store: &Store) -> (Defragmenter, u32) {
     let (mut pass, mut blocked) = (Defragmenter::default(), 0);
     loop {
+        free_retired(store);
         let before = pass.moved;
         let step = store.defragment(&mut pass);
         assert!(pass.moved - before <= 16, "a step is bounded");

@@ -99,10 +99,8 @@ fn writers_wait_at_the_bound_while_a_reader_stands_still() {
     assert!(writes < 10_000 && store.retired_bytes() <= (BYTES_MIN + 2 * BATCH_BYTES) as u64, "{writes}");
     assert!(get(&store, b"key", NOW).is_some(), "reads go on");
     drop(pinned);
-    // Readers of other tests may delay this.
-    while !put(&values[0]) || store.attend_readers() || store.retired_bytes() > 0 {
-        thread::yield_now();
-    }
+    super::free_retired(&store);
+    assert!(put(&values[0]));
 }
 
 /// `.ci/deep memory-checker` runs it under Valgrind.
