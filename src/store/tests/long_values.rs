@@ -82,7 +82,7 @@ fn a_long_value_that_only_a_reader_keeps_is_counted() {
         let (store, records) = store_with_long_value();
         let (page, _) = store.record_shards(Token(0), usize::MAX);
         end(&store);
-        super::free_retired(&store);
+        free_retired(&store);
         assert!(
             (LONG_BYTES..LONG_BYTES + VALUE_SEGMENT_BYTES).contains(&(store.background_bytes() as usize))
         );
