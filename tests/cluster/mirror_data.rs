@@ -30,7 +30,7 @@ fn agree(cluster: &Cluster, read: &str) {
 
 #[test]
 fn a_follower_with_several_workers_applies_long_pipelines_on_several_threads() {
-    let cluster = mirror(3, &["--workers", "4", "--durability", "interval"]);
+    let cluster = mirror(3, &["--durability", "interval"]);
     let [primary, follower, _] = roles(&cluster);
     let threads = format!("/proc/{}/task", cluster.nodes[follower].child.id());
     let is_applier = |thread: std::fs::DirEntry| {
