@@ -20,7 +20,7 @@ impl ProtocolVersions {
     pub const OLDEST_ON_LINKS: u8 = Self::V17;
 
     /// The versions of the metadata that this program can go on with.
-    pub const OWN: Self = Self { oldest: 12, newest: Self::V24 };
+    pub const OWN: Self = Self { oldest: 12, newest: Self::V25 };
 
     /// The version that adds flushes, changes of zones and the durability of a cluster to the metadata.
     pub const V13: u8 = 13;
@@ -55,6 +55,9 @@ impl ProtocolVersions {
 
     /// The version that adds a mirror's links for heartbeats and for passed clients, and commands of Redis 8.
     pub const V24: u8 = 24;
+
+    /// The version that adds sessions that move with a mirror's primary, and the settings that a mirror shares.
+    pub const V25: u8 = 25;
 
     /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.
     pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V17 };
