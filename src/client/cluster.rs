@@ -274,7 +274,7 @@ impl ClusterClient {
     /// Records whether a node answers. One that did not is asked last for a while.
     fn note_answer(&mut self, address: Address, error: Option<&Error>) {
         if let Some(Map { placement: None, primary, .. }) = &self.map {
-            // A primary that is deposed closes its connections, and then passes new ones on to its successor.
+            // A primary that is deposed closes its connections, unless it has handed over, and passes new ones on.
             let has_answered = error.is_none_or(|error| matches!(error, Error::Refused { .. }));
             self.doubts_primary |= !(has_answered && (*primary == Some(address) || address.is_unix()));
         }

@@ -844,4 +844,20 @@ pub enum SeededBug {
     PartsLoggedAtOnce,
     /// A part of a group does not say which of its changes came after a removal.
     PartLacksRemovalNumbers,
+    /// The next primary serves before the sessions of the last one are back.
+    ServesBeforeGathered,
+    /// A session that comes back after its primary has begun to serve is continued.
+    LateSessionResumes,
+    /// A subscriber is handed back before its messages have left the inbox.
+    SubscriberLeavesEarly,
+    /// A session is handed back before the follower has marked the end of its input.
+    ReturnBeforeMark,
+    /// A session that moves forgets its watches, and its EXEC runs.
+    MovedWatchHolds,
+    /// A tracking client that moves keeps its cache.
+    MovedCacheStays,
+    /// A blocked client that moves becomes the youngest waiter.
+    MovedWaiterLosesRank,
+    /// A blocked client that moves gets its whole timeout again.
+    MovedWaiterWaitsAnew,
 }

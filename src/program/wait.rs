@@ -96,6 +96,8 @@ pub struct Wait {
     under_way: Option<Scope>,
     arrived: Timestamp,
     deadline: Option<Timestamp>,
+    /// Whether the command has begun on another node, so that its deadline does not follow from `arrived`.
+    is_resumed: bool,
     /// Why the last try was refused, if it was; the pause after it, and the end of that pause.
     refused: Option<CommandError>,
     pause: Duration,
@@ -134,12 +136,34 @@ impl Wait {
             under_way: None,
             arrived,
             deadline: None,
+            is_resumed: false,
             refused: None,
             pause: Duration::ZERO,
             not_before: arrived,
             unblocking: None,
             decided: None,
         }
+    }
+
+    /// Makes a new wait one that has found nothing on another node with all keys, and has so much time `left`.
+    pub fn resume(&mut self, left: Option<Duration>) {
+        self.set_timeout(left);
+        self.note_empty(self.keys.len(), self.keys.len());
+        (self.needs_whole, self.is_resumed) = (false, true);
+        seeded_bug!(MovedWaiterWaitsAnew => {
+            self.is_resumed = false;
+            self.set_timeout(self.shape.timeout(&self.arguments()).filter(|it| !it.is_zero()));
+        });
+    }
+
+    /// Whether it only waits, so that another node can [resume](Self::resume) it.
+    pub fn is_at_rest(&self) -> bool {
+        self.is_blocked() && self.under_way.is_none() && self.decided.is_none() && self.unblocking.is_none()
+    }
+
+    /// The time until its timeout, if it has one.
+    pub fn time_left(&self, now: Timestamp) -> Option<Duration> {
+        self.deadline.map(|deadline| Duration::from_nanos(deadline.nanos_since(now)))
     }
 
     /// The words of the command.
@@ -367,7 +391,9 @@ impl Wait {
     }
 
     fn set_timeout(&mut self, timeout: Option<Duration>) {
-        self.deadline = timeout.map(|timeout| self.arrived.after(timeout.min(TIMEOUT_MAX)));
+        if !self.is_resumed {
+            self.deadline = timeout.map(|timeout| self.arrived.after(timeout.min(TIMEOUT_MAX)));
+        }
     }
 
     /// Has a try repeated after a pause if it has taken nothing and may succeed later, as after a failover.

@@ -78,9 +78,14 @@ const EXISTS: &str = "a circuit exists until its owner closes it";
 impl Multiplexer {
     /// Opens a circuit.
     pub fn open(&mut self, owner: usize) -> CircuitId {
+        self.open_with(owner, TrunkFrame::Open)
+    }
+
+    /// Opens a circuit with this kind of frame.
+    pub fn open_with(&mut self, owner: usize, frame: fn(CircuitId) -> TrunkFrame<'static>) -> CircuitId {
         let id = self.last_id + 1;
         self.accept(id, owner).expect("the id is new");
-        self.send(&TrunkFrame::Open(id));
+        self.send(&frame(id));
         id
     }
 
@@ -95,6 +100,12 @@ impl Multiplexer {
         self.last_id = id;
         self.circuits.insert(id, State { owner, ..State::default() });
         Ok(())
+    }
+
+    /// The owner of a circuit, unless this end has closed that.
+    #[must_use]
+    pub fn owner(&self, id: CircuitId) -> Option<usize> {
+        self.circuits.get(&id).map(|state| state.owner)
     }
 
     /// Whether it has no circuit.

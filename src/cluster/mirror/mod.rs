@@ -1,11 +1,12 @@
 //! What the members of a mirror decide: where two histories part, what a majority holds, when to send, how long a lease
-//! lasts, and who is healthy.
+//! lasts, who is healthy, and when the sessions of the last primary are back.
 //!
 //! Invariant: nothing here does I/O. The terms are rules of the topology, and `server::mirror` acts.
 
 mod backlog;
 mod contact;
 mod disk_watch;
+mod gathering;
 mod health;
 mod heartbeats;
 mod lease;
@@ -17,6 +18,7 @@ mod tally;
 pub use backlog::{BacklogSizes, GroupBacklog};
 pub use contact::{Contact, Signs, Timeouts};
 pub use disk_watch::DiskWatch;
+pub use gathering::Gathering;
 pub use health::{FollowerNews, PrimaryHealth};
 pub use heartbeats::Heartbeats;
 pub use lease::{Grants, Lease};

@@ -63,6 +63,12 @@ pub const CHANGE_WAIT_MAX: Duration = Duration::from_secs(4);
 /// How long a primary that hands over waits for its clients and followers.
 pub const DRAIN_MAX: Duration = Duration::from_secs(2);
 
+/// If that time is over before it could hand the sessions back, it takes so much longer for those that can move.
+pub const HAND_BACK_MIN: Duration = Duration::from_millis(100);
+
+/// How long the next primary waits for these sessions, if a live node does not say that it has passed on its own.
+pub const GATHER_MAX: Duration = Duration::from_secs(1);
+
 /// How long a node that is told to stop waits for another one to become the primary.
 pub const STOP_HAND_OVER_MAX: Duration = Duration::from_secs(4);
 

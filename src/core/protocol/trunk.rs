@@ -62,6 +62,24 @@ pub enum TrunkFrame<'a> {
     },
     /// The answer to the oldest unanswered kill: how many connections the sending worker has closed.
     Killed(u64),
+    /// As [`Self::Open`], but the bytes begin with a session that a primary has handed back. Since version 25, as are
+    /// the following frames.
+    Resume(CircuitId),
+    /// The primary runs no further request of this circuit, and asks for the end of the follower's bytes.
+    Recall(CircuitId),
+    /// The replies of this circuit end here. Its further bytes are its session, and the requests that have not run.
+    Return(CircuitId),
+    /// The primary waits for the sessions that the primary of this term has handed back.
+    Gather(u64),
+    /// The answer: this one of so many workers has passed on all such sessions.
+    Gathered {
+        /// The term of the question.
+        term: u64,
+        /// The index of the sender.
+        worker: u16,
+        /// The number of workers of its node.
+        workers: u16,
+    },
 }
 
 fn head(kind: u8, number: u64, length: usize) -> [u8; HEAD_BYTES] {
@@ -100,6 +118,13 @@ pub fn encode_trunk_frame(frame: &TrunkFrame<'_>, out: &mut Vec<u8>) {
         TrunkFrame::Grant(at) => put(8, at.0, &[]),
         TrunkFrame::Kill { id, age_ns, filter } => put(9, id, &[&age_ns.to_le_bytes(), filter]),
         TrunkFrame::Killed(count) => put(10, count, &[]),
+        TrunkFrame::Resume(id) => put(11, id, &[]),
+        TrunkFrame::Recall(id) => put(12, id, &[]),
+        TrunkFrame::Return(id) => put(13, id, &[]),
+        TrunkFrame::Gather(term) => put(14, term, &[]),
+        TrunkFrame::Gathered { term, worker, workers } => {
+            put(15, term, &[&worker.to_le_bytes(), &workers.to_le_bytes()]);
+        }
     }
 }
 
@@ -133,6 +158,14 @@ pub fn decode_trunk_frame(input: &[u8]) -> Result<Option<(TrunkFrame<'_>, usize)
             TrunkFrame::Kill { id: number, age_ns: u64::from_le_bytes(*age), filter }
         }
         (10, []) => TrunkFrame::Killed(number),
+        (11, []) => TrunkFrame::Resume(number),
+        (12, []) => TrunkFrame::Recall(number),
+        (13, []) => TrunkFrame::Return(number),
+        (14, []) => TrunkFrame::Gather(number),
+        (15, &[a, b, c, d]) => {
+            let (worker, workers) = (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]));
+            TrunkFrame::Gathered { term: number, worker, workers }
+        }
         _ => return Err(broken(Field::Opcode, Fault::Undefined)),
     };
     Ok(Some((frame, HEAD_BYTES + length)))
@@ -141,7 +174,7 @@ pub fn decode_trunk_frame(input: &[u8]) -> Result<Option<(TrunkFrame<'_>, usize)
 #[test]
 fn frames_have_the_documented_bytes_and_others_are_refused() {
     let at = Timestamp(258);
-    let frames: [(TrunkFrame<'_>, &[u8]); 11] = [
+    let frames: [(TrunkFrame<'_>, &[u8]); 16] = [
         (TrunkFrame::Open(258), b""),
         (TrunkFrame::Circuit(258, CircuitFrame::Data(b"abc")), b"abc"),
         (TrunkFrame::Circuit(258, CircuitFrame::Credit(7)), b"\x07\0\0\0"),
@@ -153,6 +186,11 @@ fn frames_have_the_documented_bytes_and_others_are_refused() {
         (TrunkFrame::Grant(at), b""),
         (TrunkFrame::Kill { id: 258, age_ns: 9, filter: b"f" }, b"\x09\0\0\0\0\0\0\0f"),
         (TrunkFrame::Killed(258), b""),
+        (TrunkFrame::Resume(258), b""),
+        (TrunkFrame::Recall(258), b""),
+        (TrunkFrame::Return(258), b""),
+        (TrunkFrame::Gather(258), b""),
+        (TrunkFrame::Gathered { term: 258, worker: 1, workers: 2 }, b"\x01\0\x02\0"),
     ];
     for (kind, (frame, payload)) in (0..).zip(frames) {
         let mut bytes = Vec::new();
@@ -161,7 +199,7 @@ fn frames_have_the_documented_bytes_and_others_are_refused() {
         assert_eq!(decode_trunk_frame(&bytes), Ok(Some((frame, bytes.len()))));
         assert!((0..bytes.len()).all(|end| decode_trunk_frame(&bytes[..end]) == Ok(None)));
     }
-    for (kind, length) in [(11, 0), (2, 0), (9, 0), (1, 2)] {
+    for (kind, length) in [(99, 0), (15, 0), (2, 0), (9, 0), (1, 2)] {
         assert!(decode_trunk_frame(&[kind, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, length, 0]).is_err(), "{kind}");
     }
 }

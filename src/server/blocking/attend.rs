@@ -117,6 +117,11 @@ impl Connections {
                 Presence::Gone => true,
             };
             match (parked.wait.next(engine.now, has_left), connection) {
+                // The worker stirs all its waiters when it serves again.
+                (Next::Try, Some(connection)) if self.passing.holds_tries() && parked.wait.is_blocked() => {
+                    parked.count(engine, &mut connection.session);
+                    return self.blocked.set_timer(session, None);
+                }
                 (Next::Try, Some(connection))
                     if parked.wait.is_blocked() && lacks_lease(engine, &connection.stream) =>
                 {
@@ -146,10 +151,7 @@ impl Connections {
                     self.end(engine, session, Some(Err(UserError::Forbidden(forbidden).into())));
                 }
                 (Next::Sleep(until), connection) => {
-                    if parked.wait.is_blocked() && !std::mem::replace(&mut parked.is_counted, true) {
-                        engine.shared.waiters.blocked_clients.fetch_add(1, Ordering::Relaxed);
-                        connection.into_iter().for_each(|it| it.session.readiness.block());
-                    }
+                    connection.into_iter().for_each(|it| parked.count(engine, &mut it.session));
                     return self.blocked.set_timer(session, until);
                 }
                 (Next::Reply(reply), _) => self.end(engine, session, Some(reply)),
@@ -165,11 +167,7 @@ impl Connections {
         session: u64,
         reply: Option<Result<Option<Vec<u8>>, CommandError>>,
     ) {
-        self.blocked.set_timer(session, None);
-        let Some(parked) = self.blocked.parked.remove(&session) else { return };
-        let waiters = &engine.shared.waiters;
-        waiters.waited_keys.fetch_sub(parked.wait.key_count(), Ordering::Relaxed);
-        waiters.blocked_clients.fetch_sub(parked.is_counted.into(), Ordering::Relaxed);
+        let Some(parked) = self.blocked.remove(engine, session) else { return };
         let operation = parked.wait.id.0;
         let level = (!engine.has_all_keys).then_some(Level::Linearizable);
         let timing =
@@ -198,6 +196,14 @@ impl Connections {
 }
 
 impl Parked {
+    /// Counts it among the blocked clients, once it has found nothing.
+    fn count(&mut self, engine: &Engine, session: &mut Session) {
+        if self.wait.is_blocked() && !std::mem::replace(&mut self.is_counted, true) {
+            engine.shared.waiters.blocked_clients.fetch_add(1, Ordering::Relaxed);
+            session.readiness.block();
+        }
+    }
+
     /// Makes the try that is due, or in a cluster starts it. Returns its program if that is deferred.
     fn make_try(
         &mut self,

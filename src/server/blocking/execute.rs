@@ -17,7 +17,7 @@ use crate::session::transaction::Watches;
 use annulus_command::CommandError;
 use annulus_command::blocking::Shape;
 use annulus_command::collections::refusal;
-use annulus_command::spec::entry;
+use annulus_command::spec::{CommandId, entry};
 use annulus_command::words::Words;
 use annulus_core::config::blocking::WAITED_KEYS_MAX;
 use annulus_core::protocol::resp::request::Arguments;
@@ -41,20 +41,15 @@ pub(crate) fn begin(
     shape: Shape,
 ) -> Result<(), CommandError> {
     let Context { engine, session, out, id, .. } = context;
-    let (waiters, store) = (&engine.shared.waiters, &engine.shared.store);
+    let waiters = &engine.shared.waiters;
     if waiters.waited_keys.load(Ordering::Relaxed) + shape.keys.len() > WAITED_KEYS_MAX {
         return Err(refusal(format!(
             "OVERLOADED the clients of a node may wait for at most {WAITED_KEYS_MAX} keys together: block on fewer \
              keys, or through another node"
         )));
     }
-    let mut words = Words::default();
-    let stored = words.in_space(session.database(), entry(*id), arguments);
-    let keys =
-        shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
-    let ((node, worker), since) = (engine.own_destination(), waiters.next_since(engine.clock.wall()));
-    let waiter = Waiter { lane: shape.lane, since, node, worker, session: session.id };
-    let mut wait = Wait::new(*id, arguments, shape, keys, waiter, engine.has_all_keys, engine.time.now());
+    let since = waiters.next_since(engine.clock.wall());
+    let mut wait = new_wait(engine, session, (*id, arguments), shape, since);
     if engine.has_all_keys {
         match try_here(engine, session, &mut wait)? {
             Tried::Ended(outcome) if outcome.blocked.is_none() => {
@@ -68,6 +63,23 @@ pub(crate) fn begin(
     engine.recorder.uncount(id.0);
     context.ask(Pause::Blocked(Box::new(wait)));
     Ok(())
+}
+
+/// The wait of a command that has the rank `since`, before its first try.
+pub(super) fn new_wait(
+    engine: &Engine,
+    session: &Session,
+    (id, arguments): (CommandId, &Arguments<'_>),
+    shape: Shape,
+    since: u64,
+) -> Wait {
+    let (mut words, store) = (Words::default(), &engine.shared.store);
+    let stored = words.in_space(session.database(), entry(id), arguments);
+    let keys =
+        shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
+    let (node, worker) = engine.own_destination();
+    let waiter = Waiter { lane: shape.lane, since, node, worker, session: session.id };
+    Wait::new(id, arguments, shape, keys, waiter, engine.has_all_keys, engine.time.now())
 }
 
 /// The program of the try that is due. The caller checks the rules of the user.

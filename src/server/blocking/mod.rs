@@ -6,5 +6,6 @@
 mod attend;
 mod delivery;
 pub(crate) mod execute;
+mod moving;
 pub(crate) mod shared;
 pub(crate) mod worker;

@@ -138,7 +138,19 @@ impl Waiters {
             let value_type = written.new_value().map(|new| new.value_type);
             self.note_change((written.hash(), &written.key), value_type, Some(program), notices);
         }
-        let Some(blocking) = program.blocking.filter(|_| is_blocked) else { return };
+        if let Some(blocking) = program.blocking.filter(|_| is_blocked) {
+            self.add_at_keys(program, blocking.waiter, store, now);
+        }
+    }
+
+    /// Adds the waiter of a command that has blocked on another node. Later commands rank behind it.
+    pub(crate) fn add_resumed(&self, program: &Program, waiter: Waiter, store: &Store, now: Timestamp) {
+        self.last_since.fetch_max(waiter.since.saturating_add(1), Ordering::Relaxed);
+        self.add_at_keys(program, waiter, store, now);
+    }
+
+    /// Adds a waiter at the keys of the blocking command that is its `program`.
+    fn add_at_keys(&self, program: &Program, waiter: Waiter, store: &Store, now: Timestamp) {
         let shape = program.commands.get(0).and_then(|words| Shape::of(entry(find(&words[0])?), &words));
         let Some(shape) = shape else { return };
         let mut keys = Vec::new();
@@ -146,7 +158,7 @@ impl Waiters {
         let destination = keys.get(1).filter(|_| shape.form == Form::Move).map(|(hash, _)| *hash);
         for (hash, key) in keys.iter().take(shape.keys.len()) {
             let reservation = Reservation::new(&self.reservations, *hash, destination);
-            self.add((*hash, key), blocking.waiter, now, Some(reservation));
+            self.add((*hash, key), waiter, now, Some(reservation));
         }
     }
 

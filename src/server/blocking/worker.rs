@@ -10,6 +10,7 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
 use crate::session::ConnectionId;
@@ -51,6 +52,25 @@ impl BlockedClients {
         self.parked.is_empty()
     }
 
+    /// Whether the command of this session only waits.
+    pub(crate) fn is_at_rest(&self, session: u64) -> bool {
+        self.parked.get(&session).is_some_and(|parked| parked.wait.is_at_rest())
+    }
+
+    /// Whether all commands only wait.
+    pub(crate) fn are_at_rest(&self) -> bool {
+        self.parked.values().all(|parked| parked.wait.is_at_rest())
+    }
+
+    /// Takes a command that ends.
+    pub(super) fn remove(&mut self, engine: &Engine, session: u64) -> Option<Parked> {
+        self.set_timer(session, None);
+        let (parked, waiters) = (self.parked.remove(&session)?, &engine.shared.waiters);
+        waiters.waited_keys.fetch_sub(parked.wait.key_count(), Ordering::Relaxed);
+        waiters.blocked_clients.fetch_sub(parked.is_counted.into(), Ordering::Relaxed);
+        Some(parked)
+    }
+
     pub(super) fn set_timer(&mut self, session: u64, timer: Option<Timestamp>) {
         let Some(parked) = self.parked.get_mut(&session) else { return };
         if let Some(earlier) = std::mem::replace(&mut parked.timer, timer) {
@@ -60,6 +80,16 @@ impl BlockedClients {
             self.timers.insert((at, session));
             self.next_at = self.next_at.min(at);
         }
+    }
+
+    /// Has the worker attend to all its blocked clients in the next turn.
+    pub(crate) fn stir_all(&mut self, engine: &Engine) {
+        self.parked
+            .keys()
+            .copied()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|session| self.stir(engine, session));
     }
 
     /// Has the worker attend to a client in the next turn, if it is blocked.

@@ -89,6 +89,15 @@ impl WorkerChannels {
         self.awaits_saving || !self.deliveries.held.is_empty() || !self.delayed.is_empty()
     }
 
+    /// Whether every message and event that the node has published so far has left this worker's inbox.
+    pub(crate) fn has_taken_all(&self, engine: &Engine) -> bool {
+        let channels = &engine.shared.channels;
+        // Events are on their way from the store to the inboxes only under this lock.
+        let _order = channels.in_order();
+        !engine.shared.store.announcements().are_waiting()
+            && channels.inbox(engine.publishing.worker).added == self.taken
+    }
+
     /// Ends the subscriptions of a closed connection, and drops its held messages.
     pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
         self.subscribers.remove(engine, slot);

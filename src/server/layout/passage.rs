@@ -10,6 +10,7 @@ use crate::net::link::Wire;
 use crate::net::transport::Transport;
 use crate::net::trunk::TrunkEnd;
 use crate::session::ConnectionId;
+use crate::session::moved::MovedSession;
 use crate::session::passed::Credentials;
 use crate::shared::kills::Kill;
 use crate::shared::mirror::{PrimaryAddress, WorkerRole};
@@ -30,6 +31,12 @@ pub(crate) enum Passage {
     Open(Upstream),
     /// On the primary, with what the follower has seen of the client, and the last kill that it had applied.
     Arrived { credentials: Credentials, last_kill: u64 },
+    /// On the primary, until a session that has moved has arrived.
+    Resuming,
+    /// On a primary that hands over, until the follower has marked the end of the client's bytes.
+    Recalled(Box<MovedSession>, Timestamp),
+    /// On the node of the client, with the session that a primary has handed back at this time.
+    Held(Box<MovedSession>, Timestamp),
 }
 
 /// What a worker knows of the primary, and its clients that depend on it.
@@ -37,14 +44,18 @@ pub(crate) struct Passing {
     /// The role that the worker acts on, and the number of the change that brought it.
     pub(super) role: WorkerRole,
     pub(super) change: u64,
+    /// The number of the last change that has closed the bound connections.
+    pub(super) closed_in: u64,
     /// Whether the worker has yet to report that it has carried out this change.
     pub(super) is_adopting: bool,
     /// Whether commands of bound sessions may be under way.
     pub(super) has_served: bool,
     /// The connections whose next request waits for a primary, and since when.
     pub(super) waiting: Vec<(ConnectionId, Timestamp)>,
-    /// The clients whose passage this node is ending.
+    /// The clients whose passage this node or their primary is ending.
     pub(super) ending: Vec<ConnectionId>,
+    /// The clients whose sessions wait for the next primary.
+    pub(super) held: Vec<ConnectionId>,
     /// In a ring, the clients whose relay is being opened.
     pub(super) relays: Vec<ConnectionId>,
     pub(super) trunks: Slab<Trunk>,
@@ -64,10 +75,12 @@ impl Default for Passing {
         Self {
             role: WorkerRole::default(),
             change: 0,
+            closed_in: 0,
             is_adopting: false,
             has_served: false,
             waiting: Vec::new(),
             ending: Vec::new(),
+            held: Vec::new(),
             relays: Vec::new(),
             trunks: Slab::new(),
             opening: None,
@@ -88,6 +101,11 @@ impl Passing {
     /// Whether this worker may change the store on its own account.
     pub(super) fn serves(&self) -> bool {
         self.role == WorkerRole::Serves
+    }
+
+    /// Whether blocked clients must take nothing, because sessions are moving.
+    pub(crate) const fn holds_tries(&self) -> bool {
+        matches!(self.role, WorkerRole::HandsBack(_) | WorkerRole::Gathers(_))
     }
 
     pub(super) fn attend_by(&mut self, at: Timestamp) {
@@ -131,6 +149,8 @@ pub(super) struct Outbound {
     pub(super) admitted: Option<Timestamp>,
     /// It is withdrawn when this node begins to end the trunk.
     pub(super) lease: GrantedLease,
+    /// The term for whose sessions the primary waits, until it is answered.
+    pub(super) gathers: Option<u64>,
 }
 
 pub(super) struct Inbound {
@@ -140,6 +160,9 @@ pub(super) struct Inbound {
     /// The last knock, until it is answered.
     pub(super) knock: Option<Timestamp>,
     pub(super) lease: HeldLease,
+    /// The last term for whose sessions the follower was asked, and its answer until all of them have arrived.
+    pub(super) gathers: u64,
+    pub(super) gathered: Option<(u64, (u16, u16))>,
     /// Until when replies for its clients may be on their way.
     pub(super) used_until: Timestamp,
     pub(super) _place: TrunkPlace,
@@ -177,6 +200,15 @@ pub(super) enum Sending {
     Closed,
 }
 
+/// How far a primary has given a session back.
+pub(super) enum Recall {
+    None,
+    /// Its last replies are arriving.
+    Asked,
+    /// These bytes of the session have arrived.
+    Returning(Vec<u8>),
+}
+
 /// A follower's way to the primary for one client.
 pub(crate) struct Upstream {
     pub(super) stream: Transport,
@@ -190,4 +222,5 @@ pub(crate) struct Upstream {
     pub(super) read_closed: bool,
     /// If this node ends the passage, since when the primary has been silent.
     pub(super) silent_since: Option<Timestamp>,
+    pub(super) recall: Recall,
 }

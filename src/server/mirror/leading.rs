@@ -346,8 +346,10 @@ impl Leading {
         // The next commit may need a follower that counts only when it has the open group.
         let is_needed = || self.feeds.iter().any(|feed| feed.needs_open_group(history));
         // A primary whose disk hangs must open its term and answer what it has run, so that it can hand over.
-        let is_bounded =
-            || history.position().term < self.term || host.mirror().role().0 == WorkerRole::Drains;
+        let is_bounded = || {
+            history.position().term < self.term
+                || matches!(host.mirror().role().0, WorkerRole::Drains | WorkerRole::HandsBack(_))
+        };
         self.begun_at.is_some()
             && (uncommitted_bytes < UNCOMMITTED_BYTES_MAX as u64 || is_needed())
             && (host.mirror().handover.queued_bytes() < UNWRITTEN_BYTES_MAX || is_bounded())

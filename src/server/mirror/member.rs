@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering;
 use crate::machine::sockets::{Event, Registry};
 use crate::mirror::feed::FollowerStream;
 use crate::mirror::following::Following;
+use crate::mirror::gathering::{gather, handed_back};
 use crate::mirror::history::{MemberGroups, Replacement};
 use crate::mirror::host::Host;
 use crate::mirror::leading::Leading;
@@ -57,6 +58,8 @@ pub(super) struct Member {
     /// The highest term that it knows, and since when.
     term: (u64, Timestamp),
     role: WorkerRole,
+    /// The term whose sessions were handed back, until a later primary has taken them.
+    handed_back: Option<u64>,
     /// What it reports in that term.
     report: Option<MemberReport>,
     /// Whether it has logged that its report waits for its clock.
@@ -77,6 +80,7 @@ impl Member {
             arrivals: Vec::new(),
             term: Default::default(),
             role: WorkerRole::Waits,
+            handed_back: None,
             report: None,
             has_logged_wait: false,
             has_failed: false,
@@ -144,13 +148,18 @@ impl Member {
             Part::Leading(leading, abdication) => {
                 leading.timeouts = timeouts;
                 leading.attend(host, &mut self.history, mirror, now);
-                *abdication = Abdication::wanted(*abdication, host, leading, mirror, now);
+                let gathers = self.handed_back.filter(|_| leading.is_open());
+                let until = gathers.and_then(|term| gather(host, (&snapshot, mirror), term, now));
+                if until.is_none() {
+                    self.handed_back.take_if(|_| gathers.is_some());
+                    *abdication = Abdication::wanted(*abdication, host, leading, mirror, now);
+                }
                 leading.choose_readers(
                     abdication.is_none() && self.role == WorkerRole::Serves,
                     registry,
                     now,
                 );
-                leading.due_at(now)
+                leading.due_at(now).min(until.unwrap_or(Timestamp(u64::MAX)))
             }
             Part::Following(following) => {
                 following.timeouts = timeouts;
@@ -172,19 +181,19 @@ impl Member {
                 host.shared.saving.answer(&host.shared.mailboxes);
             }
         }
-        self.set_role(host, self.wanted_role(timeouts, now));
+        let role = self.wanted_role(host, timeouts, now);
+        self.set_role(host, role);
         let wish = self.wish(host, mirror, process, now);
-        if let (Some(MirrorChange::Seal { .. }), Part::Leading(_, Some(abdication))) = (wish, &mut self.part)
-        {
-            abdication.note_asked(now);
-        }
         if host.mirror().set_wish(wish) {
             // If the mailbox is full, the control thread is awake.
             let _ = host.cluster.control.send(ToControl::Wake);
         }
         // A former primary spares its successor the wait for its lease by staying until the log has its report.
         let owes_report = mirror.awaits_report(process) && mirror.primary.is_some();
-        self.publish(host, is_told_to_stop && !owes_report, now);
+        // Nor does it keep its successor waiting for its sessions.
+        let owes_sessions = now < self.term.1.after(ISOLATION_MAX)
+            && self.handed_back.is_some_and(|term| !host.mirror().sessions.passed_on.are_all(term));
+        self.publish(host, is_told_to_stop && !owes_report && !owes_sessions, now);
         due_at.min(now.after(BEAT_INTERVAL))
     }
 
@@ -208,6 +217,7 @@ impl Member {
         }
         if mirror.term != self.term.0 {
             (self.term, self.report) = ((mirror.term, now), None);
+            self.handed_back = handed_back(host, mirror).or(self.handed_back);
             seeded_bug!(OldTermFollowed => if matches!(&self.part, Part::Following(it) if it.is_in_step()) { return });
             self.end_term(host);
         }
@@ -274,6 +284,9 @@ impl Member {
                 self.history.mend(host, LeftFiles::KeepAside);
                 self.history.witness = None;
             }
+            // A term that has made a group since may have served without those sessions.
+            let (last, role) = (self.history.position().term, self.role);
+            self.handed_back.take_if(|term| *term != last && role != WorkerRole::Gathers(*term));
             let timeouts = Timeouts::new(snapshot.topology.settings.primary_timeout_ms);
             let leading = Leading::new(host, &mut self.history, mirror, timeouts, now);
             self.part = Part::Leading(Box::new(leading), None);
@@ -307,14 +320,17 @@ impl Member {
         }
     }
 
-    fn wanted_role(&self, timeouts: Timeouts, now: Timestamp) -> WorkerRole {
+    fn wanted_role(&mut self, host: &Host, timeouts: Timeouts, now: Timestamp) -> WorkerRole {
         let is_long = |since: Timestamp| now > since.after(timeouts.isolation);
-        match &self.part {
-            Part::Leading(leading, _) if leading.health.is_isolated => WorkerRole::Waits,
-            Part::Leading(_, Some(_)) if self.role != WorkerRole::Waits => WorkerRole::Drains,
-            Part::Leading(leading, None) if leading.is_open() => WorkerRole::Serves,
-            // A process that is chosen again goes on, and closes no connection.
-            Part::Leading(..) if self.role == WorkerRole::Serves => self.role,
+        match &mut self.part {
+            Part::Leading(leading, abdication) => match abdication {
+                _ if leading.health.is_isolated => WorkerRole::Waits,
+                Some(abdication) => abdication.role(host, (leading, &self.history), self.role, now),
+                None if leading.is_open() => self.handed_back.map_or(WorkerRole::Serves, WorkerRole::Gathers),
+                // A process that is chosen again goes on, and closes no connection.
+                None if matches!(self.role, WorkerRole::Serves | WorkerRole::Gathers(_)) => self.role,
+                None => WorkerRole::Waits,
+            },
             Part::Sealed(_) | Part::Idle if !is_long(self.term.1) => self.role,
             Part::Following(following) if !following.is_isolated(now) => {
                 WorkerRole::Passes(following.primary)
@@ -331,6 +347,9 @@ impl Member {
                 && self.role == WorkerRole::Serves
             {
                 tracing::error!("no majority answers this primary: it closes the connections of its clients");
+            }
+            if matches!(self.role, WorkerRole::Gathers(_)) {
+                (self.handed_back, *host.mirror().sessions.gathering()) = (None, None);
             }
             self.role = role;
             host.mirror().set_role(role, &host.shared.mailboxes);

@@ -15,6 +15,7 @@ mod callers;
 mod dialing;
 mod feed;
 mod following;
+mod gathering;
 mod heartbeats;
 mod history;
 mod host;

@@ -1,7 +1,8 @@
 //! What a primary wants of the topology log: that another member takes over, or that the members change.
 //!
 //! Invariant: a primary seals its own term only while enough members are whole and in step for the next one to open.
-//! Before it hands over, its clients get the replies to all that it has run.
+//! Before it hands over, its clients get the replies to all that it has run. Once it has begun to hand their sessions
+//! back, it never serves in that term again.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -10,7 +11,10 @@ use std::time::Duration;
 use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::leading::Leading;
-use annulus_core::config::mirror::{CHANGE_WAIT_MAX, DRAIN_MAX, MEMBERS_MAX, WORKER_STUCK_MIN};
+use crate::shared::mirror::WorkerRole;
+use annulus_core::config::mirror::{
+    CHANGE_WAIT_MAX, DRAIN_MAX, HAND_BACK_MIN, MEMBERS_MAX, WORKER_STUCK_MIN,
+};
 use annulus_core::message::topology::{Mirror, MirrorChange, Succession};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
@@ -20,8 +24,8 @@ use annulus_core::types::{NodeNumber, Timestamp};
 pub(super) struct Abdication {
     heir: NodeNumber,
     since: Timestamp,
-    /// When the seal was first asked for.
-    asked_at: Option<Timestamp>,
+    /// When the workers were told to hand the sessions back.
+    hands_back_at: Option<Timestamp>,
 }
 
 /// Whether this node and its fit followers are a majority of these members.
@@ -43,8 +47,8 @@ impl Abdication {
         mirror: &Mirror,
         now: Timestamp,
     ) -> Option<Self> {
-        // The followers may learn of the seal first, and close their streams. Requests that ran then would be lost.
-        if present.and_then(|it| it.asked_at).is_some_and(|asked_at| now < asked_at.after(DRAIN_MAX)) {
+        // Requests that ran now could be lost, and the sessions that have left would miss their messages.
+        if present.is_some_and(|it| it.hands_back_at.is_some()) {
             return present;
         }
         let own = host.cluster.own.node;
@@ -69,16 +73,41 @@ impl Abdication {
         can_open(host, leading, &members, now).then(|| Self {
             heir,
             since: present.map_or(now, |it| it.since),
-            asked_at: None,
+            hands_back_at: None,
         })
     }
 
-    /// Records that the log is asked for a seal, which cannot be taken back.
-    pub(super) fn note_asked(&mut self, now: Timestamp) {
-        self.asked_at.get_or_insert(now);
+    /// Whether the workers have carried out their role, and the heir has all that they have changed.
+    fn is_drained(self, host: &Host, leading: &Leading, history: &MemberGroups, now: Timestamp) -> bool {
+        let last = history.position().number;
+        host.mirror().is_adopted()
+            && host.journal().last() <= history.last_cut
+            && leading.fit_followers(now).any(|(node, state)| node == self.heir && state.held == last)
     }
 
-    /// The seal, once the heir has everything.
+    /// The role of the workers, which have the `present` one.
+    pub(super) fn role(
+        &mut self,
+        host: &Host,
+        (leading, history): (&Leading, &MemberGroups),
+        present: WorkerRole,
+        now: Timestamp,
+    ) -> WorkerRole {
+        let is_drained = present != WorkerRole::Serves
+            && !matches!(present, WorkerRole::Gathers(_))
+            && self.is_drained(host, leading, history, now);
+        seeded_bug!(SealedBeforeDrained => let is_drained = true);
+        if is_drained || now >= self.since.after(DRAIN_MAX) {
+            self.hands_back_at.get_or_insert(now);
+        }
+        match self.hands_back_at {
+            _ if present == WorkerRole::Waits => present,
+            Some(_) => WorkerRole::HandsBack(leading.term),
+            None => WorkerRole::Drains,
+        }
+    }
+
+    /// The seal, once the sessions are on their way and the heir has everything.
     pub(super) fn seal(
         self,
         host: &Host,
@@ -87,18 +116,13 @@ impl Abdication {
         mirror: &Mirror,
         now: Timestamp,
     ) -> Option<MirrorChange> {
-        let (own, last) = (host.cluster.own.node, history.position().number);
-        let is_drained = host.mirror().is_adopted()
-            && host.journal().last() <= history.last_cut
-            && leading.fit_followers(now).any(|(node, state)| node == self.heir && state.held == last);
+        let own = host.cluster.own.node;
+        let is_late = now >= self.since.after(DRAIN_MAX).max(self.hands_back_at?.after(HAND_BACK_MIN));
+        let is_drained = self.is_drained(host, leading, history, now);
         seeded_bug!(SealedBeforeDrained => let is_drained = true);
         let toggles = Some(own).filter(|own| mirror.leaving.contains(own) && mirror.changing.is_none());
         let succession = Succession { prefers: Some(self.heir), avoids: Some(own) };
-        (is_drained || now >= self.since.after(DRAIN_MAX)).then_some(MirrorChange::Seal {
-            term: leading.term,
-            succession,
-            toggles,
-        })
+        (is_drained || is_late).then_some(MirrorChange::Seal { term: leading.term, succession, toggles })
     }
 }
 

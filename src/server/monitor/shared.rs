@@ -27,7 +27,7 @@ impl Backlog {
 pub(crate) struct Monitor {
     worker: u16,
     /// It gets one of so many commands.
-    sample: NonZeroU32,
+    pub(super) sample: NonZeroU32,
     backlog: Mutex<Backlog>,
 }
 

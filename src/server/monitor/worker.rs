@@ -34,6 +34,16 @@ impl WorkerMonitors {
         Ok(())
     }
 
+    /// The sample of a connection that monitors.
+    pub(crate) fn sample(&self, slot: usize) -> Option<NonZeroU32> {
+        self.0.get(&slot).map(|monitor| monitor.sample)
+    }
+
+    /// Whether lines wait for a connection.
+    pub(crate) fn has_lines(&self, slot: usize) -> bool {
+        self.0.get(&slot).is_some_and(|monitor| !monitor.backlog().is_empty())
+    }
+
     /// Ends the monitoring of a connection, if it monitors.
     pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
         if let Some(monitor) = self.0.remove(&slot) {

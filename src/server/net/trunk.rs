@@ -94,6 +94,11 @@ impl TrunkEnd {
         self.circuit(self.multiplexer().open(owner))
     }
 
+    /// Opens a circuit for a session that a primary has handed back.
+    pub(crate) fn resume(&self, owner: usize) -> Box<Circuit> {
+        self.circuit(self.multiplexer().open_with(owner, TrunkFrame::Resume))
+    }
+
     pub(crate) fn accept(&self, id: CircuitId, owner: usize) -> Result<Box<Circuit>, Breach> {
         self.multiplexer().accept(id, owner).map(|()| self.circuit(id))
     }
@@ -212,6 +217,11 @@ impl Circuit {
             Some(tap) => tap.write(write),
             None => write(),
         }
+    }
+
+    /// Sends a frame about this circuit, behind the bytes that were written.
+    pub(crate) fn signal(&self, frame: fn(CircuitId) -> TrunkFrame<'static>) {
+        self.common.multiplexer.borrow_mut().send(&frame(self.id));
     }
 
     pub(super) fn finish(&self) {

@@ -14,9 +14,9 @@ pub(crate) enum Binding {
     Unbound,
     /// As [`Self::Unbound`], but one has waited in vain. Until this time, further ones are refused without a wait.
     Refused(Timestamp),
-    /// They run here. The connection is closed when this node ceases to be the primary.
+    /// They run here. If this node ceases to be the primary without a hand-over, the connection is closed.
     Bound,
-    /// They have run here, and the node is handing over, so that no further request runs.
+    /// As [`Self::Bound`], but the node is handing over or taking over, so that no request runs.
     Draining,
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum Readiness {
     AtGate,
     /// Its next request waits for a mirror's primary, until this time.
     AwaitsPrimary(Timestamp),
-    /// Its requests run on the primary, and this node only forwards bytes.
+    /// Its session is on the primary, or on its way there. This node only carries its bytes.
     PassedOn,
     /// A follower has opened it, and the session of the client has not been continued yet.
     AwaitsSession,

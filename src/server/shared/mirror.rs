@@ -4,6 +4,7 @@
 //! has adopted a role in which it changes nothing. The lease changes only under the lock of the heartbeats.
 
 pub(crate) mod handover;
+mod sessions;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -18,6 +19,7 @@ use annulus_core::message::topology::{GroupPosition, MirrorChange, Standing};
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 
 use handover::Handover;
+use sessions::MovingSessions;
 
 /// What the workers do with requests that need the primary.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -29,6 +31,10 @@ pub(crate) enum WorkerRole {
     Serves,
     /// This node is handing over. It runs no further one, and sends the replies to those that it has run.
     Drains,
+    /// All that it has run in this term is done. It gives each session back to the node of its client.
+    HandsBack(u64),
+    /// This node is the next primary, and runs nothing until the sessions of this term are back.
+    Gathers(u64),
     /// They go to the primary.
     Passes(PrimaryAddress),
 }
@@ -114,6 +120,7 @@ pub(crate) struct MirrorHandle {
     wish: Mutex<Option<MirrorChange>>,
     status: Mutex<MemberStatus>,
     pub(crate) handover: Handover,
+    pub(crate) sessions: MovingSessions,
     mailbox: Mailbox<()>,
 }
 
@@ -153,6 +160,7 @@ impl MirrorHandle {
             wish: Mutex::default(),
             status: Mutex::new(MemberStatus { standing, position, is_ready: false, followers: Vec::new() }),
             handover: Handover::default(),
+            sessions: MovingSessions::new(workers),
             mailbox,
         }
     }
@@ -217,7 +225,7 @@ impl MirrorHandle {
         workers.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
     }
 
-    /// Records that a worker has carried out this change. Unless the role is [`WorkerRole::Serves`], it changes nothing
+    /// Records that a worker has carried out this change. If its node is no primary, it changes nothing
     /// in the store any more, and holds no reply that tells of a change.
     pub(crate) fn note_adopted(&self, worker: usize, change: u64) {
         self.adopted[worker].store(change, Ordering::Release);

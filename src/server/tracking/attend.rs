@@ -71,10 +71,14 @@ impl Connections {
             tracking.coverage.check(engine, epoch);
         }
         tracking.coverage.tell(engine);
-        if mem::replace(&mut tracking.follows, follows) != follows {
+        self.set_follows(engine, follows);
+        engine.count_tracked();
+    }
+
+    pub(super) fn set_follows(&mut self, engine: &Engine, follows: bool) {
+        if mem::replace(&mut self.tracking.follows, follows) != follows {
             engine.shared.tracking.set_follows(&engine.shared.store, self.index, follows);
             engine.wake_for_messages(0..engine.shared.mailboxes.len() as u16);
         }
-        engine.count_tracked();
     }
 }

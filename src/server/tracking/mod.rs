@@ -8,6 +8,7 @@ mod attend;
 pub(crate) mod commands;
 mod delivery;
 pub(crate) mod execute;
+mod moving;
 mod requests;
 pub(crate) mod session;
 pub(crate) mod shared;

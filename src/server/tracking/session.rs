@@ -1,9 +1,10 @@
 //! What a client has chosen with CLIENT TRACKING and CLIENT CACHING. Its worker has the keys that it has read.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 /// Which keys a client is told of.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Mode {
     /// Those that it has read.
     Reads,
@@ -16,7 +17,7 @@ pub(crate) enum Mode {
 }
 
 /// The commands for which CLIENT CACHING has made an exception.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Exception {
     None,
     /// The next command other than CLIENT.

@@ -3,10 +3,10 @@
 //! Invariant: the store's feed is on exactly while some worker follows it. Changes move from the feed into the inboxes
 //! of all followers under one lock, so a worker that takes this lock finds every change that was made before.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
@@ -97,6 +97,8 @@ pub(crate) struct SharedTracking {
     /// The changes that wait for each worker; `None` if it does not follow them.
     inboxes: Mutex<Box<[Option<Changes>]>>,
     notices: Box<[Mutex<Notices>]>,
+    /// The recipients that have come from the last primary, by the ids of their sessions.
+    pub(super) moved: Mutex<BTreeMap<u64, Weak<Recipient>>>,
     counts: Box<[CachePadded<[AtomicUsize; COUNTED.len()]>]>,
 }
 
@@ -104,6 +106,7 @@ impl SharedTracking {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             inboxes: Mutex::new((0..workers).map(|_| None).collect()),
+            moved: Mutex::default(),
             notices: (0..workers).map(|_| Mutex::default()).collect(),
             counts: (0..workers).map(|_| CachePadded::default()).collect(),
         }

@@ -410,6 +410,7 @@ impl Connections {
         if stream.is_encrypted()
             && connection.passage.is_none()
             && !session.is_authenticated()
+            && !session.login.has_logged_in
             && session.protocol != Protocol::Unknown
         {
             let why = match stream.is_certified() {

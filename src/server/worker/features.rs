@@ -39,7 +39,7 @@ impl Connections {
     }
 
     /// Ends the subscriptions, the tracking and the monitoring of a connection that is being closed.
-    pub(super) fn leave_features(&mut self, engine: &Engine, slot: usize) {
+    pub(crate) fn leave_features(&mut self, engine: &Engine, slot: usize) {
         self.channels.forget(engine, slot);
         self.tracking.forget(engine, slot);
         self.monitors.forget(engine, slot);

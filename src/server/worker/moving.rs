@@ -11,6 +11,7 @@ use crate::execute::engine::Engine;
 use crate::machine::sockets::Registry;
 use crate::net::transport::Transport;
 use crate::session::ConnectionId;
+use crate::session::binding::Binding;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::shared::messages::ToWorker;
@@ -27,7 +28,13 @@ impl Connections {
         seeded_bug!(ListenerMoves => let listens = false);
         let ends = session.closing || connection.read_closed || connection.finished || connection.broken;
         let has_socket = stream.own().is_some_and(|it| !it.is_handshaking()) && connection.passage.is_none();
-        has_socket && !listens && !ends && connection.half_closed_since.is_none() && self.tracer.is_none()
+        let is_stopped = session.binding() == Binding::Draining;
+        has_socket
+            && !listens
+            && !ends
+            && !is_stopped
+            && connection.half_closed_since.is_none()
+            && self.tracer.is_none()
     }
 
     /// Passes a connection to another worker if it is between two requests. Returns whether it has left, or stays for

@@ -78,6 +78,31 @@ impl Subscribers {
         self.by_slot.get(&slot).map(Subscriber::counts).unwrap_or_default()
     }
 
+    /// The names to which a connection has subscribed, by their kind.
+    pub(crate) fn names(&self, slot: usize) -> [Vec<Vec<u8>>; Subscription::ALL.len()] {
+        let copies = |names: &BTreeSet<Bytes>| names.iter().map(|name| name.to_vec()).collect();
+        self.by_slot.get(&slot).map(|subscriber| subscriber.names.each_ref().map(copies)).unwrap_or_default()
+    }
+
+    /// Gives a connection the subscriptions that it has had on another node, without confirmations.
+    ///
+    /// # Errors
+    /// They would exceed a limit.
+    pub(crate) fn resume(
+        &mut self,
+        engine: &Engine,
+        slot: usize,
+        names: [Vec<Vec<u8>>; Subscription::ALL.len()],
+    ) -> Result<(), ChannelError> {
+        for (kind, names) in Subscription::ALL.into_iter().zip(names).filter(|(_, names)| !names.is_empty()) {
+            let names: Vec<Bytes> = names.into_iter().map(Bytes::from).collect();
+            let unsent = &mut Confirmations { version: RespVersion::Two, bytes: &mut Vec::new() };
+            self.subscribe(engine, slot, kind, &names, unsent)?;
+            engine.publishing.set_due(true);
+        }
+        Ok(())
+    }
+
     /// Whether a user may have all subscriptions of a connection.
     pub(crate) fn are_allowed(&self, slot: usize, user: &User) -> bool {
         self.by_slot.get(&slot).is_none_or(|subscriber| {

@@ -16,8 +16,10 @@ use crate::machine::sockets::Registry;
 use crate::net::stream::Stream;
 use crate::net::transport::Transport;
 use crate::session::binding::Binding;
+use crate::session::moved::MovedSession;
 use crate::session::passed::Credentials;
 use crate::session::readiness::Readiness;
+use crate::shared::mirror::WorkerRole;
 use crate::shared::trunk_places::TrunkPlace;
 use crate::worker::accept::{BOTH_WAYS, FIRST_CONNECTION, connections_max_for, host_of};
 use crate::worker::connection::{Connection, Received};
@@ -68,6 +70,8 @@ impl Connections {
             is_present: true,
             knock: None,
             lease: HeldLease::default(),
+            gathers: 0,
+            gathered: None,
             used_until: Timestamp::default(),
             _place: place,
         };
@@ -78,7 +82,9 @@ impl Connections {
     /// cluster gets only the replies for the clients that it has.
     pub(super) fn attend_follower(&mut self, engine: &Engine, key: usize) {
         self.catch_up_on_kills(engine);
-        let serves = self.passing.serves() && !engine.shared.run.stopping.load(Ordering::Relaxed);
+        let gathers = if let WorkerRole::Gathers(term) = self.passing.role { Some(term) } else { None };
+        let serves = (self.passing.serves() || gathers.is_some())
+            && !engine.shared.run.stopping.load(Ordering::Relaxed);
         let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } = &mut self.passing.trunks[key]
         else {
             return;
@@ -98,20 +104,26 @@ impl Connections {
         if let Some(knock) = inbound.knock.take_if(|_| serves && inbound.is_present) {
             end.send(&TrunkFrame::Admit(knock));
         }
+        if let Some(term) = gathers.filter(|term| std::mem::replace(&mut inbound.gathers, *term) != *term) {
+            end.send(&TrunkFrame::Gather(term));
+        }
     }
 
-    /// Serves the client of a circuit that a follower has opened.
+    /// Serves the client of a circuit that a follower has opened, for a session that is new or `has_moved`.
     pub(super) fn serve_circuit(
         &mut self,
         engine: &mut Engine,
-        key: usize,
-        id: CircuitId,
+        (key, id): (usize, CircuitId),
+        has_moved: bool,
     ) -> Result<(), Breach> {
         let (Trunk { end, peer, side, .. }, slot) = (&self.passing.trunks[key], self.slab.vacant_key());
         let circuit = end.accept(id, slot)?;
         if matches!(side, Side::Primary(inbound) if inbound.is_present) {
             engine.shared.clients.loads[self.index].fetch_add(1, Ordering::Relaxed);
             self.await_session(engine, Transport::Circuit(circuit), *peer, self.last_answered_kill(key));
+            if has_moved {
+                self.slab[slot].passage = Some(Box::new(Passage::Resuming));
+            }
         }
         Ok(())
     }
@@ -127,16 +139,19 @@ impl Connections {
         let mut session = engine.new_session(Binding::Relayed);
         session.readiness.wait(Readiness::AwaitsSession);
         let connection = Connection::new(transport, follower, session, engine.now);
-        // These credentials give no user.
-        let credentials = Credentials { is_encrypted: true, certificate_names: Vec::new() };
-        let passage = Some(Box::new(Passage::Arrived { credentials, last_kill }));
+        let passage = Some(Passage::arrived(last_kill));
         self.slab.insert(Connection { passage, readable: true, is_told_of_room: true, ..connection });
     }
 
     /// Reads the session that precedes a client's bytes, and continues it when it is complete.
     pub(super) fn receive_session(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
         let connection = &mut self.slab[slot];
-        while connection.readable && matches!(decode_session(connection.input.bytes()), Ok(None)) {
+        let has_moved = matches!(connection.passage.as_deref(), Some(Passage::Resuming));
+        let is_incomplete = |input: &[u8]| match has_moved {
+            true => MovedSession::length(input).is_none(),
+            false => matches!(decode_session(input), Ok(None)),
+        };
+        while connection.readable && is_incomplete(connection.input.bytes()) {
             let Received::Bytes(count) = connection.receive(space) else {
                 connection.broken = true;
                 return;
@@ -144,14 +159,51 @@ impl Connections {
             engine.recorder.totals.bytes_read += count as u64;
             connection.input.extend(&space[..count]);
         }
-        match connection.continue_session(engine) {
-            Ok(true) => self.admit_passed(engine, slot),
-            Ok(false) => {}
+        let has_arrived = match has_moved {
+            _ if is_incomplete(connection.input.bytes()) => Ok(false),
+            true => self.receive_moved(engine, slot),
+            false => self.receive_passed(engine, slot),
+        };
+        let connection = &mut self.slab[slot];
+        match has_arrived {
+            Ok(true) => {}
+            Ok(false) => connection.broken |= connection.finished || connection.session.closing,
             Err(why) => {
                 connection.broken = true;
                 self.note_cut(engine, slot, &why);
             }
         }
+    }
+
+    /// Continues the complete session at the beginning of the input. Returns `false` if that has to wait, or why the
+    /// connection must be closed.
+    fn receive_passed(&mut self, engine: &mut Engine, slot: usize) -> Result<bool, String> {
+        if !knows_user(engine, self.slab[slot].input.bytes()) {
+            return Ok(false);
+        }
+        let connection = &mut self.slab[slot];
+        let mut input = connection.take_input();
+        input.use_up(connection.continue_passed(engine, input.bytes())?);
+        connection.input = input;
+        self.admit_passed(engine, slot);
+        Ok(true)
+    }
+
+    /// The same for a session that has moved. Its first primary has counted it against the limit of connections.
+    fn receive_moved(&mut self, engine: &mut Engine, slot: usize) -> Result<bool, String> {
+        let input = self.slab[slot].input.bytes();
+        let length = MovedSession::length(input).unwrap_or_default();
+        let (moved, _) = MovedSession::decode(&input[..length]).ok_or("its follower sent no session")?;
+        if !knows_user(engine, &moved.passed) {
+            return Ok(false);
+        }
+        self.slab[slot].input.use_up(length);
+        self.slab[slot].passage = Some(Passage::arrived(self.passing.last_kill));
+        self.resume(engine, slot, moved);
+        if engine.shared.traces.is_on() {
+            self.trace(engine, slot);
+        }
+        Ok(true)
     }
 
     /// Holds a client that is now known to the kills on its way, and to the limit of connections, which has counted it.
@@ -175,21 +227,27 @@ impl Connections {
     }
 }
 
+/// Whether this node has every change of users that the sender of an encoded session had.
+pub(super) fn knows_user(engine: &Engine, passed: &[u8]) -> bool {
+    let revision = engine.shared.users.current().table.revision;
+    !matches!(decode_session(passed), Ok(Some((passed, _))) if passed.users_revision > revision)
+}
+
+impl Passage {
+    /// That of a client whose session has yet to be read. Its credentials give no user.
+    fn arrived(last_kill: u64) -> Box<Self> {
+        let credentials = Credentials { is_encrypted: true, certificate_names: Vec::new() };
+        Box::new(Self::Arrived { credentials, last_kill })
+    }
+}
+
 impl Connection {
-    /// Continues the session at the beginning of the input. Returns `false` if that has to wait, or why the connection
-    /// must be closed.
-    fn continue_session(&mut self, engine: &Engine) -> Result<bool, String> {
-        let mut input = self.take_input();
+    /// Continues the session at the beginning of `bytes`. Returns its length, or why the connection must be closed.
+    pub(super) fn continue_passed(&mut self, engine: &Engine, bytes: &[u8]) -> Result<usize, String> {
         let users = engine.shared.users.current();
-        let decoded = decode_session(input.bytes())
-            .map_err(|error| format!("its follower sent no session: {error}"))?;
-        let Some((passed, length)) =
-            decoded.filter(|(passed, _)| passed.users_revision <= users.table.revision)
-        else {
-            self.broken |= self.finished || self.session.closing;
-            self.input = input;
-            return Ok(false);
-        };
+        let decoded =
+            decode_session(bytes).map_err(|error| format!("its follower sent no session: {error}"))?;
+        let (passed, length) = decoded.ok_or("its follower sent a part of a session")?;
         self.peer = passed.peer;
         let account = users.get(passed.user.as_bytes());
         let account =
@@ -201,9 +259,8 @@ impl Connection {
         }
         self.begin_session(&engine.shared);
         self.session.continue_passed(&passed, account);
-        input.use_up(length);
-        (self.input, self.session.readiness) = (input, Readiness::Ready);
+        self.session.readiness = Readiness::Ready;
         (self.active_at, self.received_at) = (engine.now, engine.now);
-        Ok(true)
+        Ok(length)
     }
 }

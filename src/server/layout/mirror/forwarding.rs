@@ -2,14 +2,14 @@
 //!
 //! Invariant: each byte is sent at most once and in order, and none is interpreted. A side is read only when the other
 //! has taken all its earlier bytes, so each direction buffers one read and one window, and neither waits for the other.
-//! Whatever ends a passage, the client first gets what the primary has sent.
+//! Whatever ends a passage, the client first gets what the primary has sent. Unsent bytes stay in the client's input.
 
 use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
-use crate::layout::passage::{Passage, Passing, Sending, Side, Trunk, Upstream};
+use crate::layout::passage::{Passage, Passing, Recall, Sending, Side, Trunk, Upstream};
 use crate::machine::sockets::Event;
 use crate::net::input::Input;
 use crate::net::transport::Transport;
@@ -26,8 +26,22 @@ use annulus_core::types::Timestamp;
 
 impl Upstream {
     pub(super) fn new(stream: Transport, primary: PrimaryAddress, session: Vec<u8>) -> Self {
-        let sending = Sending::Open;
-        Self { stream, primary, session, sending, readable: false, read_closed: false, silent_since: None }
+        let (sending, recall) = (Sending::Open, Recall::None);
+        Self {
+            stream,
+            primary,
+            session,
+            sending,
+            readable: false,
+            read_closed: false,
+            silent_since: None,
+            recall,
+        }
+    }
+
+    /// Whether this node or the primary has begun to end the passage.
+    pub(super) const fn is_ending(&self) -> bool {
+        self.silent_since.is_some() || !matches!(self.recall, Recall::None)
     }
 
     pub(super) fn note(&mut self, event: &Event) {
@@ -35,7 +49,7 @@ impl Upstream {
         self.read_closed |= event.is_read_closed();
     }
 
-    /// Writes until the socket is full, and returns how many of `bytes` are done with.
+    /// Writes until the socket is full, and returns how many of `bytes` were sent.
     fn send(&mut self, bytes: &[u8]) -> usize {
         let mut sent = 0;
         while self.sending == Sending::Open && (sent < bytes.len() || !self.session.is_empty()) {
@@ -53,7 +67,7 @@ impl Upstream {
                 _ => (self.sending, self.readable) = (Sending::Closed, true),
             }
         }
-        bytes.len()
+        sent
     }
 
     /// Forwards what is left of the client's bytes, and then those of one read. Returns whether more can be read.
@@ -61,7 +75,7 @@ impl Upstream {
         if self.stream.unsent_bytes() > 0 && self.stream.flush().is_err() {
             (self.sending, self.readable) = (Sending::Closed, true);
         }
-        if !client.input.is_empty() {
+        if !client.input.is_empty() || !self.session.is_empty() {
             seeded_bug!(PassedRequestRepeated =>
                 return !self.session.is_empty() && self.send(client.input.bytes()) > 0);
             match self.send(client.input.bytes()) {
@@ -78,7 +92,7 @@ impl Upstream {
                 Received::Failed(_) => client.broken = true,
             }
         }
-        if client.finished && client.input.is_empty() {
+        if client.finished && client.input.is_empty() && self.session.is_empty() {
             self.stop_sending();
         }
         if self.sending == Sending::Closing && self.stream.unsent_bytes() == 0 {
@@ -92,10 +106,15 @@ impl Upstream {
         client.readable && client.input.is_empty() && self.sending == Sending::Open
     }
 
-    fn stop_sending(&mut self) {
+    pub(super) fn stop_sending(&mut self) {
         if self.sending == Sending::Open {
             self.sending = Sending::Closing;
         }
+    }
+
+    /// Whether to read. The last replies do not wait for a slow client, because its session is behind them.
+    fn has_replies_for(&self, client: &Connection) -> bool {
+        self.readable && (client.waiting_bytes() == 0 || !matches!(self.recall, Recall::None))
     }
 
     /// Reads once; `None` if no more will come.
@@ -154,6 +173,13 @@ impl Connections {
             && !upstream.is_given_up(engine, &self.passing);
         let client = &mut self.slab[slot];
         client.working_bytes = upstream.stream.held_bytes();
+        if let Recall::Returning(message) = &upstream.recall {
+            client.working_bytes += message.capacity();
+            if self.hold_returned(engine, slot, message) {
+                return;
+            }
+        }
+        let client = &mut self.slab[slot];
         if !is_open {
             seeded_bug!(PassedRequestRepeated => if !client.input.is_empty() {
                 client.session.readiness = Readiness::Ready;
@@ -161,9 +187,9 @@ impl Connections {
             });
             (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
             client.input = Input::default();
-            return;
+            return self.passing.attend_by(engine.now);
         }
-        let has_replies = upstream.readable && client.waiting_bytes() == 0;
+        let has_replies = upstream.has_replies_for(client);
         client.passage = Some(passage);
         if has_requests || has_replies {
             self.queue(slot);
@@ -171,18 +197,20 @@ impl Connections {
     }
 
     /// Forwards the bytes of one read, if the client has taken the earlier ones. Returns whether more may come.
-    fn forward_replies(
+    pub(super) fn forward_replies(
         &mut self,
         engine: &mut Engine,
         slot: usize,
         upstream: &mut Upstream,
         space: &mut [u8],
     ) -> bool {
-        if !upstream.readable || self.slab[slot].waiting_bytes() > 0 {
+        if !upstream.has_replies_for(&self.slab[slot]) {
             return true;
         }
         let Some(bytes) = upstream.receive(engine.now, space) else { return false };
-        if !bytes.is_empty() {
+        if let Recall::Returning(message) = &mut upstream.recall {
+            message.extend(bytes);
+        } else if !bytes.is_empty() {
             seeded_bug!(PassedRequestRepeated => self.slab[slot].input = Input::default());
             let mut output = self.take_output(slot);
             if bytes.len() > SHORT_WRITE_BYTES_MAX {
@@ -208,9 +236,10 @@ impl Connections {
                 Some(Passage::Open(upstream))
                     if Some(upstream.primary) != kept && upstream.silent_since.is_none() =>
                 {
+                    let was_ending = upstream.is_ending();
                     upstream.stop_sending();
                     upstream.silent_since = Some(now);
-                    self.passing.ending.push(connection.id(slot));
+                    self.passing.ending.extend((!was_ending).then(|| connection.id(slot)));
                 }
                 _ => {}
             }
@@ -220,7 +249,8 @@ impl Connections {
     /// Gives a turn to the passages that this node ends, since a silent primary causes no event.
     pub(in crate::layout) fn attend_ending(&mut self, now: Timestamp) {
         for client in mem::take(&mut self.passing.ending) {
-            if self.slab.client(client).is_some_and(|connection| connection.passage.is_some()) {
+            let passage = self.slab.client(client).and_then(|connection| connection.passage.as_deref());
+            if matches!(passage, Some(Passage::Open(upstream)) if upstream.is_ending()) {
                 self.queue(client.slot);
                 self.passing.ending.push(client);
                 self.passing.attend_by(now.after(ENDING_INTERVAL));

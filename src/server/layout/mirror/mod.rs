@@ -4,17 +4,19 @@
 //! worker's role is `Serves`. Until then the request stays in its connection's input.
 //!
 //! ```text
-//! unbound ─► needs the primary ─┬─ Serves ─────────► bound ─► closed when the role ends
-//!                 ▲             ├─ Passes ─────────► passed on ─► closed when the primary changes
-//!                 └── new role ─┴─ Waits, Drains ──► refused after a timeout
+//! unbound ─► needs the primary ─┬─ Serves ──► bound ──────┬─ a hand-over ─► held ─► bound, or passed on
+//!                 ▲             ├─ Passes ──► passed on ──┴─ a failover ──► closed
+//!                 └── new role ─┴─ others ──► refused after a timeout
 //! ```
 
 mod arriving;
 mod committing;
 mod forwarding;
 mod gate;
+mod handing_back;
 mod kills;
 mod opening;
+mod resuming;
 mod roles;
 mod trunks;
 mod waiting;
@@ -51,7 +53,7 @@ impl Connections {
         match connection.passage.as_deref_mut() {
             Some(Passage::Opening(opening)) => opening.wire.note(event),
             Some(Passage::Open(upstream)) => upstream.note(event),
-            Some(Passage::Arrived { .. }) | None => return,
+            _ => return,
         }
         self.activate(slot);
     }
@@ -71,7 +73,11 @@ impl Connections {
             self.greet_member(engine, slot);
         }
         match self.slab[slot].session.readiness {
-            Readiness::PassedOn => self.forward(engine, slot, space),
+            Readiness::PassedOn => match self.slab[slot].passage.as_deref() {
+                Some(Passage::Open(_)) => self.forward(engine, slot, space),
+                Some(Passage::Recalled(..)) => self.return_session(engine, slot, space),
+                _ => {}
+            },
             Readiness::AwaitsSession => self.receive_session(engine, slot, space),
             _ => {}
         }

@@ -133,7 +133,8 @@ impl Connections {
         let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, engine.now);
         registry.deregister(stream.socket())?;
         registry.register(stream.socket(), self.next_trunk_token(), BOTH_WAYS)?;
-        let outbound = Outbound { primary, knocked: now, admitted: None, lease: GrantedLease::default() };
+        let outbound =
+            Outbound { primary, knocked: now, admitted: None, lease: GrantedLease::default(), gathers: None };
         let key = self.add_trunk(stream, Side::Follower(outbound));
         self.passing.trunks[key].end.send(&TrunkFrame::Knock(now));
         self.send_kept_kills(engine, key);
@@ -148,15 +149,22 @@ impl Connections {
         since: Timestamp,
         is_overdue: bool,
     ) -> bool {
+        let is_admitted = self.is_admitted(engine, since, is_overdue);
+        if let Some((end, outbound)) = self.passing.outbound().filter(|_| is_admitted) {
+            let (circuit, primary) = (end.open(slot), outbound.primary);
+            self.pass_on(engine, slot, Transport::Circuit(circuit), primary);
+        }
+        is_admitted
+    }
+
+    /// Whether the primary takes a client that has waited `since` then. If not, it is asked.
+    pub(super) fn is_admitted(&mut self, engine: &Engine, since: Timestamp, is_overdue: bool) -> bool {
         let Some((end, outbound)) = self.passing.outbound() else { return false };
         // If the heartbeats go on, the primary's worker is only busy, and the client waits for it as a direct one does.
         let is_heard = || engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.status().is_ready);
         let is_admitted = outbound.admitted.is_some_and(|knock| since <= knock || is_overdue && is_heard());
         seeded_bug!(PassedWithoutAdmission => let is_admitted = true);
-        if is_admitted {
-            let (circuit, primary) = (end.open(slot), outbound.primary);
-            self.pass_on(engine, slot, Transport::Circuit(circuit), primary);
-        } else if outbound.knocked < since {
+        if !is_admitted && outbound.knocked < since {
             outbound.knocked = engine.now.max(since);
             end.send(&TrunkFrame::Knock(outbound.knocked));
         }

@@ -1,15 +1,15 @@
 //! Carries out the role that the thread `mirror` has given to the workers.
 //!
-//! Invariant: a worker reports a role other than `Serves` as adopted only when it can change the store no more, and
-//! holds no reply. A role is adopted at the start of a turn, before any held reply is released.
+//! Invariant: a worker reports `Waits` or `Passes` as adopted only when it can change the store no more, and holds no
+//! reply. A role is adopted at the start of a turn, before any held reply is released.
 
 use crate::execute::engine::Engine;
 use crate::layout::passage::NEVER;
 use crate::machine::sockets::Registry;
 use crate::session::binding::Binding;
-use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::shared::mirror::{MirrorHandle, WorkerRole};
+use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
 use crate::worker::saving::HeldReplies;
 use annulus_core::config::passing::ADOPTION_INTERVAL;
@@ -36,13 +36,9 @@ impl Connections {
             self.adopt_role(engine, role, change);
         }
         if self.passing.is_adopting {
-            let has_clients = role == WorkerRole::Drains && self.drain_bound(engine);
-            let has_commands = has_unfinished || !self.deferred.is_empty() || !self.blocked.is_empty();
-            // A helper may be removing expired fields.
-            let is_busy = || has_clients || has_commands || !engine.shared.helpers.revoke_permits(self.index);
-            if role != WorkerRole::Serves && self.passing.has_served && is_busy() {
+            if role != WorkerRole::Serves && self.passing.has_served && self.is_busy(engine, has_unfinished) {
                 // The client of a script is gone by now, and SCRIPT KILL would go to the next primary.
-                if role != WorkerRole::Drains {
+                if matches!(role, WorkerRole::Waits | WorkerRole::Passes(_)) {
                     engine.shared.programs.kill_scripts();
                 }
                 self.passing.attend_by(engine.now.after(ADOPTION_INTERVAL));
@@ -55,25 +51,50 @@ impl Connections {
         self.keep_trunk(engine, registry);
         self.attend_waiting(engine, registry);
         self.attend_ending(engine.now);
+        self.attend_held(engine);
+        self.report_gathered(engine);
+    }
+
+    /// Whether a worker that has ceased to serve has yet to carry out its role.
+    fn is_busy(&mut self, engine: &mut Engine, has_unfinished: bool) -> bool {
+        // A helper may be removing expired fields.
+        let runs_commands =
+            has_unfinished || !self.deferred.is_empty() || !engine.shared.helpers.revoke_permits(self.index);
+        // The rest of an EXEC may publish.
+        let is_replying = |(_, it): (usize, &Connection)| it.session.stage() == Stage::Replying;
+        let is_quiet = !runs_commands && self.blocked.are_at_rest() && !self.slab.iter().any(is_replying);
+        match self.passing.role {
+            WorkerRole::Serves | WorkerRole::Gathers(_) => false,
+            WorkerRole::Drains => !is_quiet,
+            WorkerRole::HandsBack(term) => self.hand_back(engine, term, is_quiet) || !is_quiet,
+            WorkerRole::Waits | WorkerRole::Passes(_) => runs_commands || !self.blocked.is_empty(),
+        }
     }
 
     /// Applies the roles and kills to a connection that its former worker had not
     /// [applied](crate::layout::passage::Passing::applied) yet.
     pub(crate) fn catch_up_on_roles(&mut self, engine: &Engine, slot: usize, (change, kill): (u64, u64)) {
-        let (missed, is_killed) =
-            (self.passing.change.saturating_sub(change), self.has_escaped_kill(engine, slot, kill));
-        let has_ended = missed > u64::from(self.passing.role == WorkerRole::Serves);
+        let (passing, is_killed) = (&self.passing, self.has_escaped_kill(engine, slot, kill));
         let session = &mut self.slab[slot].session;
-        session.closing |= is_killed || has_ended && session.is_bound_to_primary();
-        if missed > 0 && matches!(session.binding(), Binding::Refused(_)) {
-            session.set_binding(Binding::Unbound);
+        session.closing |= is_killed || passing.closed_in > change && session.is_bound_to_primary();
+        match session.binding() {
+            _ if passing.change <= change => {}
+            Binding::Refused(_) => session.set_binding(Binding::Unbound),
+            Binding::Bound if !passing.serves() => session.set_binding(Binding::Draining),
+            _ => {}
         }
     }
 
-    fn adopt_role(&mut self, engine: &Engine, role: WorkerRole, change: u64) {
+    fn adopt_role(&mut self, engine: &mut Engine, role: WorkerRole, change: u64) {
+        // A connection that is on its way from another worker must not miss the hand-over.
+        self.take_arrivals(engine);
         let passing = &mut self.passing;
         (passing.role, passing.change, passing.is_adopting) = (role, change, true);
-        passing.has_served |= role == WorkerRole::Serves;
+        if matches!(role, WorkerRole::Waits | WorkerRole::Passes(_)) {
+            passing.closed_in = change;
+        } else {
+            passing.has_served = true;
+        }
         passing.retry_at = engine.now;
         self.release_held_back(engine);
         self.end_passages(
@@ -97,37 +118,16 @@ impl Connections {
                     session.set_binding(Binding::Unbound);
                 }
                 (WorkerRole::Serves, Binding::Draining) => session.set_binding(Binding::Bound),
-                (WorkerRole::Drains, Binding::Bound) => session.set_binding(Binding::Draining),
+                (WorkerRole::Drains | WorkerRole::HandsBack(_), Binding::Bound) => {
+                    session.set_binding(Binding::Draining);
+                }
                 _ => {}
             }
         }
-    }
-
-    /// Has each bound connection close after its replies, unless a command of it is under way. Returns whether any has
-    /// not got all its replies yet.
-    fn drain_bound(&mut self, engine: &Engine) -> bool {
-        let mut has_clients = false;
-        for slot in 0..self.slab.capacity() {
-            let Some(connection) = self.slab.get_mut(slot) else { continue };
-            let session = &mut connection.session;
-            if !session.is_bound_to_primary() || connection.half_closed_since.is_some() {
-                continue;
-            }
-            has_clients = true;
-            let is_between_commands = match session.readiness {
-                Readiness::Ready | Readiness::BehindSaving => session.stage() != Stage::Replying,
-                // A try that is under way still decides the reply.
-                Readiness::Blocked(_) => true,
-                _ => false,
-            };
-            if is_between_commands && !std::mem::replace(&mut session.closing, true) {
-                if session.readiness.is_blocked() {
-                    self.blocked.stir(engine, session.id);
-                }
-                self.queue(slot);
-            }
+        if matches!(role, WorkerRole::Serves | WorkerRole::Drains) {
+            self.blocked.stir_all(engine);
+            self.resume_tracking(engine);
         }
-        has_clients
     }
 
     fn finish_adoption(&mut self, engine: &Engine) {

@@ -79,7 +79,18 @@ impl Connections {
                 let event = end.multiplexer().handle(id, frame)?;
                 event.into_iter().for_each(|event| self.stir_circuit(event));
             }
-            (TrunkFrame::Open(id), Side::Primary(_)) => self.serve_circuit(engine, key, id)?,
+            (TrunkFrame::Open(id), Side::Primary(_)) => self.serve_circuit(engine, (key, id), false)?,
+            (TrunkFrame::Resume(id), Side::Primary(_)) => self.serve_circuit(engine, (key, id), true)?,
+            (TrunkFrame::Recall(id), Side::Follower(_)) => self.handle_recall(engine, (key, id), false)?,
+            (TrunkFrame::Return(id), Side::Follower(_)) => self.handle_recall(engine, (key, id), true)?,
+            (TrunkFrame::Gather(term), Side::Follower(outbound)) => {
+                outbound.gathers = Some(term);
+                self.passing.attend_by(engine.now);
+            }
+            (TrunkFrame::Gathered { term, worker, workers }, Side::Primary(inbound)) => {
+                inbound.gathered = Some((term, (worker, workers)));
+                self.passing.attend_by(engine.now);
+            }
             (TrunkFrame::Knock(at), Side::Primary(inbound)) => {
                 inbound.knock = Some(at);
                 self.send_kept_kills(engine, key);

@@ -1,0 +1,56 @@
+//! The wait of a new primary for the sessions that the last one has handed back.
+//!
+//! Invariant: it ends when every worker of every live node has passed on its sessions, or after a bounded time. The
+//! primary runs nothing before, so no subscriber misses a message, and no waiter loses its rank.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use annulus_core::config::mirror::GATHER_MAX;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{NodeNumber, Timestamp};
+
+/// One such wait.
+#[derive(Debug)]
+pub struct Gathering {
+    /// The term whose primary has handed the sessions back.
+    pub term: u64,
+    /// When the wait ends in any case.
+    pub until: Timestamp,
+    /// For each node, the workers that have answered, and the number of all its workers.
+    answers: BTreeMap<NodeNumber, (BTreeSet<u16>, u16)>,
+}
+
+impl Gathering {
+    /// Begins to wait for the sessions of a term.
+    #[must_use]
+    pub fn new(term: u64, now: Timestamp) -> Self {
+        Self { term, until: now.after(GATHER_MAX), answers: BTreeMap::new() }
+    }
+
+    /// Records that the sessions of one of a node's workers are back.
+    pub fn note(&mut self, term: u64, node: NodeNumber, (worker, workers): (u16, u16)) {
+        if term == self.term {
+            let (answered, all) = self.answers.entry(node).or_default();
+            answered.insert(worker);
+            *all = workers;
+        }
+    }
+
+    /// Whether sessions of this node may still come.
+    #[must_use]
+    pub fn awaits(&self, node: NodeNumber) -> bool {
+        seeded_bug!(ServesBeforeGathered => return false);
+        self.answers.get(&node).is_none_or(|(answered, all)| answered.len() < usize::from(*all))
+    }
+}
+
+#[test]
+fn a_node_is_awaited_until_each_of_its_workers_has_answered_for_the_term() {
+    let (mut gathering, node) = (Gathering::new(7, super::at(0)), NodeNumber(1));
+    for (term, worker) in [(7, 0), (7, 0), (6, 1)] {
+        gathering.note(term, node, (worker, 2));
+        assert!(gathering.awaits(node));
+    }
+    gathering.note(7, node, (1, 2));
+    assert!(!gathering.awaits(node) && gathering.awaits(NodeNumber(2)));
+}

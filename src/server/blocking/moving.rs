@@ -1,0 +1,58 @@
+//! Takes a blocked command out of its worker, and continues it on the next primary.
+//!
+//! Invariant: the command keeps its deadline, its rank, and the ids that its first try has resolved. It waits at its
+//! keys again without a try, so it changes nothing before that primary serves.
+
+use crate::blocking::execute::new_wait;
+use crate::execute::engine::Engine;
+use crate::session::moved::{MovedWait, commands_of, words_of};
+use crate::session::readiness::{PauseEnd, Readiness};
+use crate::worker::connections::Connections;
+use annulus_command::blocking::Shape;
+use annulus_command::spec::{entry, find};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_program::Program;
+
+impl Connections {
+    /// Ends the wait of a connection without a reply, and returns it.
+    pub(crate) fn take_wait(&mut self, engine: &Engine, slot: usize) -> Option<MovedWait> {
+        let session = &mut self.slab[slot].session;
+        let wait = self.blocked.remove(engine, session.id)?.wait;
+        let moved = MovedWait {
+            words: words_of(&wait.arguments()),
+            level: wait.level,
+            durable: wait.durable,
+            since: wait.waiter.since,
+            left: wait.time_left(engine.time.now()),
+            is_silent: session.readiness.end_pause() == Some(PauseEnd::Silent),
+        };
+        self.blocked.left.push(wait);
+        engine.publishing.set_due(true);
+        Some(moved)
+    }
+
+    /// Has a connection wait as it did on another node. Returns `None` if this node has no such blocking command.
+    pub(crate) fn resume_wait(&mut self, engine: &mut Engine, slot: usize, moved: &MovedWait) -> Option<()> {
+        let (connection, waiters) = (&mut self.slab[slot], &engine.shared.waiters);
+        let mut program = Program { commands: commands_of([&moved.words]), ..Program::default() };
+        program.setting.space = connection.session.database();
+        let arguments = program.commands.get(0)?;
+        let id = find(arguments.get(0)?).filter(|id| entry(*id).fits(arguments.len()))?;
+        let (shape, since) = (Shape::of(entry(id), &arguments)?, moved.since);
+        seeded_bug!(MovedWaiterLosesRank => let since = waiters.next_since(engine.clock.wall()));
+        let mut wait = new_wait(engine, &connection.session, (id, &arguments), shape, since);
+        (wait.level, wait.durable) = (moved.level, moved.durable);
+        wait.resume(moved.left);
+        waiters.add_resumed(&program, wait.waiter, &engine.shared.store, engine.now);
+        // The last primary may have stopped between a push and the try that it had woken.
+        let store = (&engine.shared.store, engine.now, engine.clock.wall());
+        for waited in wait.registered() {
+            waiters.look((waited.hash, &waited.key), &[], store, &mut engine.notices);
+        }
+        let end = if moved.is_silent { PauseEnd::Silent } else { PauseEnd::Replies };
+        connection.session.readiness.wait(Readiness::Paused(end));
+        let client = connection.id(slot);
+        self.park(engine, client, Box::new(wait));
+        Some(())
+    }
+}

@@ -1,0 +1,44 @@
+//! What the threads of a mirror's member tell each other while sessions move to the next primary.
+//!
+//! Invariant: the thread `mirror` ends a gathering before it lets any worker serve. So a session that finds the
+//! gathering open after its subscriptions are in place has missed no message.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
+
+use super::lock;
+use annulus_cluster::mirror::Gathering;
+
+pub(crate) struct MovingSessions {
+    /// On the last primary, the term in which each worker will change and publish nothing more.
+    pub(crate) quiet: TermOfWorkers,
+    /// On a follower, the term whose sessions each worker has passed on.
+    pub(crate) passed_on: TermOfWorkers,
+    gathering: Mutex<Option<Gathering>>,
+}
+
+/// A term for each worker.
+pub(crate) struct TermOfWorkers(Box<[AtomicU64]>);
+
+impl TermOfWorkers {
+    /// Returns whether that is news.
+    pub(crate) fn set(&self, worker: usize, term: u64) -> bool {
+        self.0[worker].swap(term, Ordering::AcqRel) != term
+    }
+
+    pub(crate) fn are_all(&self, term: u64) -> bool {
+        self.0.iter().all(|it| it.load(Ordering::Acquire) == term)
+    }
+}
+
+impl MovingSessions {
+    pub(super) fn new(workers: usize) -> Self {
+        let terms = || TermOfWorkers((0..workers).map(|_| AtomicU64::new(0)).collect());
+        Self { quiet: terms(), passed_on: terms(), gathering: Mutex::default() }
+    }
+
+    /// On the next primary, its wait for the sessions, while that lasts.
+    pub(crate) fn gathering(&self) -> MutexGuard<'_, Option<Gathering>> {
+        lock(&self.gathering)
+    }
+}
