@@ -32,6 +32,8 @@ mod users;
 mod valkey;
 mod verifying;
 
+use std::time::Instant;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use dialogues::Dialogue;
@@ -254,13 +256,17 @@ impl Run {
     ) -> Result<(), String> {
         for commands in commands.chunks(BATCH) {
             let asked: Vec<_> = commands.iter().map(|command| for_reference(kind, command)).collect();
+            let began = Instant::now();
             let expected: Vec<_> = asked
                 .split_inclusive(|it| valkey::ends_pipeline(it))
                 .flat_map(|part| both.reference.ask_all(part))
                 .collect();
-            let actual = both.candidate.ask_all(commands);
+            let (there, actual) = (began.elapsed(), both.candidate.ask_all(commands));
+            // Times to live differ by as much as the servers take.
+            let here = began.elapsed() - there;
+            let with_times = |why| format!("{why}\n  the batch took {there:?} there, and {here:?} here");
             for ((command, expected), actual) in commands.iter().zip(expected).zip(actual) {
-                let result = self.queue.judge(command, &expected, &actual);
+                let result = self.queue.judge(command, &expected, &actual).map_err(with_times);
                 self.note(command, &expected, result)?;
             }
         }
