@@ -30,6 +30,6 @@ fn a_pause_holds_for_the_clients_of_all_members_of_a_mirror_until_the_primary_ch
     writer.send(&request(&["INCR", "moved"]));
     await_held_back(&mut operator, 1);
     exits(&cluster, other, &format!("switch-over {}", name(other)), 0);
-    assert_eq!(writer.rest(), b"");
-    assert_eq!(cluster.resp(primary).call(&["INCR", "moved"]), Reply::Integer(2));
+    assert_eq!(writer.reply(), Reply::Integer(2));
+    assert_eq!(cluster.resp(primary).call(&["INCR", "moved"]), Reply::Integer(3));
 }

@@ -348,6 +348,7 @@ fn the_settings_of_the_cluster_hold_in_a_mirror() {
 }
 
 #[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn the_cluster_client_goes_to_the_primary_and_to_its_successor() {
     let mut cluster = mirror(3, &[]);
     let [first, second, third] = roles(&cluster);
@@ -363,11 +364,10 @@ fn the_cluster_client_goes_to_the_primary_and_to_its_successor() {
     settle(&cluster, first);
     exits(&cluster, first, &format!("switch-over {}", name(third)), 0);
     exits(&cluster, first, "wait --timeout 30", 0);
-    for _ in 0..3 {
-        // The client asks for the primary at most four times a second.
-        std::thread::sleep(std::time::Duration::from_millis(150));
-        writes_without(&cluster, &[]);
-    }
+    // The last primary passes the connection on, until the client renews what it knows of the cluster.
+    assert!(writes_without(&cluster, &[]));
+    std::thread::sleep(annulus::config::client::KNOWLEDGE_LASTS);
+    assert!(writes_without(&cluster, &[]));
     assert!(writes_without(&cluster, &[first]));
     settle(&cluster, third);
     kill_and_wait(&mut cluster, third, first);

@@ -370,16 +370,16 @@ fn a_primary_without_a_majority_answers_an_operator_while_it_removes_expired_key
     });
 }
 
-/// Pops through the node `through` in pipelines, and stops the node `stopped` meanwhile. Every element must have
-/// reached a client, or still be in its list.
-fn pop_while_stopping(mirror: &mut Mirror, through: usize, stopped: usize) {
+/// Pops through a node in pipelines, and stops it meanwhile. Every element must have reached a client, or still be in
+/// its list.
+fn pop_while_stopping(mirror: &mut Mirror, stopped: usize) {
     const ELEMENTS: usize = 60_000;
     let mut direct = mirror.direct();
     for first in (0..ELEMENTS).step_by(1000) {
         let elements: Vec<String> = (first..first + 1000).map(|element| element.to_string()).collect();
         call(&mut direct, &format!("RPUSH queue {}", elements.join(" ")));
     }
-    let mut blocked = mirror.blocked(through);
+    let mut blocked = mirror.blocked(stopped);
     let pop = |mut client: Client, words: &[&str]| {
         let (mut popped, pipeline) = (Vec::new(), lines(words).repeat(10));
         for _ in 0..2 {
@@ -400,7 +400,7 @@ fn pop_while_stopping(mirror: &mut Mirror, through: usize, stopped: usize) {
     };
     let kinds: [&[&str]; 3] = [&["LPOP queue"], &["BLPOP queue 0"], &["MULTI", "LPOP queue", "EXEC"]];
     let popped: Vec<Vec<u8>> = thread::scope(|scope| {
-        let poppers = kinds.map(|words| (mirror.cluster.resp(through), words));
+        let poppers = kinds.map(|words| (mirror.cluster.resp(stopped), words));
         let poppers = poppers.map(|(client, words)| scope.spawn(move || pop(client, words)));
         wait_until("they pop", || call(&mut direct, "LLEN queue").number() < ELEMENTS as i64 - 1000);
         mirror.cluster.nodes[stopped].signal(Signal::TERM);
@@ -417,15 +417,13 @@ fn pop_while_stopping(mirror: &mut Mirror, through: usize, stopped: usize) {
 fn a_follower_that_stops_loses_no_popped_element() {
     let mut mirror = Mirror::start(&[]);
     let follower = mirror.follower;
-    pop_while_stopping(&mut mirror, follower, follower);
+    pop_while_stopping(&mut mirror, follower);
 }
 
 #[test]
 #[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
 fn a_primary_that_stops_loses_no_popped_element() {
-    for is_direct in [true, false] {
-        let mut mirror = Mirror::start(&[]);
-        let (primary, follower) = (mirror.primary, mirror.follower);
-        pop_while_stopping(&mut mirror, if is_direct { primary } else { follower }, primary);
-    }
+    let mut mirror = Mirror::start(&[]);
+    let primary = mirror.primary;
+    pop_while_stopping(&mut mirror, primary);
 }

@@ -37,6 +37,7 @@ mod metrics;
 mod mirror_data;
 mod mirror_operations;
 mod mirror_passing;
+mod mirror_sessions;
 mod moves;
 mod mutated;
 pub(crate) mod nodes;

@@ -6,6 +6,8 @@ use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
 
+use annulus::server::simulated::Kernel;
+
 use super::clients::sleep_into_work;
 use crate::machines::cluster::{Cluster, Verdict, name};
 use crate::machines::faults::{Fault, Faults, cut, cuts_off};
@@ -18,6 +20,8 @@ pub(super) enum Hit {
     Common(Fault),
     /// An operator asks for another primary, and perhaps names it.
     SwitchOver,
+    /// A node crashes while the sessions move in a switch-over.
+    CrashInSwitchOver,
     /// Any one thread of a node stands still.
     ThreadStall,
     /// The links of a node carry few bytes, and the work on each takes long.
@@ -44,7 +48,7 @@ impl Hit {
         let common = Fault::ALL.iter().filter(|fault| !of_rings.contains(fault));
         let frequent =
             [Fault::Kill, Fault::Kill, Fault::PowerLoss, Fault::Isolation, Fault::Pause, Fault::Cut];
-        let own = [Self::SwitchOver, Self::ThreadStall].repeat(3);
+        let own = [Self::SwitchOver, Self::CrashInSwitchOver, Self::ThreadStall].repeat(3);
         common
             .copied()
             .chain(frequent)
@@ -109,6 +113,11 @@ impl Hits {
                 let heir = name(cluster.any_member());
                 Ok(order(cluster, &["CLUSTER", "SWITCH-OVER", &heir][..fastrand::usize(2..=3)]))
             }
+            Hit::CrashInSwitchOver if self.allows(cluster, Fault::Kill) => {
+                order(cluster, &["CLUSTER", "SWITCH-OVER"]);
+                cluster.system.sleep(Duration::from_micros(fastrand::u64(..1 << fastrand::u32(8..16))));
+                self.faults.inject(cluster, None, Fault::Kill, node)
+            }
             Hit::ThreadStall => {
                 let lasts_ms = fastrand::u64(1..=1 << fastrand::u32(7..13));
                 tracing::info!("{hit} hits n{node} for {lasts_ms} ms");
@@ -123,7 +132,7 @@ impl Hits {
             Hit::Common(fault) if self.allows(cluster, fault) => {
                 self.faults.inject(cluster, None, fault, node)
             }
-            Hit::Common(_) => Ok(false),
+            Hit::Common(_) | Hit::CrashInSwitchOver => Ok(false),
         }
     }
 

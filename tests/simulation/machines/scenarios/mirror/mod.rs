@@ -13,6 +13,7 @@ mod notifications;
 mod operations;
 mod passing;
 mod stalls;
+mod switch_overs;
 mod taken_shards;
 mod undo;
 

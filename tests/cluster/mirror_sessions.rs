@@ -1,0 +1,128 @@
+//! A planned change of a mirror's primary closes no connection of a node that goes on running.
+
+use annulus::client::Operations;
+use annulus::types::Level;
+use rustix::process::Signal;
+use support::harness::{Client, Reply, call, request, wait_until};
+
+use crate::cluster::mirror_operations::{mirror, roles};
+use crate::cluster::nodes::{Cluster, name};
+use crate::cluster::operating::exits;
+
+fn switch_over(cluster: &Cluster, heir: usize) {
+    exits(cluster, heir, &format!("switch-over {}", name(heir)), 0);
+}
+
+/// A client of this node that has run these commands.
+fn client(cluster: &Cluster, node: usize, lines: &[&str]) -> Client {
+    let mut client = cluster.resp(node);
+    for line in lines {
+        assert!(!matches!(call(&mut client, line), Reply::Error(_)), "{line}");
+    }
+    client
+}
+
+fn list<const COUNT: usize>(words: [&str; COUNT]) -> Reply {
+    Reply::List(words.map(Reply::bulk).into())
+}
+
+#[test]
+fn users_redirections_monitors_and_native_clients_move() {
+    let cluster = mirror(3, &[]);
+    let [first, second, third] = roles(&cluster);
+    let mut operator = client(&cluster, first, &["ACL SETUSER app on >secret ~app:* &news* +@all"]);
+    let knows_user = |node| call(&mut cluster.resp(node), "AUTH app secret") == Reply::ok();
+    wait_until("all know the user", || (0..3).all(knows_user));
+    for (heir, node, other) in [(second, first, third), (third, third, second), (first, second, first)] {
+        let mut app =
+            client(&cluster, node, &["AUTH app secret", "SELECT 3", "CLIENT SETNAME n", "DEL app:1"]);
+        let mut listener = client(&cluster, node, &["AUTH app secret", "PSUBSCRIBE news*"]);
+        let mut recipient = cluster.resp(node);
+        let id = call(&mut recipient, "CLIENT ID").number();
+        call(&mut recipient, "SUBSCRIBE __redis__:invalidate");
+        let _cache =
+            client(&cluster, other, &[&format!("CLIENT TRACKING ON BCAST PREFIX app: REDIRECT {id}")]);
+        let mut native = cluster.native(node, Level::Quorum);
+        native.put(b"native", b"1").unwrap();
+        let mut monitor = client(&cluster, node, &["MONITOR"]);
+        switch_over(&cluster, heir);
+
+        assert_eq!(
+            (call(&mut app, "INCR app:1"), call(&mut app, "CLIENT GETNAME")),
+            (Reply::Integer(1), Reply::bulk("n"))
+        );
+        assert!(call(&mut app, "GET other").error().starts_with("NOPERM"));
+        assert_eq!(call(&mut operator, "PUBLISH news:1 hello"), Reply::Integer(1));
+        assert_eq!(listener.reply(), list(["pmessage", "news*", "news:1", "hello"]));
+        for keys in [Reply::Null, list(["app:1"])] {
+            assert!(matches!(recipient.reply(), Reply::List(items) if items[2] == keys));
+        }
+        assert_eq!(native.get(b"native").unwrap().unwrap().value, b"1");
+        while !matches!(monitor.reply(), Reply::Simple(line) if line.ends_with(r#""INCR" "app:1""#)) {}
+        assert_eq!(call(&mut operator, "CLIENT KILL USER app"), Reply::Integer(2));
+    }
+}
+
+#[test]
+fn a_client_that_has_logged_out_stays_so() {
+    let cluster = mirror(3, &[]);
+    let [first, second, third] = roles(&cluster);
+    let mut clients = [first, second, third].map(|node| client(&cluster, node, &["SET key value"]));
+    let mut operator = client(&cluster, second, &["ACL SETUSER default resetpass >secret"]);
+    for client in &mut clients {
+        wait_until("the primary knows the password", || {
+            call(client, "RESET");
+            matches!(call(client, "GET key"), Reply::Error(_))
+        });
+    }
+    assert_eq!(call(&mut operator, &format!("CLUSTER SWITCH-OVER {}", name(second))), Reply::ok());
+    wait_until("it has moved", || operator.info_text("mirror_primary") == Some(name(second)));
+    for client in &mut clients {
+        assert!(call(client, "GET key").error().starts_with("NOAUTH"));
+        assert_eq!(
+            (call(client, "AUTH secret"), call(client, "GET key")),
+            (Reply::ok(), Reply::bulk("value"))
+        );
+    }
+}
+
+#[test]
+fn unread_replies_long_transactions_and_a_part_of_a_request_move() {
+    let cluster = mirror(3, &[]);
+    let ([first, second, third], long) = (roles(&cluster), "v".repeat(2 << 20));
+    let set = request(&["SET", "long", &long]);
+    assert_eq!(cluster.resp(first).call(&["SET", "long", &long]), Reply::ok());
+    let mut clients = [first, second, third].map(|node| {
+        let [mut deaf, mut queuing, mut slow] = [(); 3].map(|()| client(&cluster, node, &["EXISTS long"]));
+        deaf.send(&request(&["GET", "long"]).repeat(8));
+        assert_eq!(call(&mut queuing, "MULTI"), Reply::ok());
+        assert_eq!(queuing.call(&["SET", "long", &long]), Reply::Simple("QUEUED".into()));
+        slow.send(&set[..1 << 20]);
+        [deaf, queuing, slow]
+    });
+    switch_over(&cluster, second);
+    for [deaf, queuing, slow] in &mut clients {
+        slow.send(&set[1 << 20..]);
+        assert_eq!((slow.reply(), call(queuing, "EXEC")), (Reply::ok(), Reply::List(vec![Reply::ok()])));
+        (0..8).for_each(|_| assert!(deaf.reply() == Reply::bulk(&long)));
+        assert_eq!(call(deaf, "STRLEN long"), Reply::Integer(2 << 20));
+    }
+}
+
+#[test]
+fn a_primary_that_stops_closes_only_its_own_connections() {
+    let mut cluster = mirror(3, &[]);
+    let [first, second, third] = roles(&cluster);
+    let mut own = client(&cluster, first, &["INCR count"]);
+    let mut subscribers = [second, third].map(|node| client(&cluster, node, &["SUBSCRIBE news"]));
+    let mut blocked = cluster.resp(third);
+    blocked.send(&request(&["BLPOP", "jobs", "0"]));
+    let mut writer = client(&cluster, second, &["INCR count"]);
+    wait_until("it is blocked", || writer.info("blocked_clients") == 1);
+    cluster.nodes[first].signal(Signal::TERM);
+    assert_eq!((own.rest(), cluster.nodes[first].exit().0), (Vec::new(), Some(0)));
+    assert_eq!(call(&mut writer, "PUBLISH news hello"), Reply::Integer(2));
+    assert_eq!(call(&mut writer, "RPUSH jobs job"), Reply::Integer(1));
+    assert_eq!(blocked.reply(), list(["jobs", "job"]));
+    subscribers.iter_mut().for_each(|it| assert_eq!(it.reply(), list(["message", "news", "hello"])));
+}
