@@ -22,6 +22,7 @@ use annulus_client::arguments::values::Microseconds;
 use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
 use annulus_core::config::local::TICK_INTERVAL;
 use annulus_core::config::mirror::MEMBERS_MAX;
+use annulus_core::message::description::Cluster;
 use annulus_core::message::topology::{ClusterLayout, RedisMode, Settings};
 
 /// Options of the `local` command.
@@ -50,6 +51,11 @@ pub struct Local {
     /// Port of the first node for other nodes; the other nodes use the following ones.
     #[arg(long, value_name = "PORT", default_value_t = 7500, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     peer_port: u16,
+
+    /// Serve the console and the metrics of the first node on this port, as in 7480; the other nodes use the following
+    /// ones.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    http_port: Option<u16>,
 
     /// Event loops per node [default: the cores divided by the nodes, at least one].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=64))]
@@ -88,6 +94,26 @@ impl Local {
         Err(CliError::Usage(why))
     }
 
+    /// Prints the cluster, and how to use it. Programs wait for the last line.
+    fn announce(&self, cluster: &Cluster, nodes: &Nodes, consoles: &[SocketAddr]) -> Result<(), CliError> {
+        let logs = nodes.directory().display().to_string();
+        let consoles: Vec<_> = consoles.iter().map(|address| format!("http://{address}/")).collect();
+        print(self.json, &json!({ "cluster": cluster, "directory": logs, "consoles": consoles }), || {
+            let console = consoles.first().map_or_else(
+                || "With --http-port 7480, the nodes serve a console for your browser.".to_owned(),
+                |url| format!("The console is at {url}"),
+            );
+            format!(
+                "{}\n{}\n{console}\n\
+                 The logs are in {logs}. Try: redis-cli -p {} (any node works). Ctrl-C stops all nodes.",
+                status(cluster),
+                layout_advice(cluster, self.layout),
+                nodes.address(0).port()
+            )
+        })?;
+        Ok(())
+    }
+
     pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         self.check_layout()?;
         let stop = Arc::new(AtomicBool::new(false));
@@ -108,9 +134,15 @@ impl Local {
             workers: self.workers.map_or_else(|| workers_each(self.nodes.into()), usize::from),
             directory: self.directory.clone(),
         };
+        let consoles: Vec<_> = (0..self.nodes).filter_map(|node| Some(at(self.http_port?, node))).collect();
         // All are held at once, so that ports which two nodes would share are found too.
-        let addresses = plan.places.iter().flat_map(|place| [place.clients, place.peers]);
-        let (held, mut delays) = (addresses.map(listen).collect::<Result<Vec<_>, _>>()?, Vec::new());
+        let (mut held, mut delays) = (Vec::new(), Vec::new());
+        for place in &plan.places {
+            held.extend([listen(place.clients, "--port")?, listen(place.peers, "--peer-port")?]);
+        }
+        for console in &consoles {
+            held.push(listen(*console, "--http-port")?);
+        }
         if let Some(round_trip) = self.delay.map(Microseconds::duration).filter(|time| !time.is_zero()) {
             for place in &mut plan.places {
                 let delay = Proxy::delaying(place.peers, round_trip)?;
@@ -124,18 +156,15 @@ impl Local {
             nodes.add_option("--redis-mode", RedisMode::NAMES[mode as usize]);
         }
         for node in 0..nodes.count() {
-            nodes.start(node)?;
+            let mut command = nodes.command(node);
+            command.arg("--stop-at-eof");
+            if let Some(console) = consoles.get(node) {
+                command.args(["--http-listen", &console.to_string()]);
+            }
+            nodes.spawn(node, command)?;
         }
         let cluster = nodes.wait_until_whole()?;
-        let logs = nodes.directory().display().to_string();
-        print(self.json, &json!({ "cluster": cluster, "directory": logs }), || {
-            let clients = nodes.address(0);
-            format!(
-                "{}\nThe logs are in {logs}. Try: redis-cli -p {} (any node works). Ctrl-C stops all nodes.",
-                status(&cluster),
-                clients.port()
-            )
-        })?;
+        self.announce(&cluster, &nodes, &consoles)?;
         loop {
             // Nodes that have already exited need not be stopped.
             while let Some(ended) = nodes.ended() {
@@ -154,12 +183,25 @@ impl Local {
     }
 }
 
-/// Checks whether a node can listen on this address.
-fn listen(address: SocketAddr) -> Result<TcpListener, CliError> {
+/// Says which layout runs, and whom the other one suits. A cluster that was in the directory keeps its layout.
+fn layout_advice(cluster: &Cluster, asked: ClusterLayout) -> String {
+    let is_mirror = cluster.mirror.is_some();
+    let advice = if is_mirror {
+        "This is a mirror, which has all keys on each node and behaves as one Redis server.\n\
+         For data or load beyond one machine, use --layout ring"
+    } else {
+        "This is a ring, which spreads the keys over its nodes.\n\
+         For programs that were written for one Redis server, use --layout mirror"
+    };
+    let is_as_asked = is_mirror == (asked == ClusterLayout::Mirror);
+    let place = if is_as_asked { "" } else { " and another --directory: a cluster keeps its layout" };
+    format!("{advice}{place}.")
+}
+
+/// Checks whether a node can listen on this address, whose port comes from `option`.
+fn listen(address: SocketAddr, option: &str) -> Result<TcpListener, CliError> {
     let in_use = |error| {
-        CliError::NotDone(format!(
-            "cannot listen on {address}: {error}; choose other ports with --port and --peer-port"
-        ))
+        CliError::NotDone(format!("cannot listen on {address}: {error}; choose other ports with {option}"))
     };
     TcpListener::bind(address).map_err(in_use)
 }

@@ -31,6 +31,8 @@ fn text(output: &Output) -> String {
 struct Local {
     child: Child,
     target: String,
+    /// What it has printed when it came up.
+    greeting: String,
 }
 
 /// A port such that it and the two behind it are free, and the same eight further on.
@@ -56,12 +58,13 @@ impl Local {
         let mut command = annulus_command(&format!("local --port {port} --peer-port {}", port + 8));
         let mut child = command.args(options).stdout(Stdio::piped()).spawn().expect("it starts");
         let output = child.stdout.take().expect("it was piped");
-        let ready = BufReader::new(output).lines().map_while(Result::ok).any(|line| line.contains("Ctrl-C"));
-        if !ready {
+        let (mut output, mut greeting) = (BufReader::new(output), String::new());
+        while !greeting.contains("Ctrl-C") && output.read_line(&mut greeting).is_ok_and(|bytes| bytes > 0) {}
+        if !greeting.contains("Ctrl-C") {
             child.wait().expect("it ends");
             return None;
         }
-        Some(Self { child, target: format!("127.0.0.1:{port}") })
+        Some(Self { child, target: format!("127.0.0.1:{port}"), greeting })
     }
 
     /// Runs a command against it, and returns its exit code and its answer.

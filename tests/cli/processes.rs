@@ -5,13 +5,14 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::process::Child;
 use std::time::Duration;
 
+use annulus::local::free_addresses;
 use serde_json::Value;
 use support::harness::{Client, Process, Reply, kill, wait_until};
 use support::mocks::closed;
-use support::programs::{annulus_command, spawn_piped};
+use support::programs::{annulus_command, outcome, spawn_piped};
 use support::scratch::Scratch;
 
-use crate::cli::{Local, annulus};
+use crate::cli::{Local, annulus, free_port};
 use crate::cluster::nodes::joining;
 
 #[test]
@@ -109,10 +110,49 @@ fn a_cluster_of_which_a_node_was_killed_stops_cleanly() {
 fn a_cluster_on_ports_that_are_in_use_says_so() {
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("there is a free port");
     let port = taken.local_addr().expect("it listens").port();
-    let output = annulus(&["local", "--nodes", "1", "--port", &port.to_string()]);
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.code() == Some(1) && told.contains(&format!("127.0.0.1:{port}")), "{told}");
-    assert!(told.contains("--port"), "{told}");
+    let options = ["--port", "--peer-port", "--http-port"];
+    for wrong in options {
+        let mut command = annulus_command("local --nodes 1");
+        for (option, free) in options.into_iter().zip(free_addresses(3).expect("there are free ports")) {
+            command.arg(option).arg(if option == wrong { port } else { free.port() }.to_string());
+        }
+        let (code, told) = outcome(&mut command);
+        assert!(code == Some(1) && told.contains(&format!("127.0.0.1:{port}")), "{told}");
+        assert!(told.contains(&format!("with {wrong}")), "{told}");
+    }
+}
+
+#[test]
+fn a_local_cluster_names_its_layout_and_serves_a_console_on_each_node() {
+    for (layout, other) in [("ring", "mirror"), ("mirror", "ring")] {
+        let start = |_| {
+            let port = free_port();
+            Some((port, Local::try_start(&["--layout", layout, "--http-port", &port.to_string()])?))
+        };
+        let (first, local) = (0..5).find_map(start).expect("it comes up");
+        let console = format!("The console is at http://127.0.0.1:{first}/");
+        for words in [format!("This is a {layout}"), format!("use --layout {other}"), console] {
+            assert!(local.greeting.contains(&words), "no {words:?} in {}", local.greeting);
+        }
+        for port in first..first + 3 {
+            let mut browser = Client::connect((Ipv4Addr::LOCALHOST, port).into());
+            browser.send(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n");
+            let page = String::from_utf8(browser.rest()).expect("text");
+            assert!(page.contains(" 200 OK") && page.contains("<title>"), "{page}");
+        }
+    }
+}
+
+#[test]
+fn a_local_cluster_names_the_layout_that_its_directory_has() {
+    let directory = Scratch::new();
+    let start = |layout| {
+        Local::start_with(&["--nodes", "1", "--layout", layout, "--directory", &directory.path("nodes")])
+    };
+    let first = start("mirror").greeting.clone();
+    assert!(first.contains("With --http-port 7480") && !first.contains("--directory"), "{first}");
+    let second = start("ring").greeting.clone();
+    assert!(second.contains("This is a mirror") && second.contains("another --directory"), "{second}");
 }
 
 #[test]
