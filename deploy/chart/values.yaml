@@ -2,6 +2,10 @@
 # The chart only mounts it, so no upgrade or rollback changes it.
 secret: ""
 
+# The name of the StatefulSet and of the Service for clients, with which all other names begin. By default it is the
+# name of the release, and in a dependency RELEASE-annulus, or RELEASE-ALIAS. Under a new name, the nodes start empty.
+fullnameOverride: ""
+
 # A `ring` spreads the keys over its nodes. A `mirror` has all keys on each node, and behaves as one Redis server.
 # The layout of a cluster never changes.
 layout: ring

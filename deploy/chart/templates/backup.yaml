@@ -1,8 +1,9 @@
+{{- $name := include "annulus.name" . }}
 {{- if .Values.backup.schedule -}}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: {{ .Release.Name }}-backup
+  name: {{ $name }}-backup
   labels: {{- include "annulus.backupLabels" . | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
@@ -16,7 +17,7 @@ spec:
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ .Release.Name }}-backup
+  name: {{ $name }}-backup
   labels: {{- include "annulus.backupLabels" . | nindent 4 }}
 spec:
   schedule: {{ quote .Values.backup.schedule }}
@@ -40,7 +41,7 @@ spec:
                 - backup
                 - /backups
                 - --keep={{ int .Values.backup.keep }}
-                - --target={{ .Release.Name }}.{{ .Release.Namespace }}.svc:7400
+                - --target={{ $name }}.{{ .Release.Namespace }}.svc:7400
                 - --password-file=/etc/annulus/password
               # The limits are those of a node, which has room for the largest value.
               resources:
@@ -51,7 +52,7 @@ spec:
                 - {name: secrets, mountPath: /etc/annulus, readOnly: true}
           volumes:
             - name: backups
-              persistentVolumeClaim: {claimName: {{ .Release.Name }}-backup}
+              persistentVolumeClaim: {claimName: {{ $name }}-backup}
             - name: secrets
               secret:
                 secretName: {{ quote .Values.secret }}

@@ -1,8 +1,9 @@
+{{- $name := include "annulus.name" . -}}
 # With two of three replicas gone, keys are not served.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{- include "annulus.nodeLabels" . | nindent 4 }}
 spec:
   maxUnavailable: 1

@@ -1,11 +1,16 @@
 {{- /* Refuses wrong values for which values.schema.json cannot say what to do. It renders nothing. */}}
-{{- $name := .Release.Name }}
+{{- $name := include "annulus.name" . }}
 {{- $namespace := .Release.Namespace }}
 {{- $nodes := int .Values.nodes }}
 
+{{- if eq (toJson .Values.enabled) "false" }}
+  {{- fail (printf "enabled=false has no effect: give the dependency `condition: %s.enabled`" .Chart.Name) }}
+{{- end }}
+
 {{- /* The name of a Service begins with a letter, and that of a CronJob has at most 52 characters. */}}
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,44}$" $name) }}
-  {{- fail (printf "release %s: choose a name of at most 45 letters, digits and dashes, with a letter first" $name) }}
+  {{- fail (print "the name " $name " does not fit: choose a release or a fullnameOverride that gives a name of at"
+      " most 45 letters, digits and dashes, with a letter first") }}
 {{- end }}
 
 {{- if and (eq .Values.layout "mirror") (not (has $nodes (list 1 3 5))) }}

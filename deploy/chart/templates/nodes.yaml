@@ -1,18 +1,20 @@
-{{- $domain := printf "%s-nodes.%s.svc" .Release.Name .Release.Namespace }}
+{{- $name := include "annulus.name" . }}
+{{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
 {{- /* Only the first three nodes are seeds, so that a cluster grows without a restart of the nodes that it has. */}}
 {{- $seeds := list }}
 {{- range until (int (min .Values.nodes 3)) }}
-  {{- $seeds = append $seeds (printf "%s-%d.%s:7500" $.Release.Name . $domain) }}
+  {{- $seeds = append $seeds (printf "%s-%d.%s:7500" $name . $domain) }}
 {{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{- include "annulus.nodeLabels" . | nindent 4 }}
   annotations:
     annulus/layout: {{ .Values.layout }}
+    annulus/chart: {{ quote .Chart.Name }}
 spec:
-  serviceName: {{ .Release.Name }}-nodes
+  serviceName: {{ $name }}-nodes
   replicas: {{ int .Values.nodes }}
   # The first nodes wait for each other.
   podManagementPolicy: Parallel

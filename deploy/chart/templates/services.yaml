@@ -1,7 +1,8 @@
+{{- $name := include "annulus.name" . -}}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ quote $name }}
   labels: {{- include "annulus.nodeLabels" . | nindent 4 }}
 spec:
   selector: {{- include "annulus.nodeLabels" . | nindent 4 }}
@@ -15,7 +16,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-nodes
+  name: {{ $name }}-nodes
   labels: {{- include "annulus.nodeLabels" . | nindent 4 }}
 spec:
   clusterIP: None
