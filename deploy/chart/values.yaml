@@ -10,9 +10,13 @@ fullnameOverride: ""
 # The layout of a cluster never changes.
 layout: ring
 
-# A ring has 3 to 128 nodes, and a mirror 1, 3 or 5. Each needs a machine of its own.
+# A ring has 3 to 128 nodes, and a mirror 1, 3 or 5.
 # Before you lower the number, take the last nodes out with `annulus cluster leave`.
 nodes: 3
+
+# Whether nodes may share a machine, as they must in kind or minikube. The scheduler still prefers to keep them apart.
+# A machine that fails can then take a majority with it.
+shareMachines: false
 
 # What acknowledged writes survive: nothing (`none`), the end of the process (`interval`), or a loss of power too
 # (`always`). To weaken it later, also run `annulus cluster settings durability`.
@@ -53,6 +57,49 @@ volume:
 nodeSelector: {}
 # The taints of machines that these pods tolerate.
 tolerations: []
+# The affinity of the nodes, in addition to the rule that keeps them apart. A backup gets only `nodeAffinity`.
+affinity: {}
+
+# Labels and annotations of all objects and pods, except the claims of the nodes.
+commonLabels: {}
+commonAnnotations: {}
+# Further ones for the pods of the nodes and of backups.
+podLabels: {}
+podAnnotations: {}
+
+# Fields that replace those of the chart, which fit the Pod Security Standard `restricted` and use the id 65532.
+# An empty text removes a field: OpenShift chooses the ids itself with {runAsUser: "", runAsGroup: "", fsGroup: ""}.
+podSecurityContext: {}
+# The same for the containers, whose root file system is read-only. They can write to /tmp.
+securityContext: {}
+
+# Further volumes and their mounts, for the nodes and for backups.
+extraVolumes: []
+extraVolumeMounts: []
+
+# The Service for clients.
+service:
+  # ClusterIP, NodePort or LoadBalancer. Sentinel and Redis Cluster name addresses that work only within Kubernetes, so
+  # clients outside must connect as to one Redis server.
+  type: ClusterIP
+  annotations: {}
+
+tls:
+  # The name of a Secret with tls.crt, tls.key and ca.crt, as cert-manager makes it. Clients then connect to port 7443
+  # and to Sentinel with TLS, and the nodes use the certificate in place of cluster-secret. It needs the usage
+  # `serverAuth`, and as DNS names those that clients use and the name of each pod, such as annulus-0. Whoever gets such
+  # a certificate can join as a node, so use an authority of its own.
+  # Nodes with and without TLS cannot talk: if an upgrade switches it on or off, delete all pods at once afterwards.
+  # With `durability: none`, that loses all keys.
+  secret: ""
+
+# A ServiceMonitor, with which the Prometheus Operator scrapes each node for the job annulus/NAMESPACE/NAME.
+serviceMonitor:
+  enabled: false
+  # The labels by which your Prometheus selects it, such as {release: kube-prometheus-stack}.
+  labels: {}
+  # Such as 15s. If it is empty, the interval is that of Prometheus.
+  interval: ""
 
 backup:
   # When a CronJob makes a backup, such as "0 3 * * *". If it is empty, there are no backups.

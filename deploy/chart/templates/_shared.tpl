@@ -32,19 +32,45 @@ app.kubernetes.io/instance: {{ include "annulus.name" . | quote }}
 app.kubernetes.io/component: backup
 {{- end }}
 
+{{/*
+The labels and annotations of an object or a pod, from the list: context, name of the template with the chart's labels,
+further labels, further annotations. The chart's labels take precedence, and `common…` values have the least.
+*/}}
+{{- define "annulus.metadata" -}}
+{{- $context := first . }}
+{{- $own := include (index . 1) $context | fromYaml -}}
+labels: {{ mergeOverwrite dict ($context.Values.commonLabels | default dict) (index . 2 | default dict) $own | toJson }}
+{{- with mergeOverwrite dict ($context.Values.commonAnnotations | default dict) (index . 3 | default dict) }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/*
+A security context, from the list: the chart's fields, the user's fields. An empty text removes a field. The defaults
+are not in values.yaml, because `helm upgrade --reuse-values` ignores what a new chart has there.
+*/}}
+{{- define "annulus.securityContext" -}}
+{{- $fields := first . }}
+{{- range $field, $value := last . }}
+  {{- $_ := set $fields $field $value }}
+  {{- if has (toJson $value) (list "null" `""`) }}{{ $_ = unset $fields $field }}{{ end }}
+{{- end -}}
+securityContext: {{ toJson $fields }}
+{{- end }}
+
+{{- define "annulus.clientPort" -}}
+{{ if (.Values.tls).secret }}7443{{ else }}7400{{ end }}
+{{- end }}
+
 {{/* What the pods of the nodes and of the backup job have in common. */}}
 {{- define "annulus.pod" -}}
 # The variables of a Service whose name begins with `annulus` would look like options.
 enableServiceLinks: false
 automountServiceAccountToken: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  # Otherwise each start would give the group access to all files of the volume.
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+{{- /* Without OnRootMismatch, each start would give the group access to all files of the volume. */}}
+{{- $defaults := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532
+    "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{ include "annulus.securityContext" (list $defaults .Values.podSecurityContext) }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -63,8 +89,26 @@ tolerations: {{ toJson . }}
 {{- define "annulus.container" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 terminationMessagePolicy: FallbackToLogsOnError
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+{{- $defaults := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true
+    "capabilities" (dict "drop" (list "ALL")) }}
+{{ include "annulus.securityContext" (list $defaults .Values.securityContext) }}
+{{- end }}
+
+{{/* The volumes that both have. Backups and restores keep files in /tmp, also those of `kubectl exec`. */}}
+{{- define "annulus.volumes" -}}
+- {name: tmp, emptyDir: {}}
+{{- range .Values.extraVolumes }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{- define "annulus.volumeMounts" -}}
+- {name: secrets, mountPath: /etc/annulus, readOnly: true}
+{{- if (.Values.tls).secret }}
+- {name: tls, mountPath: /etc/annulus-tls, readOnly: true}
+{{- end }}
+- {name: tmp, mountPath: /tmp}
+{{- range .Values.extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
 {{- end }}

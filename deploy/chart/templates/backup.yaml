@@ -1,12 +1,13 @@
 {{- $name := include "annulus.name" . }}
+{{- $tls := (.Values.tls).secret }}
+{{- $needsCertificate := eq (get .Values.options "tls-auth-clients" | toString) "yes" }}
 {{- if .Values.backup.schedule -}}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: {{ $name }}-backup
-  labels: {{- include "annulus.backupLabels" . | nindent 4 }}
-  annotations:
-    helm.sh/resource-policy: keep
+  {{- include "annulus.metadata" (list . "annulus.backupLabels" dict (dict "helm.sh/resource-policy" "keep"))
+      | nindent 2 }}
 spec:
   accessModes: [ReadWriteOnce]
   resources: {requests: {storage: {{ .Values.backup.size }}}}
@@ -18,7 +19,7 @@ apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: {{ $name }}-backup
-  labels: {{- include "annulus.backupLabels" . | nindent 4 }}
+  {{- include "annulus.metadata" (list . "annulus.backupLabels" dict dict) | nindent 2 }}
 spec:
   schedule: {{ quote .Values.backup.schedule }}
   concurrencyPolicy: Forbid
@@ -30,9 +31,13 @@ spec:
           - {action: FailJob, onExitCodes: {operator: In, values: [5]}}
       template:
         metadata:
-          labels: {{- include "annulus.backupLabels" . | nindent 12 }}
+          {{- include "annulus.metadata" (list . "annulus.backupLabels" .Values.podLabels .Values.podAnnotations)
+              | nindent 10 }}
         spec:
           {{- include "annulus.pod" . | nindent 10 }}
+          {{- with (.Values.affinity).nodeAffinity }}
+          affinity: {nodeAffinity: {{ toJson . }}}
+          {{- end }}
           restartPolicy: Never
           containers:
             - name: backup
@@ -41,15 +46,23 @@ spec:
                 - backup
                 - /backups
                 - --keep={{ int .Values.backup.keep }}
-                - --target={{ $name }}.{{ .Release.Namespace }}.svc:7400
+                - --target={{ $name }}.{{ .Release.Namespace }}.svc:{{ include "annulus.clientPort" . }}
                 - --password-file=/etc/annulus/password
+                {{- if $tls }}
+                - --tls-ca=/etc/annulus-tls/ca.crt
+                - --tls-name={{ $name }}-0
+                {{- if $needsCertificate }}
+                - --tls-cert=/etc/annulus-tls/tls.crt
+                - --tls-key=/etc/annulus-tls/tls.key
+                {{- end }}
+                {{- end }}
               # The limits are those of a node, which has room for the largest value.
               resources:
                 requests: {cpu: 100m, memory: 64Mi}
                 limits: {cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }}}
               volumeMounts:
                 - {name: backups, mountPath: /backups}
-                - {name: secrets, mountPath: /etc/annulus, readOnly: true}
+                {{- include "annulus.volumeMounts" . | nindent 16 }}
           volumes:
             - name: backups
               persistentVolumeClaim: {claimName: {{ $name }}-backup}
@@ -58,4 +71,14 @@ spec:
                 secretName: {{ quote .Values.secret }}
                 defaultMode: 0440
                 items: [{key: password, path: password}]
+            {{- with $tls }}
+            - name: tls
+              secret:
+                secretName: {{ quote . }}
+                defaultMode: 0440
+                {{- if not $needsCertificate }}
+                items: [{key: ca.crt, path: ca.crt}]
+                {{- end }}
+            {{- end }}
+            {{- include "annulus.volumes" . | nindent 12 }}
 {{- end }}

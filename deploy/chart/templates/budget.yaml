@@ -4,7 +4,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ quote $name }}
-  labels: {{- include "annulus.nodeLabels" . | nindent 4 }}
+  {{- include "annulus.metadata" (list . "annulus.nodeLabels" dict dict) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

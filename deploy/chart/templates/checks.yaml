@@ -27,6 +27,10 @@
 
 {{- $taken := list "id" "join" "bootstrap-expect" "listen" "advertise" "peer-listen" "peer-advertise" "http-listen"
     "data-dir" "layout" "durability" "zone" "sentinel-listen" }}
+{{- $tls := (.Values.tls).secret }}
+{{- if $tls }}
+  {{- $taken = concat $taken (list "tls-listen" "tls-cert" "tls-key" "tls-ca" "sentinel-tls") }}
+{{- end }}
 {{- range $option, $value := .Values.options }}
   {{- if regexMatch "password|requirepass|secret|token" $option }}
     {{- fail (printf "options.%s: remove it; secrets belong in the Secret that the value `secret` names" $option) }}
@@ -39,8 +43,25 @@
   {{- end }}
 {{- end }}
 
+{{- $own := include "annulus.nodeLabels" . | fromYaml }}
+{{- range $value := list "commonLabels" "podLabels" }}
+  {{- range $label, $_ := get $.Values $value | default dict }}
+    {{- if hasKey $own $label }}
+      {{- fail (printf "%s: remove %s; the chart selects its pods by this label" $value $label) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- $volumes := list "data" "backups" "secrets" "tls" "tmp" }}
+{{- range .Values.extraVolumes }}
+  {{- if has .name $volumes }}
+    {{- fail (printf "extraVolumes: the name %s is taken; choose another" .name) }}
+  {{- end }}
+  {{- $volumes = append $volumes .name }}
+{{- end }}
+
 {{- $secret := .Values.secret }}
-{{- $keys := list "cluster-secret" "password" "http-token" }}
+{{- $keys := concat ($tls | empty | ternary (list "cluster-secret") list) (list "password" "http-token") }}
 {{- $create := print "\n\n  for key in " (join " " $keys) "; do openssl rand -hex 32 > $key; done\n"
     "  kubectl create secret generic " ($secret | default $name) " --namespace " $namespace
     " --from-file=" (join " --from-file=" $keys) }}
@@ -58,6 +79,18 @@
   {{- else }}
     {{- if lookup "v1" "Secret" $namespace "" }}
       {{- fail (print "Secret " $secret " does not exist in the namespace " $namespace ": create it" $create) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- /* cert-manager may make this Secret after the release, so only one that exists is checked. */}}
+{{- if $tls }}
+  {{- with lookup "v1" "Secret" $namespace $tls }}
+    {{- $data := .data | default dict }}
+    {{- range list "tls.crt" "tls.key" "ca.crt" }}
+      {{- if not (get $data .) }}
+        {{- fail (printf "Secret %s lacks the key %s: add it" $tls .) }}
+      {{- end }}
     {{- end }}
   {{- end }}
 {{- end }}

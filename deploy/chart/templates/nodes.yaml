@@ -1,4 +1,8 @@
 {{- $name := include "annulus.name" . }}
+{{- $tls := (.Values.tls).secret }}
+{{- $port := include "annulus.clientPort" . }}
+{{- $affinity := .Values.affinity | default dict }}
+{{- $annotations := dict "annulus/layout" .Values.layout "annulus/chart" .Chart.Name }}
 {{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
 {{- /* Only the first three nodes are seeds, so that a cluster grows without a restart of the nodes that it has. */}}
 {{- $seeds := list }}
@@ -9,10 +13,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ quote $name }}
-  labels: {{- include "annulus.nodeLabels" . | nindent 4 }}
-  annotations:
-    annulus/layout: {{ .Values.layout }}
-    annulus/chart: {{ quote .Chart.Name }}
+  {{- include "annulus.metadata" (list . "annulus.nodeLabels" dict $annotations) | nindent 2 }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ int .Values.nodes }}
@@ -23,17 +24,25 @@ spec:
     matchLabels: {{- include "annulus.nodeLabels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "annulus.nodeLabels" . | nindent 8 }}
+      {{- include "annulus.metadata" (list . "annulus.nodeLabels" .Values.podLabels .Values.podAnnotations)
+          | nindent 6 }}
     spec:
       {{- include "annulus.pod" . | nindent 6 }}
       # A stopping node waits up to 60 s for a recovery that depends on it, and then saves its last changes.
       terminationGracePeriodSeconds: 120
       affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "annulus.nodeLabels" . | nindent 18 }}
+        {{- range $kind, $rules := omit $affinity "podAntiAffinity" }}
+        {{ $kind }}: {{ toJson $rules }}
+        {{- end }}
+        {{- $selector := dict "matchLabels" (include "annulus.nodeLabels" . | fromYaml) }}
+        {{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+        {{- $when := "requiredDuringSchedulingIgnoredDuringExecution" }}
+        {{- if .Values.shareMachines }}
+          {{- $when = "preferredDuringSchedulingIgnoredDuringExecution" }}
+          {{- $rule = dict "weight" 100 "podAffinityTerm" $rule }}
+        {{- end }}
+        {{- $apart := $affinity.podAntiAffinity | default dict | deepCopy }}
+        podAntiAffinity: {{ set $apart $when (prepend (get $apart $when | default list) $rule) | toJson }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -56,7 +65,7 @@ spec:
             {{- end }}
             {{- end }}
           ports:
-            - {name: clients, containerPort: 7400}
+            - {name: clients, containerPort: {{ $port }}}
             - {name: peers, containerPort: 7500}
             - {name: http, containerPort: 7480}
             {{- if .Values.sentinel }}
@@ -76,9 +85,21 @@ spec:
             - {name: ANNULUS_DURABILITY, value: {{ .Values.durability }}}
             # The root of a volume belongs to root, so the node can only keep a directory below it private.
             - {name: ANNULUS_DATA_DIR, value: /var/lib/annulus/node}
-            # These addresses fit IPv4, IPv6 and both together.
-            - {name: ANNULUS_LISTEN, value: "[::]:7400"}
-            - {name: ANNULUS_ADVERTISE, value: "$(ANNULUS_ID).{{ $domain }}:7400"}
+            # The addresses with [::] fit IPv4, IPv6 and both together.
+            {{- if $tls }}
+            # Only `kubectl exec` and `kubectl port-forward` reach the port without TLS.
+            - {name: ANNULUS_LISTEN, value: "127.0.0.1:7400"}
+            - {name: ANNULUS_TLS_LISTEN, value: "[::]:{{ $port }}"}
+            - {name: ANNULUS_TLS_CERT, value: /etc/annulus-tls/tls.crt}
+            - {name: ANNULUS_TLS_KEY, value: /etc/annulus-tls/tls.key}
+            - {name: ANNULUS_TLS_CA, value: /etc/annulus-tls/ca.crt}
+            # An issuer may sign for others too, so a certificate does not take the place of the password.
+            - {name: ANNULUS_TLS_AUTH_CLIENTS, value: "no"}
+            {{- else }}
+            - {name: ANNULUS_LISTEN, value: "[::]:{{ $port }}"}
+            - {name: ANNULUS_CLUSTER_SECRET_FILE, value: /etc/annulus/cluster-secret}
+            {{- end }}
+            - {name: ANNULUS_ADVERTISE, value: "$(ANNULUS_ID).{{ $domain }}:{{ $port }}"}
             - {name: ANNULUS_PEER_LISTEN, value: "[::]:7500"}
             - {name: ANNULUS_PEER_ADVERTISE, value: "[$(POD_IP)]:7500"}
             - {name: ANNULUS_JOIN, value: {{ join "," $seeds | quote }}}
@@ -86,10 +107,12 @@ spec:
             - {name: ANNULUS_HTTP_LISTEN, value: "[::]:7480"}
             - {name: ANNULUS_HTTP_TOKEN_FILE, value: /etc/annulus/http-token}
             - {name: ANNULUS_PASSWORD_FILE, value: /etc/annulus/password}
-            - {name: ANNULUS_CLUSTER_SECRET_FILE, value: /etc/annulus/cluster-secret}
             {{- if .Values.sentinel }}
             - {name: ANNULUS_SENTINEL_LISTEN, value: "[::]:26379"}
             - {name: ANNULUS_SENTINEL_PASSWORD_FILE, value: /etc/annulus/password}
+            {{- if $tls }}
+            - {name: ANNULUS_SENTINEL_TLS, value: "true"}
+            {{- end }}
             {{- end }}
           resources:
             requests: {cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }}}
@@ -108,10 +131,16 @@ spec:
             timeoutSeconds: 3
           volumeMounts:
             - {name: data, mountPath: /var/lib/annulus}
-            - {name: secrets, mountPath: /etc/annulus, readOnly: true}
+            {{- include "annulus.volumeMounts" . | nindent 12 }}
       volumes:
         - name: secrets
           secret: {secretName: {{ quote .Values.secret }}, defaultMode: 0440}
+        {{- with $tls }}
+        - name: tls
+          secret: {secretName: {{ quote . }}, defaultMode: 0440}
+        {{- end }}
+        {{- include "annulus.volumes" . | nindent 8 }}
+  # Kubernetes lets no upgrade change these, so they get none of the user's labels and annotations.
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -3,11 +3,12 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ quote $name }}
-  labels: {{- include "annulus.nodeLabels" . | nindent 4 }}
+  {{- include "annulus.metadata" (list . "annulus.nodeLabels" dict (.Values.service).annotations) | nindent 2 }}
 spec:
+  type: {{ (.Values.service).type | default "ClusterIP" }}
   selector: {{- include "annulus.nodeLabels" . | nindent 4 }}
   ports:
-    - {name: clients, port: 7400}
+    - {name: clients, port: {{ include "annulus.clientPort" . }}}
     {{- if .Values.sentinel }}
     - {name: sentinel, port: 26379}
     {{- end }}
@@ -17,13 +18,13 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-nodes
-  labels: {{- include "annulus.nodeLabels" . | nindent 4 }}
+  {{- include "annulus.metadata" (list . "annulus.nodeLabels" dict dict) | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {{- include "annulus.nodeLabels" . | nindent 4 }}
   ports:
-    - {name: clients, port: 7400}
+    - {name: clients, port: {{ include "annulus.clientPort" . }}}
     - {name: peers, port: 7500}
     - {name: http, port: 7480}
     {{- if .Values.sentinel }}
