@@ -119,7 +119,10 @@ spec:
           volumeMounts:
             - {name: metadata, mountPath: /var/lib/annulus}
             - {name: secrets, mountPath: /etc/annulus, readOnly: true}
+            # For the files of a backup or a restore through `kubectl exec`.
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: secrets
           secret: {secretName: annulus, defaultMode: 0440}
   volumeClaimTemplates:
