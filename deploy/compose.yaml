@@ -12,6 +12,8 @@ x-node: &node
   # A stopping node waits up to 60 s for a recovery that depends on it, and then saves its last changes.
   stop_grace_period: 120s
   read_only: true
+  # For the files of a backup or a restore through `docker compose exec`.
+  tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   # A node takes 60% of its limit for keys and values.
