@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Violation;
 
 /// Programs from outside that a document may tell the reader to run.
-const OUTSIDE_PROGRAMS: [&str; 29] = [
+const OUTSIDE_PROGRAMS: [&str; 33] = [
     "apt-get",
     "cargo",
     "cd",
@@ -22,6 +22,7 @@ const OUTSIDE_PROGRAMS: [&str; 29] = [
     "helm",
     "kill",
     "kubectl",
+    "mkdir",
     "mv",
     "nc",
     "node",
@@ -35,13 +36,16 @@ const OUTSIDE_PROGRAMS: [&str; 29] = [
     "redis-cli",
     "redis-server",
     "rustup",
+    "sed",
+    "sleep",
     "ssh",
     "strace",
+    "tar",
     "taskset",
 ];
 
 /// Words of the shell itself with which a line may begin.
-const SHELL_WORDS: [&str; 5] = ["(", ")", "done", "for", "set"];
+const SHELL_WORDS: [&str; 6] = ["(", ")", "done", "for", "set", "umask"];
 
 /// Subcommands of cargo that come with the toolchain.
 const CARGO_SUBCOMMANDS: [&str; 9] =
