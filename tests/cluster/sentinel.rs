@@ -72,19 +72,18 @@ fn fields(reply: Reply) -> BTreeMap<String, String> {
     texts(reply).chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
 }
 
-/// The address that a Sentinel names, if any.
+/// The address that a Sentinel names. One that knows none closes the connection.
 fn named(sentinel: &mut Client) -> Option<SocketAddr> {
-    let reply = call(sentinel, "SENTINEL get-master-addr-by-name mymaster");
-    (reply != Reply::Null).then(|| texts(reply).join(":").parse().unwrap())
+    sentinel.send(b"SENTINEL get-master-addr-by-name mymaster\r\n");
+    sentinel.next_reply().map(|reply| texts(reply).join(":").parse().unwrap())
 }
 
 /// Waits until the Sentinels of these nodes name the same one of them; returns that node.
 #[track_caller]
 fn agreed(cluster: &Cluster, nodes: &[usize]) -> usize {
-    let mut sentinels: Vec<Client> = nodes.iter().map(|node| sentinel_of(cluster, *node)).collect();
     let mut found = None;
     wait_until("all name the same node", || {
-        let told: Vec<_> = sentinels.iter_mut().map(named).collect();
+        let told: Vec<_> = nodes.iter().map(|node| named(&mut sentinel_of(cluster, *node))).collect();
         found = nodes.iter().find(|node| told.iter().all(|it| *it == Some(cluster.nodes[**node].address)));
         found.is_some()
     });
@@ -322,9 +321,11 @@ fn a_node_that_has_not_joined_answers_and_names_no_master() {
     let mut command = joining(silent_seed.local_addr().unwrap(), &home.0.join("n2"));
     let _node = Process::launch(command.args(LISTEN).stderr(home.log()));
     let mut client = Client::connect(home.address(SENTINEL));
-    assert_eq!(named(&mut client), None);
     assert_bytes(&mut client, "SENTINEL masters", "*0|");
     assert!(call(&mut client, "SENTINEL master mymaster").error().contains("starting"));
+    assert_bytes(&mut client, "SENTINEL get-master-addr-by-name other", "*-1|");
+    client.send(b"PING\r\nSENTINEL get-master-addr-by-name mymaster\r\nPING\r\n");
+    assert_eq!(client.rest(), b"+PONG\r\n", "nil would deny that the service exists");
 }
 
 #[test]
@@ -350,10 +351,9 @@ fn a_ring_names_a_node_that_serves_until_it_dies() {
     assert_eq!(agreed(&cluster, &[0, 1, 2]), 1, "no client moves back");
 
     [0, 2].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::KILL));
-    let mut alone = sentinel_of(&cluster, 1);
-    wait_until("a node without a majority names none", || named(&mut alone).is_none());
+    wait_until("a node without a majority names none", || named(&mut sentinel_of(&cluster, 1)).is_none());
     assert_eq!(
-        call(&mut alone, "SENTINEL ckquorum mymaster").error(),
+        call(&mut sentinel_of(&cluster, 1), "SENTINEL ckquorum mymaster").error(),
         "NOQUORUM this node reaches only 1 of 3 nodes"
     );
 }
@@ -407,7 +407,6 @@ fn a_mirror_names_its_primary_and_announces_the_next_one() {
     }
     // ROLE needs no primary.
     [1, 2].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::KILL));
-    let mut alone = sentinel_of(&cluster, 0);
-    wait_until("a node without a majority names none", || named(&mut alone).is_none());
+    wait_until("a node without a majority names none", || named(&mut sentinel_of(&cluster, 0)).is_none());
     assert_is_master(&mut cluster.resp(0));
 }

@@ -23,13 +23,13 @@ use super::subscriptions::{Kind, Subscriptions};
 const HELP: &[&str] = &[
     "SENTINEL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "GET-MASTER-ADDR-BY-NAME <name>, GET-PRIMARY-ADDR-BY-NAME <name>",
-    "    Return the host and the port that clients should connect to, or nil if this node does not know them.",
+    "    Return the host and the port that clients should connect to, or close the connection if they are unknown.",
     "MASTERS, PRIMARIES, MASTER <name>, PRIMARY <name>",
     "    Describe the node at that address.",
     "REPLICAS <name>, SLAVES <name>",
     "    Describe the other nodes.",
     "SENTINELS <name>",
-    "    Return an empty list, because a node does not know the Sentinel ports of the others.",
+    "    Describe the Sentinel ports of the other nodes.",
     "CKQUORUM <name>",
     "    Check that this node reaches a majority of the nodes.",
     "MYID",
@@ -166,6 +166,9 @@ impl SentinelSession {
                 let role = [Reply::text("sentinel"), Reply::array([Reply::text(facts.name)])];
                 write_resp(&Reply::array(role), version, out);
             }
+            // For clients, nil means that there is no such service, and some take an error for final too. All of them
+            // ask their next Sentinel when a connection ends.
+            ("sentinel", _) if asks_for_unknown_address(facts, arguments) => self.has_quit = true,
             ("sentinel", _) => sentinel(facts, arguments, version, out)?,
             _ => {
                 let wrong = WrongWord::CommandNotOffered(OTHER_COMMANDS);
@@ -282,6 +285,13 @@ fn asked(arguments: &Arguments<'_>) -> Result<Asked, SentinelError> {
         return Err(CommandError::SubcommandArity { command: "sentinel", given }.into());
     }
     Ok(asked)
+}
+
+/// Whether a request is for the address of this service's master, and this node names none.
+fn asks_for_unknown_address(facts: &Facts<'_>, arguments: &Arguments<'_>) -> bool {
+    facts.service.is_err()
+        && matches!(asked(arguments), Ok(Asked::Address))
+        && arguments[2] == *facts.name.as_bytes()
 }
 
 fn sentinel(
