@@ -66,6 +66,13 @@ pub use render::{Dialect, begin_value, end_value, refuse, write, write_resp, wri
 pub use reply::Reply;
 pub use update::{Computed, Update};
 
+/// The release of Redis that a node reports. Clients choose their commands by it, so a node has all that they expect of
+/// it: 7.4 has added fields that expire, and 8.0 would promise modules.
+pub const REDIS_VERSION: &str = "7.4.0";
+
+/// The same with one byte for each part.
+pub const REDIS_VERSION_NUMBER: u32 = 0x07_04_00;
+
 /// A command about keys, from either protocol. Its arguments are valid, and its expiry times are absolute.
 #[derive(Debug)]
 pub enum Command<'a> {

@@ -11,7 +11,7 @@ fn a_script_reads_info_and_counts_subscribers_but_cannot_subscribe_or_save() {
     subscriber.call(&["SUBSCRIBE", "news"]);
     for (call, expected) in [
         ("redis.call('INFO'):match('role:(%a+)')", "\"master\""),
-        ("redis.call('INFO', 'server'):match('redis_version:([%d.]+)')", "\"7.2.0\""),
+        ("redis.call('INFO', 'server'):match('redis_version:([%d.]+)')", "\"7.4.0\""),
         ("redis.call('INFO', 'all'):find('total_commands_processed') or 0", ":0"),
         ("redis.call('PUBSUB', 'NUMSUB', 'news')", r#"["news", :1]"#),
         ("redis.call('PUBSUB', 'CHANNELS', 'n*')", r#"["news"]"#),

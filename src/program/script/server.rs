@@ -6,6 +6,7 @@ use crate::script::native::{Buffer, Kind, Outcome, Raise, Slot, Word};
 use crate::script::run::Run;
 use crate::script::state::Stack;
 use crate::script::{HostStop, Sha, Stopped, convert, number};
+use annulus_command::{REDIS_VERSION, REDIS_VERSION_NUMBER};
 use annulus_core::config::script::WORK_PER_CHECK;
 use annulus_core::protocol::resp::RespVersion;
 
@@ -45,7 +46,7 @@ pub(super) fn fill(stack: &Stack<'_>, table: Slot) {
         ("REPL_SLAVE", 2),
         ("REPL_REPLICA", 2),
         ("REPL_ALL", 3),
-        ("REDIS_VERSION_NUM", 0x07_02_00),
+        ("REDIS_VERSION_NUM", REDIS_VERSION_NUMBER),
         ("VALKEY_VERSION_NUM", 0x09_01_00),
     ];
     for (name, number) in numbers {
@@ -54,7 +55,7 @@ pub(super) fn fill(stack: &Stack<'_>, table: Slot) {
     }
     stack.set_texts(
         table,
-        &[("REDIS_VERSION", "7.2.0"), ("VALKEY_VERSION", "9.1.0"), ("SERVER_NAME", "annulus")],
+        &[("REDIS_VERSION", REDIS_VERSION), ("VALKEY_VERSION", "9.1.0"), ("SERVER_NAME", "annulus")],
     );
 }
 

@@ -39,7 +39,7 @@ pub(crate) use redis_fields::sample;
 use redis_fields::{Fields, Sizes};
 
 /// The Redis version whose commands are supported. Clients use it to choose their commands.
-pub(crate) const COMPATIBLE_VERSION: &str = "7.2.0";
+pub(crate) const COMPATIBLE_VERSION: &str = annulus_command::REDIS_VERSION;
 
 pub(super) fn ask(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let sections = named_sections(arguments);
