@@ -215,6 +215,11 @@ node_settings! {
         name: "backlog-disk-size", unit: Unit::Bytes, bounds: 0..=i64::MAX, default: 1 << 30,
         flag_before: Some("shards"), redis: Some(("backlog-disk-size", Nodes::InMirror)),
     }
+    /// Whether HELLO names the server `redis`, which the client-side cache of redis-py demands.
+    is_named_redis: bool {
+        name: "extended-redis-compatibility", unit: Unit::Names(&["no", "yes"]), bounds: 0..=1, default: 0,
+        flag_before: Some("buffered-max"), redis: Some(("extended-redis-compatibility", Nodes::All)),
+    }
     /// Seconds between two checks of all saved files.
     scrub_interval: Duration {
         name: "scrub-interval", unit: SECONDS, bounds: 1..=U32_MAX, default: 7 * 24 * 60 * 60,

@@ -189,7 +189,7 @@ pub(super) fn hello(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
 
 fn greeting(engine: &Engine, session: &Session) -> Reply<'static> {
     Reply::fields([
-        ("server", Reply::text("annulus")),
+        ("server", Reply::text(if engine.shared.settings.is_named_redis() { "redis" } else { "annulus" })),
         ("version", Reply::text(info::COMPATIBLE_VERSION)),
         ("proto", Reply::Integer(if session.resp == RespVersion::Three { 3 } else { 2 })),
         ("id", Reply::Integer(session.id as i64)),

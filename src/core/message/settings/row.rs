@@ -94,6 +94,15 @@ macro_rules! whole_numbers {
 }
 whole_numbers!(u8, u32, usize, i64);
 
+impl Number for bool {
+    fn of(number: i64, _: Unit) -> Self {
+        number != 0
+    }
+    fn number(self, _: Unit) -> i64 {
+        self.into()
+    }
+}
+
 /// 0 stands for never.
 impl Number for Option<Duration> {
     #[inline]
