@@ -288,7 +288,8 @@ impl<'a> Update<'a> {
         let (offset, part, previous_bit) = if let Self::SetBit { offset, on } = *self {
             let (after, was) = bits::with_bit(bits::byte(string, index(offset / 8)), offset, on);
             *byte = [after];
-            (index(offset / 8), &byte[..], Some(was))
+            let changes = was != on || index(offset / 8) >= string.len();
+            (index(offset / 8), &byte[..usize::from(changes)], Some(was))
         } else if let Self::SetRange { offset, part } = *self {
             (if part.is_empty() { 0 } else { index(offset) }, part, None)
         } else if let Self::Append { suffix } = *self {

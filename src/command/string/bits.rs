@@ -61,6 +61,9 @@ pub fn set_bit<'v>(
     }
     let before = current.and_then(|current| current.value.get(index).copied());
     let (byte, was) = with_bit(before.unwrap_or(0), offset, on);
+    if before == Some(byte) {
+        return Ok((Mutation::Keep, was));
+    }
     *changed = [byte];
     let (mutation, _) = set_range(current, index, changed, value_bytes_max, made)?;
     Ok((mutation, was))
