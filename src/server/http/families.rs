@@ -158,7 +158,7 @@ pub(super) static FAMILIES: [Family; 134] = [
     ),
     gauge(
         "mirror_follower_lag_seconds",
-        "On the primary, age of the last heartbeat that each follower has answered.",
+        "On the primary, seconds that each follower is behind; 0 if it has all changes and answers.",
     ),
     counter("mirror_copies", "Copies of all keys that this node has received from a primary."),
     counter("mirror_rewinds", "How often this node has undone changes that were never committed."),

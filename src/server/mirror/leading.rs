@@ -14,6 +14,7 @@ use crate::mirror::readers::Reader;
 use crate::net::link::LinkError;
 use crate::shared::mirror::{FollowerStatus, WorkerRole};
 use annulus_cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
+use annulus_core::config::metrics::FOLLOWER_LAG_MS_MAX;
 use annulus_core::config::mirror::{
     BEAT_INTERVAL, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, PACED_BYTES_MAX, QUEUED_BYTES_MAX,
     UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
@@ -125,7 +126,10 @@ impl Leading {
     pub(super) fn followers(&self, history: &MemberGroups, now: Timestamp) -> Vec<FollowerStatus> {
         let status = |feed: &FollowerStream| {
             let FollowerState { standing, held, beat, .. } = feed.state?;
-            let lag_ms = now.nanos_since(beat.sent) / 1_000_000;
+            // A follower is late only from the next heartbeat on, and not at all while it answers and lacks nothing.
+            let late_ms = now.nanos_since(beat.sent.after(BEAT_INTERVAL)) / 1_000_000;
+            let lag_ms =
+                if held >= history.position().number && late_ms <= FOLLOWER_LAG_MS_MAX { 0 } else { late_ms };
             Some(FollowerStatus {
                 node: feed.node,
                 standing,

@@ -56,7 +56,8 @@ pub struct FollowerDescription {
     pub position: u64,
     /// The bytes of the later groups.
     pub lag_bytes: u64,
-    /// How long ago the latest heartbeat that it has answered was sent, in milliseconds.
+    /// The age of the oldest heartbeat that it has not answered, in milliseconds. It is 0 if the follower holds all
+    /// groups, unless that age is more than a second.
     pub lag_ms: u64,
 }
 
