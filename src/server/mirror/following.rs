@@ -134,7 +134,12 @@ impl Following {
             Some(_) => self.follow(host, history, now),
         };
         if let Err(error) = attended {
-            tracing::warn!(peer = %self.primary.peers, %error, "lost the stream from the primary");
+            // Every term ends with closed streams. If the node is gone, the control thread warns of its link.
+            let peer = self.primary.peers;
+            match error.is_goodbye() {
+                true => tracing::info!(%peer, %error, "lost the stream from the primary"),
+                false => tracing::warn!(%peer, %error, "lost the stream from the primary"),
+            }
             self.close(host, history);
         }
     }

@@ -418,11 +418,13 @@ impl Leading {
     /// Ends the streams for which `act` fails.
     fn each_feed(&mut self, mut act: impl FnMut(&mut FollowerStream) -> Result<(), LinkError>) {
         self.feeds.retain_mut(|feed| {
-            let failed = act(feed).err();
-            failed.iter().for_each(
-                |error| tracing::warn!(node_number = feed.node.0, %error, "lost the stream to a follower"),
-            );
-            failed.is_none()
+            let (Err(error), node_number) = (act(feed), feed.node.0) else { return true };
+            // Every term ends with closed streams. If the node is gone, the control thread warns of its link.
+            match error.is_goodbye() {
+                true => tracing::info!(node_number, %error, "lost the stream to a follower"),
+                false => tracing::warn!(node_number, %error, "lost the stream to a follower"),
+            }
+            false
         });
     }
 }
