@@ -88,7 +88,10 @@ fn a_node_that_waits_to_join_ends_with_its_standard_input() {
     let directory = Scratch::unused();
     let mut node = spawn_piped(joining(closed(), &directory).arg("--stop-at-eof"));
     let log = BufReader::new(node.stderr.take().expect("it was piped")).lines().map_while(Result::ok);
-    assert!(log.into_iter().any(|line| line.contains("waiting to join the cluster")));
+    // A wait is a warning only if it lasts.
+    let waits: Vec<String> =
+        log.filter(|line| line.contains("waiting to join the cluster")).take(2).collect();
+    assert!(waits[0].contains("INFO") && waits[1].contains("WARN"), "{waits:?}");
     drop(node.stdin.take());
     assert_eq!(ends(&mut node), Some(0));
 }

@@ -89,8 +89,10 @@ pub const WAIT_LOGGED_MIN: Duration = Duration::from_secs(1);
 
 /// Interval of log lines while a node waits to join …
 pub const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// … and the time after which a process that was a node before logs the first one.
-pub const WAITING_LOGGED_MIN: Duration = Duration::from_secs(5);
+/// … and the time after which they are warnings, as is a link that a new node does not accept yet.
+pub const WAITING_WARNED_MIN: Duration = Duration::from_secs(5);
+/// The time without a leader after which that is a warning. An election or a hand-over takes less.
+pub const LEADERLESS_WARNED_MIN: Duration = Duration::from_secs(2);
 
 /// Processes that a joining node answers in one turn, and the pause after it.
 pub const PROBES_AT_ONCE: usize = 4;

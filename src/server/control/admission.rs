@@ -14,7 +14,7 @@ use crate::control::survivor::Stopped;
 use crate::control::waiting::WaitLog;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_cluster::topology::ChangeStatus;
-use annulus_core::config::control::{ASK_PAUSE, WAITING_LOGGED_MIN};
+use annulus_core::config::control::ASK_PAUSE;
 use annulus_core::message::control::ControlMessage;
 use annulus_core::message::topology::{JoinRequest, TopologyChange};
 use annulus_core::types::Timestamp;
@@ -31,12 +31,7 @@ pub(super) struct Admission {
 
 impl Admission {
     pub(super) fn new(request: JoinRequest, now: Timestamp) -> Self {
-        Self {
-            request,
-            ask_at: Timestamp::default(),
-            id: None,
-            wait_log: WaitLog::new(now, WAITING_LOGGED_MIN),
-        }
+        Self { request, ask_at: Timestamp::default(), id: None, wait_log: WaitLog::new(now) }
     }
 
     /// Asks the leader to add this process to the log, until it is there.

@@ -21,7 +21,7 @@ use annulus_cluster::clock::ClusterClock;
 use annulus_cluster::membership::Liveness;
 use annulus_cluster::membership::connectivity::Apart;
 use annulus_cluster::topology::{ChangeStatus, RaftEffect, RejectReason, TopologyLog};
-use annulus_core::config::control::CLOCK_AGREED_FOR;
+use annulus_core::config::control::{CLOCK_AGREED_FOR, LEADERLESS_WARNED_MIN};
 use annulus_core::config::durability::SPACE_INTERVAL;
 use annulus_core::message::consensus::{Metadata, PersistentState};
 use annulus_core::message::control::{ChangeResponse, ClockReadings, ControlMessage};
@@ -64,6 +64,8 @@ pub(super) struct Core {
     /// Whether there are changes to publish to other threads.
     pub(super) changed: bool,
     knows_leader: bool,
+    /// When the loss of the leader becomes a warning, unless another one is known by then.
+    warns_of_leader_at: Option<WallTime>,
     /// Rate-limited log lines about invalid messages.
     pub(super) limited_log: LimitedLog,
 }
@@ -99,6 +101,7 @@ impl Core {
             admitted: false,
             changed: true,
             knows_leader: false,
+            warns_of_leader_at: None,
             limited_log: LimitedLog::default(),
         };
         core.time.resume(core.metadata.clock_bound);
@@ -152,10 +155,12 @@ impl Core {
                     match (knew, self.knows_leader) {
                         (_, true) => {
                             tracing::info!(leader, term, "a leader was elected");
+                            self.warns_of_leader_at = None;
                             self.cluster.events.note(ClusterEvent::LeaderElected);
                         }
                         (true, false) => {
-                            tracing::warn!(term, "no leader is known");
+                            tracing::info!(term, "a leader is being elected");
+                            self.warns_of_leader_at = Some(self.wall.after(LEADERLESS_WARNED_MIN));
                             self.cluster.events.note(ClusterEvent::LeaderLost);
                         }
                         (false, false) => {}
@@ -163,6 +168,9 @@ impl Core {
                     self.changed = true;
                 }
             }
+        }
+        if self.warns_of_leader_at.take_if(|at| *at <= self.wall).is_some() {
+            tracing::warn!(term = self.log.leadership().term, "no leader is known");
         }
         Ok(result)
     }

@@ -94,7 +94,10 @@ impl InboundLinks {
         };
         let sent = cluster.answer_caller(&mut wire, judged.err(), extension);
         if let Err(refusal) = judged {
-            self.limited_log.log(now, &peer_label(Some(theirs.node)), wire.peer(), &refusal);
+            // A node calls itself if its own address is among those of `--join`.
+            if theirs.process_id != cluster.own.process_id {
+                self.limited_log.log(now, &peer_label(Some(theirs.node)), wire.peer(), &refusal);
+            }
             return false;
         }
         if sent.is_ok() {

@@ -142,7 +142,7 @@ impl Applicant<'_> {
         clock: Clock,
         response: &Mutex<String>,
     ) -> Result<Option<Topology>, Denial> {
-        let mut log = WaitLog::new(clock.now(), Duration::ZERO);
+        let mut log = WaitLog::new(clock.now());
         let listens_until = clock.now().after(FOUNDER_LISTENS_FOR);
         let own = self.join_request.process_id.0.get();
         let expected = usize::from(self.config.settings.bootstrap_expect);

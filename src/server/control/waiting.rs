@@ -7,14 +7,13 @@ use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use rustls::StreamOwned;
 
 use crate::machine::sockets::{BlockingStream, TcpListener, TcpStream, block_for};
 use crate::machine::threads;
 use crate::net::unix::UnixListener;
-use annulus_core::config::control::{PROBES_AT_ONCE, WAITING_LOG_INTERVAL};
+use annulus_core::config::control::{PROBES_AT_ONCE, WAITING_LOG_INTERVAL, WAITING_WARNED_MIN};
 use annulus_core::config::durability::LOADING_ANSWER_INTERVAL;
 use annulus_core::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
 use annulus_core::protocol::resp::request::{Arguments, parse};
@@ -140,22 +139,27 @@ pub(super) struct WaitLog {
     logged: String,
     /// When the same reason is logged again.
     again_at: Timestamp,
-    /// A short wait is not logged.
-    quiet_until: Timestamp,
+    /// Every start has a short wait, so the lines before this time are no warnings.
+    warns_from: Timestamp,
 }
 
 impl WaitLog {
-    pub(super) fn new(now: Timestamp, quiet_for: Duration) -> Self {
-        Self { logged: String::new(), again_at: now, quiet_until: now.after(quiet_for) }
+    pub(super) fn new(now: Timestamp) -> Self {
+        Self { logged: String::new(), again_at: now, warns_from: now.after(WAITING_WARNED_MIN) }
     }
 
     pub(super) fn note(&mut self, now: Timestamp, waits_for: &str) {
-        if now < self.quiet_until || self.logged == waits_for && now < self.again_at {
+        if self.logged == waits_for && now < self.again_at {
             return;
         }
         waits_for.clone_into(&mut self.logged);
-        self.again_at = now.after(WAITING_LOG_INTERVAL);
-        tracing::warn!("waiting to join the cluster, retrying: {waits_for}");
+        if now < self.warns_from {
+            self.again_at = self.warns_from;
+            tracing::info!("waiting to join the cluster, retrying: {waits_for}");
+        } else {
+            self.again_at = now.after(WAITING_LOG_INTERVAL);
+            tracing::warn!("waiting to join the cluster, retrying: {waits_for}");
+        }
     }
 }
 

@@ -18,6 +18,7 @@ use mio::{Interest, Token};
 use crate::machine::sockets::{Event, Registry, TcpStream};
 use crate::net::stream::Stream;
 use annulus_cluster::link::{LinkLiveness, Retry, Staged};
+use annulus_core::config::control::WAITING_WARNED_MIN;
 use annulus_core::config::link::{HANDSHAKE_TIMEOUT, SILENCE_MAX};
 use annulus_core::protocol::addresses::{NodeAddress, decode_addresses};
 use annulus_core::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake};
@@ -53,6 +54,8 @@ pub(crate) struct Link {
     retry: Retry,
     /// Whether the last failure was logged: it is logged once until the link is up again.
     told: bool,
+    /// When its first attempt has failed.
+    first_failed_at: Option<Timestamp>,
     /// The process at the other end, when the link was last up.
     process_id: Option<ProcessId>,
     /// Peer addresses that the other end has sent.
@@ -136,6 +139,7 @@ impl Link {
             state,
             retry: Retry::default(),
             told: false,
+            first_failed_at: None,
             process_id: None,
             addresses: Vec::new(),
         }
@@ -300,6 +304,10 @@ impl Link {
         let was_up = self.is_up();
         self.state = State::Down { until: now.after(self.retry.pause(&mut fastrand::Rng::new())) };
         let (node_number, peer) = (self.node.map(|node| node.0), self.current_address());
+        // A node that has just joined takes a moment to learn of the others.
+        let is_early = self.process_id.is_none()
+            && now < self.first_failed_at.get_or_insert(now).after(WAITING_WARNED_MIN)
+            && matches!(error, LinkError::Refused(LinkRefusal::Node));
         // Each worker has a link to each node, besides that of the control thread. Usually all of them fail together,
         // so one log line is enough.
         match (was_up, self.answered) {
@@ -308,13 +316,13 @@ impl Link {
             }
             (true, true) => tracing::warn!(node_number, %peer, %error, "lost a worker's link to a node"),
             (true, false) => tracing::warn!(node_number, %peer, %error, "lost the link to a node"),
-            (false, _) if self.told => {}
+            (false, _) if self.told || is_early => {}
             (false, true) => {
                 tracing::debug!(node_number, %peer, %error, "a worker cannot reach a node, retrying");
             }
             (false, false) => tracing::warn!(node_number, %peer, %error, "cannot reach a node, retrying"),
         }
-        self.told = !was_up;
+        self.told = !was_up && (self.told || !is_early);
         self.at_offered = !self.at_offered && self.offered.is_some();
         if was_up { LinkEvent::Lost } else { LinkEvent::None }
     }
