@@ -216,8 +216,10 @@ impl Evaluator {
             events,
             exceeded: None,
         };
-        let Outcome { reply: out, effects, selected, blocked, refusals, databases, errors, .. } = outcome;
+        let Outcome { reply: out, effects, selected, blocked, refusals, flushes, databases, errors, .. } =
+            outcome;
         refusals.clear();
+        flushes.clear();
         databases.clear();
         errors.clear();
         let space = setting.space;
@@ -230,6 +232,7 @@ impl Evaluator {
             space,
             effects,
             refusals,
+            flushes,
             origin: Origin::Client,
             databases,
             at: 0,
@@ -280,6 +283,7 @@ pub struct Run<'a> {
     pub space: Space,
     effects: &'a mut Vec<(usize, Effect)>,
     refusals: &'a mut Vec<Refused>,
+    flushes: &'a mut Vec<String>,
     /// Where the present command stands.
     origin: Origin,
     databases: &'a mut Vec<Space>,
@@ -299,6 +303,13 @@ pub struct Run<'a> {
 impl Run<'_> {
     pub const fn has_ended(&self) -> bool {
         self.unfinished.is_some() || self.cells.exceeded.is_some() || self.cells.meter.is_spent()
+    }
+
+    /// Records a command for [`Outcome::flushes`].
+    pub(crate) fn record_flush(&mut self, what: String) {
+        if !self.flushes.contains(&what) {
+            self.flushes.push(what);
+        }
     }
 
     /// Completes the outcome, or returns why there is none.

@@ -45,6 +45,7 @@ use waiter::Try;
 use watch::Watch;
 
 pub(crate) use listings::Listings;
+pub use listings::flush_in_words;
 
 /// A program with everything that its evaluation depends on, except cells.
 #[derive(Default, Debug)]
@@ -199,6 +200,9 @@ pub struct Outcome {
     /// What the rules of the user have refused, for ACL LOG.
     #[serde(skip)]
     pub refusals: Vec<Refused>,
+    /// The commands that have removed or exchanged whole databases, in the words of the audit log, each once.
+    #[serde(skip)]
+    pub flushes: Vec<String>,
     /// The database of each command that the connection runs itself, and then the last one that was selected. It is
     /// empty if they are all the same.
     #[serde(skip)]
@@ -213,7 +217,7 @@ impl Outcome {
     /// program again.
     #[inline]
     pub const fn is_local(&self) -> bool {
-        !self.refusals.is_empty() || !self.databases.is_empty()
+        !self.refusals.is_empty() || !self.flushes.is_empty() || !self.databases.is_empty()
     }
 
     /// Whether it has a message for subscribers.

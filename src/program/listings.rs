@@ -280,7 +280,18 @@ impl Run<'_> {
             some.iter().try_for_each(|(_, key)| self.cells.put(key, Mutation::Remove))?;
             self.spend(0)?;
         }
+        self.record_flush(flush_in_words(spaces));
         Ok(())
+    }
+}
+
+/// The command that empties these spaces, as the audit log names it.
+#[must_use]
+pub fn flush_in_words(spaces: Spaces) -> String {
+    match spaces.iter().find(|space| space.is_database()) {
+        _ if spaces == Spaces::DATABASES => "flushall".into(),
+        Some(database) => format!("flushdb {}", database.number()),
+        None => "script flush".into(),
     }
 }
 

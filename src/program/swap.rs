@@ -56,6 +56,7 @@ impl Run<'_> {
             let [from, to] = if sides[0] { [&keys[0], &keys[1]] } else { [&keys[1], &keys[0]] };
             self.exchange(from, to)?;
         }
+        self.record_flush(format!("swapdb {} {}", first.number(), second.number()));
         reply::ok(out);
         Ok(())
     }

@@ -22,6 +22,7 @@ use crate::shared::Shared;
 use crate::shared::aside::{Lane, Permit};
 use crate::shared::found_store::FoundStore;
 use crate::shared::holds::Ticket;
+use crate::users::shared::Actor;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::program::{
     EVALUATIONS_ASIDE_MAX, HELD_KEYS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX,
@@ -124,6 +125,8 @@ pub(crate) struct Deferred {
     pub(crate) spent_ns: u64,
     /// Whether it has been too much work for its worker.
     pub(crate) is_large: bool,
+    /// Who has sent a program, for audit lines. The client may have left when it ends.
+    pub(crate) actor: Option<Actor>,
 }
 
 impl Deferred {
@@ -162,6 +165,7 @@ impl Deferred {
             arrived: engine.now,
             spent_ns: 0,
             is_large: false,
+            actor: None,
         });
         deferred.queue(engine, hindrance);
         deferred

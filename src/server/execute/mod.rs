@@ -13,6 +13,7 @@ pub(crate) mod delegation;
 pub(crate) mod engine;
 pub(crate) mod environment;
 pub(crate) mod expired_fields;
+pub(crate) mod flushes;
 mod functions;
 pub(crate) mod hindrance;
 mod local;

@@ -4,9 +4,10 @@
 use std::mem;
 
 use crate::execute::commit::{Manner, access_of, carry_out, carry_out_at};
-use crate::execute::context::{Context, LocalContext};
+use crate::execute::context::Context;
 use crate::execute::deferred::{Deferred, DeferredRequest};
 use crate::execute::engine::Engine;
+use crate::execute::flushes;
 use crate::execute::functions;
 use crate::execute::hindrance::Hindrance;
 use crate::execute::pause::Pause;
@@ -23,7 +24,7 @@ use annulus_command::program_error::ProgramError;
 use annulus_command::saving_error::SavingError;
 use annulus_command::spec::{ProgramCommand, entry, named};
 use annulus_command::words::Words;
-use annulus_command::{Command, CommandError, Dialect, Scan};
+use annulus_command::{CommandError, Dialect};
 use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::message::notification::EventList;
 use annulus_core::metrics::ErrorKind;
@@ -151,10 +152,7 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
             if arguments.len() > 3 || !arguments.get(2).is_none_or(is_mode) {
                 return Err(ProgramError::FlushOption.into());
             }
-            let flush = |local: &mut LocalContext<'_>| {
-                local.run(Command::Scan(Box::new(Scan::Flush(Space::SCRIPTS.into()))))
-            };
-            return flush(&mut context.local()).or_else(|error| context.defer(arguments, error, 0, flush));
+            return flushes::run(context, arguments, Space::SCRIPTS.into());
         }
         ScriptCommand::Kill if context.engine.shared.programs.kill_scripts() => {
             reply::ok(context.out.bytes());
@@ -187,6 +185,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     }
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
     if result.is_ok() {
+        flushes::audit(outcome, || flushes::actor(session, engine.peer));
         count_error(engine, outcome, id.0);
         reply_with(outcome, out);
     }
@@ -234,7 +233,9 @@ fn defer(
     watches: Watches,
     hindrance: Hindrance,
 ) {
-    let (deferred, operation) = (Deferred::new(context.engine, program, watches, hindrance), context.id.0);
+    let (mut deferred, operation) =
+        (Deferred::new(context.engine, program, watches, hindrance), context.id.0);
+    deferred.actor = Some(flushes::actor(context.session, context.engine.peer));
     let (dialect, excerpt) = (Dialect::Resp(context.session.resp), excerpt(arguments));
     context.ask(Pause::Deferred(DeferredRequest { deferred, dialect, operation, excerpt }));
 }
@@ -268,6 +269,9 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
         return Ok(());
     }
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
+    if result.is_ok() {
+        flushes::audit(outcome, || flushes::actor(session, engine.peer));
+    }
     session.monitoring.note_exec(result.is_ok().then_some(outcome));
     let transaction = session.transaction.insert(transaction);
     let selected = outcome.selected.filter(|_| result.is_ok());

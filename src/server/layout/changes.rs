@@ -22,6 +22,7 @@ use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::Spaces;
 use annulus_core::survey::room::refusal;
 use annulus_core::types::NodeNumber;
+use annulus_program::flush_in_words;
 
 /// A survey under way.
 struct PendingSurvey {
@@ -232,13 +233,8 @@ fn in_words(snapshot: &ClusterSnapshot, command: &TopologyChange) -> String {
         TopologyChange::Revoke { nodes } => {
             format!("recover --accept-loss {}", nodes.iter().map(name).collect::<Vec<_>>().join(" "))
         }
-        TopologyChange::Flush { .. } | TopologyChange::FlushSpaces { spaces: Spaces::DATABASES, .. } => {
-            "flushall".into()
-        }
-        TopologyChange::FlushSpaces { spaces, .. } => match spaces.iter().find(|space| space.is_database()) {
-            Some(database) => format!("flushdb {}", database.number()),
-            None => "script flush".into(),
-        },
+        TopologyChange::Flush { .. } => flush_in_words(Spaces::DATABASES),
+        TopologyChange::FlushSpaces { spaces, .. } => flush_in_words(*spaces),
         // Clients request no other.
         other => format!("{other:?}"),
     }

@@ -8,6 +8,7 @@ use std::mem;
 use crate::execute::context::fail;
 use crate::execute::deferred::{Deferred, DeferredRequest, WaitingProgram};
 use crate::execute::engine::Engine;
+use crate::execute::flushes;
 use crate::execute::programs::{count_error, reply_with};
 use crate::execute::refusals::log_refusals;
 use crate::layout::Layout;
@@ -92,6 +93,9 @@ impl Connections {
         if let Some((_, operation, _)) = request.as_ref().filter(|_| deferred.is_large) {
             let name = operation_name((*operation).into());
             engine.shared.traces.add(|| TraceRecord::Helper(arrived..engine.time.now(), name.into()));
+        }
+        if let (Ok(outcome), Some(actor)) = (&result, deferred.actor.take()) {
+            flushes::audit(outcome, || actor);
         }
         drop(deferred);
         // Each reply costs a write to a socket.

@@ -13,7 +13,7 @@ use crate::execute::engine::Engine;
 use crate::execute::hindrance::Hindrance;
 use crate::execute::pause::Pause;
 use crate::execute::updates::Change;
-use crate::execute::{native, programs, reads, updates};
+use crate::execute::{flushes, native, programs, reads, updates};
 use crate::net::output::Output;
 use crate::session::Session;
 use crate::shared::slow_log::{cut, excerpt};
@@ -24,7 +24,7 @@ use annulus_command::level::Leveled;
 use annulus_command::parse::{Parser, parse};
 use annulus_command::spec::{CommandId, GET, ProgramCommand, SET, Spec, Subject, entry, named};
 use annulus_command::words::Words;
-use annulus_command::{Command, CommandError, Dialect};
+use annulus_command::{Command, CommandError, Dialect, Scan};
 use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
 use annulus_core::message::control::SlowEntry;
 use annulus_core::protocol::FrameLimits;
@@ -135,6 +135,11 @@ fn run_on_keys(
     let is_hindered = shared.may_hinder() && shared.hinders(spec, stored, &command);
     if is_hindered || matches!(command, Command::MultiKey { .. }) {
         return programs::run_alone(context, arguments);
+    }
+    if let Command::Scan(scan) = &command
+        && let Scan::Flush(spaces) = **scan
+    {
+        return flushes::run(context, arguments, spaces);
     }
     let mark = context.out.mark();
     match run_parsed(&mut context.local(), command) {

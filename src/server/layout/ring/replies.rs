@@ -4,6 +4,7 @@
 //! continue.
 
 use crate::execute::engine::Engine;
+use crate::execute::flushes;
 use crate::execute::programs::publish;
 use crate::execute::refusals::log_refusals;
 use crate::machine::sockets::Registry;
@@ -13,6 +14,7 @@ use crate::session::readiness::Readiness;
 use crate::session::transaction::{Stage, Watched};
 use crate::session::{ConnectionId, Session};
 use crate::shared::slow_log::disk_note;
+use crate::users::shared::Actor;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use crate::worker::dispatch::log_if_slow;
@@ -239,6 +241,11 @@ fn conclude(engine: &mut Engine, connections: &mut Connections, finished: &mut F
     let connection = connections.slab.client_mut(reply_to.client);
     let client = connection.as_ref().map(|connection| (&connection.session, connection.peer));
     result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
+    let actor = || match client {
+        Some((session, peer)) => flushes::actor(session, peer),
+        None => Actor { user: "?".into(), peer: None },
+    };
+    result.iter().for_each(|outcome| flushes::audit(outcome, actor));
     let mut session = connection.map(|connection| &mut connection.session);
     if let Some(session) = &mut session {
         apply_outcome(session, entry(CommandId(reply_to.operation)).subject, &mut result);

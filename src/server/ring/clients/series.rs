@@ -157,16 +157,22 @@ impl CommandSeries {
             Err(error) => self.divide(running, error.to_string().as_bytes()),
             // A program that has exceeded a limit at its proposer has one reply, and reports no separators.
             Ok(Outcome { effects, reply, .. }) if effects.is_empty() => self.divide(running, &reply),
-            Ok(Outcome { reply, mut effects, mut refusals, .. }) => {
+            Ok(Outcome { reply, mut effects, mut refusals, mut flushes, .. }) => {
                 seeded_bug!(SharedProgramRepeated => return self.divide(running, &[]));
                 let mut messages = effects.extract_if(.., |(_, it)| !matches!(it, Effect::Command)).collect();
                 let (mut start, mut ends) = (0, effects.iter().map(|(at, _)| *at).chain([reply.len()]));
                 for _ in 0..running {
-                    // The messages and refusals of all scripts go with the first reply.
+                    // The messages, refusals and flushes of all scripts go with the first reply.
                     let (effects, refusals) = (std::mem::take(&mut messages), std::mem::take(&mut refusals));
+                    let flushes = std::mem::take(&mut flushes);
                     let own = ends.next().and_then(|end| reply.get(std::mem::replace(&mut start, end)..end));
-                    let outcome =
-                        own.map(|it| Outcome { reply: it.into(), effects, refusals, ..Outcome::default() });
+                    let outcome = own.map(|it| Outcome {
+                        reply: it.into(),
+                        effects,
+                        refusals,
+                        flushes,
+                        ..Outcome::default()
+                    });
                     reply_to_next(outcome.ok_or(Failure::Unknown(Doubt::Untold).into()));
                 }
             }

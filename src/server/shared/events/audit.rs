@@ -1,4 +1,4 @@
-//! The audit lines about changes of the cluster and of a node's settings.
+//! The audit lines about changes of the cluster, of whole databases and of a node's settings.
 //!
 //! Invariant: no line is left out, because only those who may make such changes can cause one. The fields are those of
 //! the audit lines about users.
@@ -12,7 +12,7 @@ use annulus_core::metrics::ErrorKind;
 /// A change, and who requests it.
 #[derive(Clone, Debug)]
 pub(crate) struct AuditedChange {
-    /// `cluster`, or `config` for a setting.
+    /// `cluster`, also for whole databases in any layout, or `config` for a setting.
     pub(crate) category: &'static str,
     pub(crate) user: String,
     pub(crate) client: Option<SocketAddr>,
