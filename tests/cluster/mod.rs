@@ -35,6 +35,7 @@ mod memory;
 mod messages;
 mod metrics;
 mod mirror_data;
+mod mirror_monitoring;
 mod mirror_operations;
 mod mirror_passing;
 mod mirror_sessions;
