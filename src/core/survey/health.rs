@@ -90,6 +90,10 @@ const NO_MAJORITY: ProblemKind = ProblemKind {
     advice: "Requests wait until most members follow the primary: start the others.",
     ..NO_QUORUM
 };
+const NO_FAILOVER: ProblemKind = ProblemKind {
+    advice: "There is no failover, and nodes cannot join or return, until most members reach each other.",
+    ..NO_LEADER
+};
 const NOT_WHOLE: ProblemKind = warning(
     "follower_not_whole",
     "Such a node counts toward no majority until the primary has sent it the rest.",
@@ -284,7 +288,12 @@ impl Survey {
                 let summary = format!("{} of all keys cannot be written", percent(without_quorum));
                 add(self.lack_of_quorum(), &summary, missing);
             } else if self.serving_primary().is_none() {
-                add(NO_PRIMARY, "The mirror has no primary that serves", missing);
+                // A node that hears few others cannot tell whether they serve without it.
+                let summary = match self.reports.len() > cluster.nodes.len() / 2 {
+                    true => "The mirror has no primary that serves".to_owned(),
+                    false => format!("{} reaches no primary", cluster.reported_by),
+                };
+                add(NO_PRIMARY, &summary, missing);
             } else {
                 add(NO_MAJORITY, "Most members do not follow the primary", missing);
             }
@@ -293,7 +302,10 @@ impl Survey {
             add(EVEN, &format!("The mirror has {} members", mirror.members.len()), Vec::new());
         }
         if cluster.leader.is_none() {
-            add(NO_LEADER, "The cluster has no leader", Vec::new());
+            match cluster.mirror {
+                Some(_) => add(NO_FAILOVER, "No other primary can be chosen", Vec::new()),
+                None => add(NO_LEADER, "The cluster has no leader", Vec::new()),
+            }
         }
         let is_new = |seconds: u64| seconds < LOSS_SHOWN_FOR.as_secs();
         if self.reports.values().any(|report| report.loss_seconds_ago.is_some_and(is_new)) {

@@ -207,3 +207,15 @@ fn a_mirror_fails_without_a_primary_and_warns_of_even_members_and_differences() 
     assert_eq!((problems(&survey)[0], survey.health().verdict), ("no_primary", "failing"));
     assert!(!survey.objections_to_stop(&["n3".into()]).is_empty());
 }
+
+#[test]
+fn a_member_that_is_cut_off_speaks_for_itself_and_of_no_leader() {
+    let mut survey = mirror(3);
+    (survey.cluster.reported_by, survey.cluster.leader) = ("n2".into(), None);
+    survey.reports.retain(|name, _| name == "n2");
+    survey.members.retain(|name, _| name == "n2");
+    assert_eq!(problems(&survey)[..2], ["no_primary", "no_leader"]);
+    let found = survey.health().problems;
+    assert_eq!(found[0].summary, "n2 reaches no primary");
+    assert!(found.iter().all(|it| !it.summary.contains("leader") && !it.kind.advice.contains("leader")));
+}

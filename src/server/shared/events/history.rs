@@ -72,7 +72,8 @@ impl RecentEvents {
             self.add(at, Tone::Warn, format!("{} is no longer a node.", gone.name));
         }
         match &after.leader {
-            same if *same == before.leader => {}
+            // The operator of a mirror watches its primary.
+            same if *same == before.leader || after.mirror.is_some() => {}
             Some(leader) => self.add_about(
                 EventKind::Election,
                 at,
