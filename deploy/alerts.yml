@@ -1,18 +1,29 @@
 # Alert rules for Prometheus. They expect a job that scrapes /metrics of every node of one cluster; `job` tells clusters
-# apart. tests/clients/python/monitoring.py evaluates each against a running cluster.
+# apart. tests/clients/alerts.yml has cases for them, and tests/clients/python/monitoring.py evaluates each against
+# running clusters.
 groups:
   - name: annulus
     rules:
+      # Each node reports the cluster as it sees it, and a node that is cut off sees an outage. So the rules about the
+      # whole cluster leave out a node that misses more than another one does. In a real outage all nodes miss
+      # something, and at least one of them is left to say so.
+      - record: annulus:missing
+        expr: sum by (job, instance) (annulus_health_problem{problem=~"not_open|no_primary|no_quorum|no_leader"})
+      - record: annulus:cut_off
+        expr: annulus:missing > on (job) group_left min by (job) (annulus:missing)
+
       # The verdict of `annulus cluster status` and of the console. The other rules say more about single causes.
       - alert: AnnulusFailing
-        expr: max by (job, problem) (annulus_health_problem{severity="critical"}) == 1
+        expr: >-
+          max by (job, problem) (annulus_health_problem{severity="critical"} unless on (job, instance) annulus:cut_off) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} is failing: {{ $labels.problem }}."
           action: "`annulus cluster status` names the nodes, and says what to do."
       - alert: AnnulusDegraded
-        expr: max by (job, problem) (annulus_health_problem{severity="warning"}) == 1
+        expr: >-
+          max by (job, problem) (annulus_health_problem{severity="warning"} unless on (job, instance) annulus:cut_off) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -20,6 +31,13 @@ groups:
           action: "`annulus cluster status` names the nodes, and says what to do."
 
       # Availability.
+      - alert: AnnulusAllNodesDown
+        expr: max by (job) (up{job=~"annulus.*"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} answers."
+          action: Start the nodes. If they run, /readyz says what they wait for; else check the scrape and its token.
       - alert: AnnulusNodeDown
         expr: up{job=~"annulus.*"} == 0
         for: 1m
@@ -27,6 +45,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer."
           action: Start it again, or replace it (docs/guide/operate.md).
+      - alert: AnnulusNodeCutOff
+        expr: annulus:cut_off
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is cut off from other nodes of {{ $labels.job }}."
+          action: Send its clients to another node. Its log says whom it cannot reach, and why.
       - alert: AnnulusNodeNotReady
         expr: annulus_ready == 0
         for: 5m
@@ -35,7 +60,7 @@ groups:
           summary: "{{ $labels.instance }} does not serve requests."
           action: /readyz?verbose of the node says which check fails.
       - alert: AnnulusQuorumLost
-        expr: max by (job) (annulus_ring_without_quorum_ratio) > 0
+        expr: max by (job) (annulus_ring_without_quorum_ratio unless on (job, instance) annulus:cut_off) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -49,11 +74,11 @@ groups:
           summary: "{{ $labels.job }} has no leader: nodes cannot join or return."
           action: Start nodes until most voters reach each other; `annulus cluster status` names them.
       - alert: AnnulusNodeDead
-        expr: max by (job, node) (annulus_node_liveness{liveness="dead"}) == 1
+        expr: max by (job, node) (annulus_node_liveness{liveness="dead"} unless on (job, instance) annulus:cut_off) == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} is dead: keys have fewer replicas."
+          summary: "{{ $labels.node }} is dead: keys have fewer copies."
           action: Start it again, or replace it.
       - alert: AnnulusNodesSuspected
         expr: sum by (job) (increase(annulus_nodes_suspected_total[10m])) > 5
@@ -74,11 +99,14 @@ groups:
 
       # Mirrors.
       - alert: AnnulusPrimaryMissing
-        expr: max by (job) (annulus_health_problem{problem="no_primary"}) == 1
+        expr: >-
+          max by (job) (annulus_health_problem{problem=~"no_primary|no_quorum"}
+          unless on (job, instance) annulus:cut_off) == 1
+          and on (job) annulus_mirror_term
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has no primary: requests are not served."
+          summary: "{{ $labels.job }} has no primary that most members follow: requests are not served."
           action: "Start the members that are missing; `annulus cluster status` names them."
       - alert: AnnulusFollowerNotWhole
         expr: max by (job) (annulus_health_problem{problem="follower_not_whole"}) == 1
@@ -124,7 +152,10 @@ groups:
           summary: "A rebalance of {{ $labels.job }} waits for nodes that receive nothing."
           action: "`annulus cluster status` says which nodes it waits for, and how to cancel it."
       - alert: AnnulusRecoveryStuck
-        expr: max by (job) (annulus_node_state{state="recovering"}) == 1 and sum by (job) (increase(annulus_recovery_pages_total[10m])) == 0
+        expr: >-
+          max by (job) (annulus_node_state{state="recovering"}) == 1
+          and sum by (job) (increase(annulus_recovery_pages_total[10m])) == 0
+          unless on (job) annulus_mirror_term
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -139,7 +170,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory for keys and values."
-          action: Writes are refused at the limit. Add nodes, or raise --memory-max.
+          action: Writes are refused at the limit. Raise --memory-max, or add nodes to a ring.
       - alert: AnnulusDeadCellsNearLimit
         expr: (annulus_memory_dead_bytes + annulus_memory_dead_reserved_bytes) / (annulus_memory_dead_max_bytes > 0) > 0.9
         for: 5m
@@ -175,7 +206,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The commit log of {{ $labels.instance }} has {{ $value | humanize1024 }}B: restarts take long."
-          action: Snapshots do not keep up with the writes. Use a faster disk, or add nodes.
+          action: Snapshots do not keep up with the writes. Use a faster disk, or add nodes to a ring.
       - alert: AnnulusFilesDamaged
         expr: increase(annulus_scrubs_failed_total[1d]) > 0
         labels: {severity: warning}

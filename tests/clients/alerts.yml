@@ -1,4 +1,5 @@
-# Cases for `promtool test rules`, which monitoring.py runs: what no cluster can be made to show within a test.
+# Cases for `promtool test rules`, which .ci/run and monitoring.py run: what no cluster can be made to show within a
+# test.
 rule_files: [../../deploy/alerts.yml]
 tests:
   - name: a loss is reported by nodes that have new addresses, and for one hour
@@ -35,8 +36,128 @@ tests:
     interval: 15s
     input_series:
       - {series: 'annulus_health_problem{job="annulus", problem="no_primary"}', values: 0x3 1 0x7 1x20}
+      - {series: 'annulus_mirror_term{job="annulus"}', values: 1x40}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="AnnulusPrimaryMissing", alertstate="firing"})', eval_time: 2m, exp_samples: []}
       - expr: 'count(ALERTS{alertname="AnnulusPrimaryMissing", alertstate="firing"})'
         eval_time: 5m
         exp_samples: [{value: 1}]
+  - name: a follower that is cut off is a warning about itself, whatever it thinks of the others
+    interval: 15s
+    input_series:
+      - {series: 'annulus_mirror_term{job="annulus", instance="a"}', values: 1x40}
+      - series: annulus_health_problem{job="annulus", instance="a", problem="no_primary", severity="critical"}
+        values: 0x40
+      - series: annulus_health_problem{job="annulus", instance="a", problem="no_leader", severity="critical"}
+        values: 0x40
+      - series: annulus_health_problem{job="annulus", instance="b", problem="no_primary", severity="critical"}
+        values: 1x40
+      - series: annulus_health_problem{job="annulus", instance="b", problem="no_leader", severity="critical"}
+        values: 1x40
+      - {series: 'annulus_node_liveness{job="annulus", instance="b", node="a", liveness="dead"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="AnnulusNodeCutOff", severity="warning"}', value: 1}
+  - name: a mirror whose members are all apart is an outage, although they name different problems
+    interval: 15s
+    input_series:
+      - {series: 'annulus_mirror_term{job="annulus", instance="a"}', values: 1x40}
+      - series: annulus_health_problem{job="annulus", instance="a", problem="no_quorum", severity="critical"}
+        values: 1x40
+      - series: annulus_health_problem{job="annulus", instance="a", problem="no_leader", severity="critical"}
+        values: 1x40
+      - series: annulus_health_problem{job="annulus", instance="b", problem="no_primary", severity="critical"}
+        values: 1x40
+      - series: annulus_health_problem{job="annulus", instance="b", problem="no_leader", severity="critical"}
+        values: 1x40
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="AnnulusPrimaryMissing", severity="critical"}', value: 1}
+          - {labels: '{alertname="AnnulusFailing", severity="critical"}', value: 3}
+  - name: a primary without a majority is an outage, also if the others miss more
+    interval: 15s
+    input_series:
+      - {series: 'annulus_mirror_term{job="annulus", instance="a"}', values: 1x40}
+      - series: annulus_health_problem{job="annulus", instance="a", problem="no_quorum", severity="critical"}
+        values: 1x40
+      - series: annulus_health_problem{job="annulus", instance="b", problem="no_primary", severity="critical"}
+        values: 1x40
+      - series: annulus_health_problem{job="annulus", instance="b", problem="no_leader", severity="critical"}
+        values: 1x40
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="AnnulusPrimaryMissing", severity="critical"}', value: 1}
+          - {labels: '{alertname="AnnulusFailing", severity="critical"}', value: 1}
+          - {labels: '{alertname="AnnulusNodeCutOff", severity="warning"}', value: 1}
+  - name: an outage is reported when the members that served stop answering, whatever other clusters do
+    interval: 15s
+    input_series:
+      - {series: 'annulus_mirror_term{job="annulus", instance="b"}', values: 1x40}
+      - series: annulus_health_problem{job="annulus", instance="a", problem="no_primary", severity="critical"}
+        values: 0x12 stale
+      - series: annulus_health_problem{job="annulus", instance="b", problem="no_primary", severity="critical"}
+        values: 1x40
+      - series: annulus_health_problem{job="annulus-other", instance="c", problem="no_primary", severity="critical"}
+        values: 0x40
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="AnnulusNodeCutOff", severity="warning"}', value: 1}
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="AnnulusPrimaryMissing", severity="critical"}', value: 1}
+          - {labels: '{alertname="AnnulusFailing", severity="critical"}', value: 1}
+  - name: a cluster of which no node answers is an outage, and one node is not
+    interval: 15s
+    input_series:
+      - {series: 'up{job="annulus", instance="a"}', values: 0x40}
+      - {series: 'up{job="annulus", instance="b"}', values: 1x12 0x28}
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="AnnulusNodeDown", severity="warning"}', value: 1}
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="AnnulusNodeDown", severity="warning"}', value: 2}
+          - {labels: '{alertname="AnnulusAllNodesDown", severity="critical"}', value: 1}
+  - name: a node of a ring that is cut off is no loss of the quorum, until the others lose it too
+    interval: 15s
+    input_series:
+      - series: annulus_health_problem{job="annulus", instance="a", problem="no_quorum", severity="critical"}
+        values: 0x12 1x28
+      - series: annulus_health_problem{job="annulus", instance="b", problem="no_quorum", severity="critical"}
+        values: 1x40
+      - {series: 'annulus_ring_without_quorum_ratio{job="annulus", instance="a"}', values: 0x12 1x28}
+      - {series: 'annulus_ring_without_quorum_ratio{job="annulus", instance="b"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="AnnulusNodeCutOff", severity="warning"}', value: 1}
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="AnnulusQuorumLost", severity="critical"}', value: 1}
+          - {labels: '{alertname="AnnulusFailing", severity="critical"}', value: 1}
+  - name: the long copy of a follower is no recovery that is stuck
+    interval: 15s
+    input_series:
+      - {series: 'annulus_mirror_term{job="annulus"}', values: 1x80}
+      - {series: 'annulus_node_state{job="annulus", state="recovering"}', values: 1x80}
+      - {series: 'annulus_recovery_pages_total{job="annulus"}', values: 0x80}
+      - {series: 'annulus_node_state{job="annulus-ring", state="recovering"}', values: 1x80}
+      - {series: 'annulus_recovery_pages_total{job="annulus-ring"}', values: 0x80}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="AnnulusRecoveryStuck", alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{job="annulus-ring"}', value: 1}]
