@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Watches a cluster as operators do: with a strict OpenMetrics parser, redis_exporter, Prometheus and a browser; kills
-nodes, and expects that alerts and the console tell.
+"""Watches a ring and a mirror as operators do: with a strict OpenMetrics parser, redis_exporter, Prometheus and a
+browser; kills nodes, and expects that alerts and the console tell.
 
     SCRIPT PROGRAM [SCREENSHOTS]
 
@@ -34,6 +34,7 @@ SCREENSHOTS = pathlib.Path(sys.argv[2]) if len(sys.argv) > 2 else None
 DEADLINE_S = 60
 KEYS = 200
 TOKEN = "a secret"
+WIDTHS = (360, 768, 1024, 1200, 1280, 1366, 1400, 1920)
 HOSTILE = "<img src=x onerror=document.title='harmed'>"
 
 failed = 0
@@ -92,7 +93,7 @@ def get(port, path):
 
 
 class Node:
-    def __init__(self, name, folder, join=()):
+    def __init__(self, name, folder, join=(), more=()):
         self.name = name
         self.port, self.peers, self.http = free_port(), free_port(), free_port()
         ports = ["--listen", self.port, "--peer-listen", self.peers, "--http-listen", self.http]
@@ -100,8 +101,12 @@ class Node:
         join = [it for node in join for it in ("--join", f"127.0.0.1:{node.peers}")]
         limits = ["--workers", "1", "--memory-max", "64MiB", "--data-dir", str(folder / name)]
         limits += ["--http-token-file", str(folder / "token")]
-        with open(folder / f"{name}.log", "w") as log:
-            self.process = start(PROGRAM, "node", "--id", name, *ports, *limits, *join, log=log)
+        self.command, self.log = [PROGRAM, "node", "--id", name, *ports, *limits, *join], folder / f"{name}.log"
+        self.start(*more)
+
+    def start(self, *more):
+        with open(self.log, "a") as log:
+            self.process = start(*self.command, *more, log=log)
 
     def kill(self):
         self.process.send_signal(signal.SIGKILL)
@@ -161,7 +166,7 @@ class Prometheus:
             f"scrape_configs: [{{job_name: annulus, authorization: {{credentials: '{TOKEN}'}}, "
             f"static_configs: [{{targets: {targets}}}]}}]\n")
         with open(folder / "prometheus.log", "w") as log:
-            start("prometheus", f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/tsdb",
+            start("prometheus", f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/{self.port}",
                   f"--web.listen-address=127.0.0.1:{self.port}", log=log)
 
     def query(self, expression):
@@ -178,14 +183,20 @@ class Prometheus:
         return {rule["name"]: rule for group in groups for rule in group["rules"]}
 
 
-def check_expressions(prometheus):
-    """Every panel has data, and every metric of an alert exists. Returns the alerts' expressions by name."""
+def check_panels(prometheus, of_other_layout):
+    """Every panel has data, unless it shows a metric of the other layout."""
     board = json.loads((DEPLOY / "dashboard.json").read_text())
     for panel in board["panels"]:
         for target in panel.get("targets", []):
+            if of_other_layout in target["expr"]:
+                continue
             expression = target["expr"].replace("$job", "annulus").replace("$instance", ".*")
             expression = expression.replace("$__rate_interval", "15s")
             eventually(f"data of the panel {panel['title']}: {expression}", lambda: prometheus.query(expression))
+
+
+def check_expressions(prometheus):
+    """Every metric of an alert exists. Returns the alerts' expressions by name."""
     rules = eventually("rules are loaded", prometheus.rules)
     for name, rule in rules.items():
         check(f"{name} can be evaluated", prometheus.query(rule["query"]) is not None, True)
@@ -214,6 +225,18 @@ def shows(page, selector, text):
         check(f"{selector} of the console", page.text_content(selector), text)
 
 
+def check_widths(page):
+    """Neither the page nor a part of it is wider than its place, unless an ellipsis says so."""
+    too_wide = """[...document.querySelectorAll('html, main, section, section div, dl')]
+        .filter(it => it.scrollWidth > it.clientWidth + 1 && getComputedStyle(it).textOverflow != 'ellipsis')
+        .map(it => it.id || it.tagName)"""
+    size = page.viewport_size
+    for width in WIDTHS:
+        page.set_viewport_size({**size, "width": width})
+        check(f"what overflows at {width} px", page.evaluate(too_wide), [])
+    page.set_viewport_size(size)
+
+
 def check_console(page, node):
     """What it shows is what INFO says, and a key with markup is text."""
     info = node.client().info("all")
@@ -226,6 +249,8 @@ def check_console(page, node):
     page.fill("#key", HOSTILE)
     page.press("#key", "Enter")
     shows(page, "#found", "This node stores a string of 6 B")
+    shows(page, "#layout", "Ring")
+    check_widths(page)
     check("markup in keys", page.evaluate("document.querySelectorAll('img').length"), 0)
 
 
@@ -234,6 +259,49 @@ def picture(pages, name):
         SCREENSHOTS.mkdir(parents=True, exist_ok=True)
         for scheme, page in pages.items():
             page.screenshot(path=str(SCREENSHOTS / f"{name}-{scheme}.png"))
+
+
+def watch_mirror(folder, browser, has_prometheus):
+    """A follower with another secret is no outage, and the loss of a second member is one."""
+    for name in ("secret", "other-secret"):
+        (folder / name).touch(0o600)
+        (folder / name).write_text(name * 8)
+    options = ["--layout", "mirror", "--durability", "always", "--cluster-secret-file"]
+    nodes = [Node("annulus-mirror-0", folder, more=[*options, folder / "secret"])]
+    nodes += [Node(f"annulus-mirror-{it}", folder, nodes[:1], [*options, folder / "secret"]) for it in (1, 2)]
+    for node in nodes:
+        eventually(f"{node.name} is ready", node.is_ready)
+    name = nodes[0].client().info("cluster")["mirror_primary"]
+    primary, second, third = sorted(nodes, key=lambda node: node.name != name)
+    primary.client().set("key", "value")
+    primary.client().get("key")
+    if browser:
+        page = watch_console(browser, second, "light")
+        shows(page, "#health", "Healthy")
+        shows(page, "#primary", name)
+        shows(page, "#layout", "Mirror")
+        shows(page, "#nodes", "whole0 ms")
+        check("words of a ring", re.findall(r"(?i)\b(?:ring|lead|voter|replica)\w*", page.inner_text("body")), [])
+        check_widths(page)
+        picture({"light": page}, "mirror")
+    if not has_prometheus:
+        return
+    prometheus = Prometheus(nodes, folder)
+    eventually("Prometheus answers", lambda: prometheus.query("up") is not None)
+    check_panels(prometheus, "annulus_ring_")
+
+    def alerts(labels):
+        return {series["metric"]["alertname"] for series in prometheus.query(f"ALERTS{{{labels}}}")}
+
+    third.kill()
+    third.start(*options, folder / "other-secret")
+    cut_off = f'alertname="AnnulusNodeCutOff", instance="127.0.0.1:{third.http}"'
+    eventually("the follower is cut off", lambda: alerts(cut_off))
+    eventually("nothing is critical", lambda: alerts('severity="critical"'), lambda names: not names)
+    check("the mirror serves", second.client().set("key", "other"), True)
+    second.kill()
+    eventually("the outage is critical", lambda: alerts('severity="critical"'),
+               lambda names: {"AnnulusPrimaryMissing", "AnnulusFailing"} <= names)
 
 
 def main(folder, resources):
@@ -252,7 +320,7 @@ def main(folder, resources):
         for number in range(KEYS):
             client.set(f"key:{number}", "value")
             client.get(f"key:{number}")
-    pages = {}
+    pages, browser = {}, None
     if is_here("chromium"):
         from playwright.sync_api import sync_playwright
 
@@ -271,6 +339,7 @@ def main(folder, resources):
         cases = DEPLOY.parent / "tests/clients/alerts.yml"
         check("cases of the alerts", subprocess.run(["promtool", "test", "rules", cases]).returncode, 0)
         eventually("Prometheus answers", lambda: prometheus.query("up") is not None)
+        check_panels(prometheus, "annulus_mirror_")
         alerts = check_expressions(prometheus)
 
     # Alerts whose conditions become true when nodes are killed.
@@ -295,6 +364,8 @@ def main(folder, resources):
     nodes[0].kill()
     for page in pages.values():
         shows(page, "#health", "This node does not answer")
+    if browser or prometheus:
+        watch_mirror(folder, browser, bool(prometheus))
 
 
 with tempfile.TemporaryDirectory() as scratch, contextlib.ExitStack() as resources:
