@@ -315,8 +315,10 @@ fn print_settings(target: &Target) -> Result<ExitCode, CliError> {
     let cluster = describe(target)?;
     let (mut json, mut lines) = (serde_json::json!(cluster.settings), Vec::new());
     for (it @ ClusterRow { row, .. }, number) in target.settings_of(&cluster) {
-        if it.described_in(&cluster.settings).is_none() {
-            json[row.name.replace('-', "_")] = number.into();
+        match it.described_in(&cluster.settings) {
+            Some(described) if described == number => {}
+            Some(_) => json[row.name.replace('-', "_")] = row.unit.text(number).into(),
+            None => json[row.name.replace('-', "_")] = number.into(),
         }
         if cluster.mirror.is_none() || row.name != "replication-factor" {
             lines.push(format!("{} {}", row.name, in_words(number, row.unit)));

@@ -23,7 +23,7 @@ use annulus_client::local::{LocalAddresses, Nodes, Plan, Proxy, workers_each};
 use annulus_core::config::local::TICK_INTERVAL;
 use annulus_core::config::mirror::MEMBERS_MAX;
 use annulus_core::message::description::Cluster;
-use annulus_core::message::topology::{ClusterLayout, RedisMode, Settings};
+use annulus_core::message::topology::{ClusterLayout, ModeSetting, Settings};
 
 /// Options of the `local` command.
 #[derive(Args, Debug)]
@@ -40,9 +40,9 @@ pub struct Local {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=9))]
     replication_factor: Option<u8>,
 
-    /// What a ring is for Redis clients [default: cluster].
+    /// What the nodes are for Redis clients [default: cluster for a ring, standalone for a mirror].
     #[arg(long, value_name = "NAME", value_enum, ignore_case = true)]
-    redis_mode: Option<RedisMode>,
+    redis_mode: Option<ModeSetting>,
 
     /// Port of the first node for clients; the other nodes use the following ones.
     #[arg(long, value_name = "PORT", default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000))]
@@ -80,8 +80,11 @@ impl Local {
             ClusterLayout::Mirror if self.replication_factor.is_some() => {
                 OptionsError::OnlyForRings("--replication-factor").to_string()
             }
-            ClusterLayout::Mirror if self.redis_mode.is_some_and(|mode| mode != RedisMode::Standalone) => {
+            ClusterLayout::Mirror if self.redis_mode.is_some_and(|mode| !mode.fits_mirror()) => {
                 OptionsError::OnlyForRings("--redis-mode").to_string()
+            }
+            ClusterLayout::Ring if self.redis_mode == Some(ModeSetting::Replicated) => {
+                OptionsError::Needs("--redis-mode replicated", "--layout mirror").to_string()
             }
             ClusterLayout::Mirror if usize::from(self.nodes) > MEMBERS_MAX => {
                 format!(
@@ -153,7 +156,7 @@ impl Local {
         drop(held);
         let mut nodes = Nodes::new(plan)?;
         if let Some(mode) = self.redis_mode {
-            nodes.add_option("--redis-mode", RedisMode::NAMES[mode as usize]);
+            nodes.add_option("--redis-mode", ModeSetting::NAMES[mode as usize]);
         }
         for node in 0..nodes.count() {
             let mut command = nodes.command(node);

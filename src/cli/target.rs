@@ -18,7 +18,7 @@ use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
 use annulus_core::message::address::Address;
 use annulus_core::message::description::Cluster;
-use annulus_core::message::settings::{CLUSTER_ROWS, ClusterRow};
+use annulus_core::message::settings::{CLUSTER_ROWS, ClusterRow, ModeSetting};
 use annulus_core::protocol::FrameLimits;
 
 /// Which nodes to ask, and how.
@@ -81,10 +81,18 @@ pub(crate) fn widest_limits() -> FrameLimits {
 impl Target {
     /// The settings of the target's cluster. One that its description lacks is left out unless CONFIG GET tells it.
     pub(crate) fn settings_of(&self, cluster: &Cluster) -> Vec<(&'static ClusterRow, i64)> {
-        let ask = |name: &str| self.commands().ok()?.setting(name);
+        let ask = |name: &str| self.commands().ok()?.setting::<String>(name);
         let rows = CLUSTER_ROWS.iter().filter(|it| cluster.mirror.is_some() || !it.is_for_mirrors_only());
-        rows.filter_map(|it| Some((it, it.described_in(&cluster.settings).or_else(|| ask(it.redis_name))?)))
-            .collect()
+        let value = |it: &ClusterRow| {
+            // A description calls such a mirror `standalone`.
+            let is_replicated = it.row.name == "redis-mode"
+                && cluster.mirror.is_some()
+                && ask(it.redis_name).is_some_and(|mode| mode == "replicated");
+            let described = it.described_in(&cluster.settings);
+            let known = if is_replicated { Some(ModeSetting::Replicated as i64) } else { described };
+            known.or_else(|| ask(it.redis_name)?.parse().ok())
+        };
+        rows.filter_map(|it| Some((it, value(it)?))).collect()
     }
 
     /// The options of the client. Its limits allow the longest value that any node can have.

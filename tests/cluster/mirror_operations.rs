@@ -49,7 +49,7 @@ pub(super) fn has_all_keys(cluster: &Cluster, node: usize) {
 }
 
 /// The exit code and the errors of a node that must not start.
-fn refusal(command: &mut Command) -> (Option<i32>, String) {
+pub(super) fn refusal(command: &mut Command) -> (Option<i32>, String) {
     // A node that starts after all ends with this test, which holds its standard input.
     let command = command.arg("--stop-at-eof").stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();

@@ -2,7 +2,7 @@
 //!
 //! The expected bytes and errors are those of the Sentinel of Valkey 9.1, except where a comment says otherwise.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -17,9 +17,14 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use support::harness::{Client, Process, Reply, call, request, wait_until};
 use support::scratch::Scratch;
 
-use crate::cluster::nodes::{Cluster, joining};
+use crate::cli::annulus;
+use crate::cluster::mirror_operations::{mirror, refusal, roles, settle};
+use crate::cluster::nodes::{Cluster, joining, name};
+use crate::cluster::operating::{exits, status};
+use crate::node::programs::converse;
 
 const LISTEN: [&str; 2] = ["--sentinel-listen", "127.0.0.1:0"];
+const REPLICATED: [&str; 2] = ["--redis-mode", "replicated"];
 const SENTINEL: &str = "listening for clients of Sentinel on ";
 
 /// The address after the last `words` in a log.
@@ -342,10 +347,7 @@ fn a_ring_names_a_node_that_serves_until_it_dies() {
         // On a busy machine, a false suspicion can cause further switches.
         while next_switch(subscriber) != [0, 1].map(|node| cluster.nodes[node].address) {}
     }
-    let others = call(&mut sentinel_of(&cluster, 1), "SENTINEL replicas mymaster").items();
-    let dead = fields(others[0].clone());
-    assert_eq!([&dead["name"], &dead["flags"]], [&cluster.nodes[0].address.to_string(), "s_down,slave"]);
-    assert_eq!(others.len(), 2);
+    assert_bytes(&mut sentinel_of(&cluster, 1), "SENTINEL replicas mymaster", "*0|");
     cluster.restart(0);
     wait_until("it serves again", || (0..3).all(|node| cluster.described(node, 0).get("state") == "active"));
     assert_eq!(agreed(&cluster, &[0, 1, 2]), 1, "no client moves back");
@@ -409,4 +411,100 @@ fn a_mirror_names_its_primary_and_announces_the_next_one() {
     [1, 2].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::KILL));
     wait_until("a node without a majority names none", || named(&mut sentinel_of(&cluster, 0)).is_none());
     assert_is_master(&mut cluster.resp(0));
+}
+
+/// What HELLO, ROLE and INFO call the node of a connection.
+fn role_names(client: &mut Client) -> [String; 3] {
+    let hello = call(client, "HELLO 2").items()[11].clone();
+    let role = call(client, "ROLE").items()[0].clone();
+    [hello.text(), role.text(), client.info_text("role").unwrap()]
+}
+
+/// Asserts that all ways to ask show this primary with the two others as its replicas.
+#[track_caller]
+fn assert_replicated(cluster: &Cluster, [primary, followers @ ..]: [usize; 3]) {
+    let address = |node: usize| cluster.nodes[node].address;
+    assert_eq!(agreed(cluster, &[0, 1, 2]), primary);
+    let mut master = cluster.resp(primary);
+    assert_eq!(role_names(&mut master), ["master"; 3]);
+    wait_until("both are online", || {
+        call(&mut master, "INFO replication").text().matches(",state=online,offset=").count() == 2
+    });
+    let expected = BTreeSet::from(followers.map(|node| address(node).to_string()));
+    let listed = call(&mut master, "ROLE").items()[2].clone().items().into_iter();
+    assert_eq!(listed.map(|it| texts(it)[..2].join(":")).collect::<BTreeSet<_>>(), expected);
+    let listed = call(&mut sentinel_of(cluster, primary), "SENTINEL replicas mymaster").items().into_iter();
+    assert_eq!(listed.map(|it| fields(it)["name"].clone()).collect::<BTreeSet<_>>(), expected);
+    for follower in followers {
+        let mut client = cluster.resp(follower);
+        for _is_passed_on in [false, true] {
+            wait_until("it follows", || client.info_text("master_link_status").unwrap() == "up");
+            assert_eq!(role_names(&mut client), ["replica", "slave", "slave"]);
+            let (host, port) = (address(primary).ip().to_string(), address(primary).port());
+            let role = call(&mut client, "ROLE").items();
+            assert_eq!(
+                role[1..4],
+                [Reply::bulk(&host), Reply::Integer(port.into()), Reply::bulk("connected")]
+            );
+            assert_eq!(
+                (client.info_text("master_host"), client.info("master_port")),
+                (Some(host), port.into())
+            );
+            assert_eq!(call(&mut client, "SET key value"), Reply::ok());
+        }
+    }
+}
+
+#[test]
+fn a_mirror_shows_replicas_only_in_the_mode_replicated_and_then_everywhere() {
+    let mut cluster = mirror(3, &LISTEN);
+    let [primary, follower, other] = roles(&cluster);
+    let has_addresses = |section: &str| {
+        let text = call(&mut cluster.resp(follower), &format!("INFO {section}")).text();
+        text.lines().any(|line| line.matches(':').count() > 1)
+    };
+    agreed(&cluster, &[0, 1, 2]);
+    assert_bytes(&mut sentinel_of(&cluster, follower), "SENTINEL replicas mymaster", "*0|");
+    assert_eq!(fields(call(&mut sentinel_of(&cluster, 0), "SENTINEL master mymaster"))["num-slaves"], "0");
+    assert_eq!(role_names(&mut cluster.resp(follower)), ["master"; 3]);
+    assert_eq!(["cluster", "replication"].map(has_addresses), [true, false]);
+
+    exits(&cluster, follower, "settings redis-mode replicated", 0);
+    wait_until("all know the mode", || {
+        (0..3).all(|node| exits(&cluster, node, "settings", 0).contains("redis-mode replicated"))
+    });
+    assert!(exits(&cluster, 0, "settings --json", 0).contains("\"replicated\""));
+    assert_eq!(status(&cluster, 0)["settings"]["redis_mode"], "standalone", "earlier clients decode this");
+    assert_eq!(["cluster", "replication"].map(has_addresses), [false, true]);
+    assert_replicated(&cluster, [primary, follower, other]);
+    exits(&cluster, primary, &format!("switch-over {}", name(follower)), 0);
+    settle(&cluster, follower);
+    assert_replicated(&cluster, [follower, primary, other]);
+
+    cluster.nodes[other].end(Signal::KILL);
+    wait_until("Sentinel shows that it is down", || {
+        let listed = call(&mut sentinel_of(&cluster, follower), "SENTINEL replicas mymaster").items();
+        let is_other = |it: &BTreeMap<_, _>| it["name"] == cluster.nodes[other].address.to_string();
+        listed.into_iter().map(fields).find(is_other).is_some_and(|it| it["flags"] == "s_down,slave")
+    });
+}
+
+#[test]
+fn only_a_mirror_can_be_replicated() {
+    let created = mirror(1, &REPLICATED);
+    converse(
+        &mut created.resp(0),
+        &[("CONFIG GET cluster-redis-mode", r#"["cluster-redis-mode", "replicated"]"#)],
+    );
+    let (ring, home) = (Cluster::start(1), Home::new());
+    let denial = "-ERR nothing was changed: this cluster is a ring";
+    converse(&mut ring.resp(0), &[("CONFIG SET cluster-redis-mode replicated", denial)]);
+    let directory = home.0.join("n1");
+    let node = ["--id", "n1", "--peer-listen", "127.0.0.1:0", "--data-dir", directory.to_str().unwrap()];
+    let of_node =
+        |layout: &[&str]| refusal(&mut Process::command(&[&node[..], layout, &REPLICATED].concat())).1;
+    let of_local = String::from_utf8(annulus(&[&["local"][..], &REPLICATED].concat()).stderr).unwrap();
+    for error in [of_node(&[]), of_node(&["--layout", "ring"]), of_local] {
+        assert!(error.contains("--redis-mode replicated needs --layout mirror"), "{error}");
+    }
 }

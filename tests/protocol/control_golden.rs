@@ -72,7 +72,7 @@ fn topology() -> Topology {
         value_bytes_max: 16 << 20,
         durability: annulus::types::Durability::None,
         default_level: annulus::types::Level::Quorum,
-        redis_mode: annulus::message::topology::RedisMode::Cluster,
+        redis_mode: annulus::message::topology::ModeSetting::Cluster,
         notify_keyspace_events: annulus::message::notification::EventClasses::default(),
     };
     let mut topology = Topology::new(ClusterId(7), 8, settings);
@@ -365,7 +365,7 @@ fn what_version_20_adds() {
 fn what_version_21_adds() {
     let mut topology = Topology { protocol: 20, ..topology() };
     let earlier = postcard::to_stdvec(&topology).expect("it can be written");
-    let mode = annulus::message::topology::RedisMode::Sharded;
+    let mode = annulus::message::topology::ModeSetting::Sharded;
     let classes = annulus::message::notification::EventClasses::parse(b"EnAK").expect("they are letters");
     (topology.protocol, topology.settings.redis_mode) = (21, mode);
     topology.settings.notify_keyspace_events = classes;

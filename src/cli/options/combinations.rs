@@ -10,7 +10,7 @@ use annulus_core::config::mirror::MEMBERS_MAX;
 use annulus_core::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use annulus_core::message::endpoint::Endpoint;
 use annulus_core::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
-use annulus_core::message::topology::{ClusterLayout, Name, RedisMode};
+use annulus_core::message::topology::{ClusterLayout, ModeSetting, Name};
 
 impl Options {
     /// The errors of all combinations.
@@ -121,20 +121,24 @@ impl Options {
                 expected.filter(|it| usize::from(*it) > MEMBERS_MAX).map(OptionsError::TooManyMembers),
             );
         }
+        if self.layout == Some(ClusterLayout::Ring) && self.redis_mode() == Some(ModeSetting::Replicated) {
+            errors.push(OptionsError::Needs("--redis-mode replicated", "--layout mirror"));
+        }
         errors
     }
 
+    fn redis_mode(&self) -> Option<ModeSetting> {
+        self.rows.get("redis-mode").map(|number| ModeSetting::ALL[*number as usize])
+    }
+
     /// The options that were given but have no effect in a mirror. A factor that repeats the number of members is true,
-    /// and so is the mode `standalone`.
+    /// and so are the modes of a mirror.
     fn only_for_rings(&self) -> impl Iterator<Item = &'static str> {
         let (factor, members) = (self.rows.get("replication-factor"), self.bootstrap_expect.map(Whole::get));
         let given = [
             (factor.is_some_and(|factor| Some(*factor) != members), "--replication-factor"),
             (self.rows.contains_key("anti-entropy-interval"), "--anti-entropy-interval"),
-            (
-                self.rows.get("redis-mode").is_some_and(|mode| *mode != RedisMode::Standalone as i64),
-                "--redis-mode",
-            ),
+            (self.redis_mode().is_some_and(|mode| !mode.fits_mirror()), "--redis-mode"),
             (self.rows.contains_key("program-keys-max"), "--program-keys-max"),
             (self.virtual_nodes.is_some(), "--virtual-nodes"),
             (self.dead_max.is_some(), "--dead-max"),

@@ -14,7 +14,7 @@ use serde::{de::Error, de::SeqAccess, ser::SerializeTuple};
 use crate::message::notification::EventClasses;
 use crate::types::{Durability, Level};
 pub use described::ClusterSettings;
-pub use redis_mode::RedisMode;
+pub use redis_mode::{ModeSetting, RedisMode};
 use row::{MILLISECONDS, Number, SettingRow, Unit};
 
 /// Maximum replication factor.
@@ -159,10 +159,11 @@ cluster_settings! {
         help: "Consistency level of connections to a ring that choose none; applies when a cluster is created",
     }
     /// What the cluster is for Redis clients.
-    redis_mode: RedisMode, RedisMode {
-        name: "redis-mode", unit: Unit::Names(RedisMode::NAMES), bounds: 0..=2, default: RedisMode::Cluster as i64,
+    redis_mode: ModeSetting, RedisMode {
+        name: "redis-mode", unit: Unit::Names(ModeSetting::NAMES), bounds: 0..=3, default: ModeSetting::Cluster as i64,
         since: 21, subject: "the mode for Redis clients", flag_before: Some("zone"),
-        help: "What a ring is for Redis clients: cluster, standalone or sharded; applies when a cluster is created",
+        help: "What Redis clients see: cluster, standalone or sharded for a ring, and standalone or replicated for a \
+               mirror; applies when a cluster is created",
     }
     /// Which keyspace notifications are published.
     notify_keyspace_events: EventClasses, NotifyKeyspaceEvents {
@@ -192,7 +193,7 @@ pub enum Setting {
     ValueBytesMax(u32),
     Durability(Durability),
     DefaultLevel(Level),
-    RedisMode(RedisMode),
+    RedisMode(ModeSetting),
     NotifyKeyspaceEvents(EventClasses),
     PrimaryTimeoutMs(u32),
 }

@@ -20,7 +20,7 @@ use crate::message::endpoint::Endpoint;
 use crate::space::{Space, Spaces};
 use crate::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone};
 
-pub use crate::message::settings::{RedisMode, Setting, Settings};
+pub use crate::message::settings::{ModeSetting, RedisMode, Setting, Settings};
 pub use denial::Denial;
 pub use lineage::{Lineage, PREDECESSORS_MAX, Predecessor};
 pub use mirror::{
@@ -493,6 +493,8 @@ impl TopologyChange {
     pub fn protocol(&self) -> u8 {
         match self {
             Self::Flush { .. } | Self::Flushed { .. } | Self::ChangeZone { .. } => ProtocolVersions::V13,
+            Self::Set(Setting::RedisMode(ModeSetting::Replicated))
+            | Self::SetForced(Setting::RedisMode(ModeSetting::Replicated)) => ProtocolVersions::V25,
             Self::Set(setting) | Self::SetForced(setting) => setting.parts().0.since,
             Self::KeepsValues { .. } | Self::LeaveOut { .. } => ProtocolVersions::V14,
             Self::FlushSpaces { .. } => ProtocolVersions::V15,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::admin::info;
+use crate::admin::role::Role;
 use crate::channels::execute::ChannelQuery;
 use crate::channels::session::SubscriptionCounts;
 use crate::execute::context::Context;
@@ -194,7 +195,7 @@ fn greeting(engine: &Engine, session: &Session) -> Reply<'static> {
         ("proto", Reply::Integer(if session.resp == RespVersion::Three { 3 } else { 2 })),
         ("id", Reply::Integer(session.id as i64)),
         ("mode", Reply::text(info::mode(engine))),
-        ("role", Reply::text("master")),
+        ("role", Reply::text(Role::of(&engine.shared, Some(session.id)).name())),
         ("modules", Reply::array([])),
     ])
 }

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::admin::role::{Role, shows_replicas};
 use crate::admin::saving::owes_snapshot;
 use crate::execute::context::Context;
 use crate::execute::engine::Engine;
@@ -45,7 +46,7 @@ pub(super) fn ask(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
     let sections = named_sections(arguments);
     if needs(&sections) == Needs::Node {
         sample(context.engine);
-        let text = info(context.engine, &context.engine.recorder, &sections);
+        let text = info(context.engine, &context.engine.recorder, &sections, context.session.id);
         reply::verbatim(context.out.bytes(), context.session.resp, &text);
         // It waits for the commit log as DBSIZE does. Other forms of INFO must be answered while the disk hangs.
         if context.engine.has_all_keys && sections == ["keyspace"] {
@@ -54,7 +55,7 @@ pub(super) fn ask(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
         context.engine.budget.charge(work::STEPS_PER_ANSWER);
         context.engine.ends_turn |= context.engine.budget.is_spent();
     } else {
-        context.ask(Query::Info { sections });
+        context.ask(Query::Info { sections, session: context.session.id });
     }
     Ok(())
 }
@@ -66,6 +67,8 @@ struct Facts<'a> {
     time: Clock,
     /// The counters of the workers, which a script cannot wait for.
     merged: Option<&'a Recorder>,
+    /// The id of the client's session; `None` for a script.
+    session: Option<u64>,
 }
 
 type Section = fn(&mut String, &Facts<'_>);
@@ -120,16 +123,14 @@ pub(crate) fn want_histograms(sections: &[String], histograms: &mut Histograms) 
 }
 
 /// Returns the text of INFO from the merged counters of all workers.
-pub(crate) fn info(engine: &Engine, merged: &Recorder, sections: &[String]) -> String {
-    text_of(
-        &Facts { shared: &engine.shared, now: engine.now, time: engine.time, merged: Some(merged) },
-        sections,
-    )
+pub(crate) fn info(engine: &Engine, merged: &Recorder, sections: &[String], session: u64) -> String {
+    let (merged, session) = (Some(merged), Some(session));
+    text_of(&Facts { shared: &engine.shared, now: engine.now, time: engine.time, merged, session }, sections)
 }
 
 /// Returns the text of INFO without the counters of the workers.
 pub(super) fn for_script(shared: &Shared, time: Clock, arguments: &Arguments<'_>) -> String {
-    text_of(&Facts { shared, now: time.now(), time, merged: None }, &named_sections(arguments))
+    text_of(&Facts { shared, now: time.now(), time, merged: None, session: None }, &named_sections(arguments))
 }
 
 fn named_sections(arguments: &Arguments<'_>) -> Vec<String> {
@@ -460,15 +461,15 @@ fn error_stats(text: &mut String, node: &Facts<'_>) {
 }
 
 fn replication(text: &mut String, node: &Facts<'_>) {
-    // For clients of Redis: every node accepts writes, and none is a replica of another.
-    line(text, "role", "master");
-    line(text, "connected_slaves", 0);
-    line(text, "master_repl_offset", 0);
+    Role::of(node.shared, node.session).fields().iter().for_each(|(name, value)| line(text, name, value));
     line(text, "repl_backlog_active", 0);
     let Some(cluster) = node.shared.described(node.now) else { return };
     line(text, "replicas_of_each_key", cluster.replicas.min(cluster.nodes.len() as u8));
     line(text, "pending_nodes", cluster.rebalance.map_or(0, |rebalance| rebalance.pending.len()));
     node.merged.iter().flat_map(|merged| &merged.counters).for_each(|(name, count)| line(text, name, count));
+    if shows_replicas(node.shared) {
+        nodes(text, &cluster.nodes);
+    }
 }
 
 fn cluster(text: &mut String, node: &Facts<'_>) {
@@ -506,14 +507,9 @@ fn cluster(text: &mut String, node: &Facts<'_>) {
     line(text, "operation_timeout_ms", cluster.settings.operation_timeout_ms);
     line(text, "value_bytes_max", cluster.settings.value_bytes_max);
     line(text, "nodes", cluster.nodes.len());
-    for node in &cluster.nodes {
-        let ClusterNode { number, state, liveness, votes, incarnation, peers, clients, links, .. } = node;
-        let votes = u8::from(*votes);
-        let described = format!(
-            "number={number},state={state},liveness={liveness},votes={votes},incarnation={incarnation},\
-             peers={peers},clients={clients},links={links}"
-        );
-        line(text, &format!("node_{}", node.name), described);
+    // Ray aborts if a line of this section has a second colon, as an address does. Earlier readers look here.
+    if !shows_replicas(node.shared) {
+        nodes(text, &cluster.nodes);
     }
     rounds(text, &cluster.rounds);
     node.merged
@@ -524,6 +520,18 @@ fn cluster(text: &mut String, node: &Facts<'_>) {
     line(text, "peer_buffered_bytes", buffered);
     let events = node.shared.cluster.iter().flat_map(|cluster| cluster.events.named());
     events.for_each(|(name, count)| line(text, name, count));
+}
+
+fn nodes(text: &mut String, nodes: &[ClusterNode]) {
+    for node in nodes {
+        let ClusterNode { number, state, liveness, votes, incarnation, peers, clients, links, .. } = node;
+        let votes = u8::from(*votes);
+        let described = format!(
+            "number={number},state={state},liveness={liveness},votes={votes},incarnation={incarnation},\
+             peers={peers},clients={clients},links={links}"
+        );
+        line(text, &format!("node_{}", node.name), described);
+    }
 }
 
 fn mirror(text: &mut String, mirror: &MirrorDescription) {

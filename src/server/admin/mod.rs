@@ -14,6 +14,7 @@ pub(crate) mod info;
 mod node;
 mod redis_settings;
 mod ring;
+mod role;
 mod saving;
 mod slots;
 mod slow_commands;

@@ -1,5 +1,6 @@
 //! Commands about the node: TIME, WAIT, ROLE, READONLY, READWRITE, LATENCY and LOLWUT.
 
+use crate::admin::role::Role;
 use crate::execute::context::Context;
 use crate::execute::query::Query;
 use crate::shared::mirror::MirrorHandle;
@@ -72,9 +73,8 @@ pub(super) fn wait(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
     Ok(())
 }
 
-/// ROLE: every node takes writes, and has neither an offset nor replicas of the kind that Redis lists.
 pub(super) fn role(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    context.reply(&Reply::array([Reply::text("master"), Reply::Integer(0), Reply::array([])]));
+    context.reply(&Role::of(&context.engine.shared, Some(context.session.id)).reply());
     Ok(())
 }
 

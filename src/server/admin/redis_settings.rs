@@ -86,7 +86,7 @@ const TUNING: &[Tuning] = &[
     switch(&["rdb-save-incremental-fsync"], true),
     switch(&["rdbcompression"], true),
     switch(&["stop-writes-on-bgsave-error"], true),
-    // These have no effect on a master without replicas, which every node is for Redis clients.
+    // These tune the replication of Redis, which no node takes part in.
     count(&["min-replicas-max-lag", "min-slaves-max-lag"], 0..=INT_MAX, 10),
     size(&["repl-backlog-size"], 10 << 20),
     count(&["repl-backlog-ttl"], 0..=i64::MAX, 3600),

@@ -16,7 +16,7 @@ use crate::machine::sockets::Poll;
 use annulus_core::config::ClusterConfig;
 use annulus_core::message::consensus::{Change, LogEntry, Metadata, PersistentState};
 use annulus_core::message::endpoint::Endpoint;
-use annulus_core::message::settings::ClusterRow;
+use annulus_core::message::settings::{ClusterRow, ModeSetting};
 use annulus_core::message::topology::{
     ClusterLayout, Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange,
     UserTable,
@@ -312,6 +312,9 @@ fn found_cluster(config: &ClusterConfig, founder: &JoinRequest) -> Result<Metada
     let mut topology = Topology::new(cluster, fastrand::u64(..), config.settings.clone());
     topology.users = config.users.clone();
     topology.mirror = (config.layout == Some(ClusterLayout::Mirror)).then(Box::default);
+    if topology.mirror.is_none() && topology.settings.redis_mode == ModeSetting::Replicated {
+        return Err(Denial::OutOfBounds("--redis-mode replicated needs --layout mirror".into()));
+    }
     let number = topology.next_node;
     let persistent_state = PersistentState::founding(topology, founder.clone())?;
     tracing::info!(

@@ -8,8 +8,8 @@ use annulus_program::wait::Unblocking;
 /// A query; its connection waits for the answer.
 #[derive(Debug)]
 pub(crate) enum Query {
-    /// INFO with these sections; the default ones if empty.
-    Info { sections: Vec<String> },
+    /// INFO with these sections; the default ones if empty. The id of its session decides the role.
+    Info { sections: Vec<String>, session: u64 },
     /// The native `Stats` request with this id.
     Stats { id: RequestId },
     /// Latency histograms of these operations; of all if empty.

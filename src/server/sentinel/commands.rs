@@ -27,7 +27,7 @@ const HELP: &[&str] = &[
     "MASTERS, PRIMARIES, MASTER <name>, PRIMARY <name>",
     "    Describe the node at that address.",
     "REPLICAS <name>, SLAVES <name>",
-    "    Describe the other nodes.",
+    "    Describe the other nodes of a mirror whose redis-mode is replicated. Otherwise there are no replicas.",
     "SENTINELS <name>",
     "    Describe the Sentinel ports of the other nodes.",
     "CKQUORUM <name>",
@@ -321,7 +321,7 @@ fn sentinel(
             reply::simple(out, &format!("OK {} usable Sentinels. {reached}", quorum.usable));
         }
         (Asked::Quorum, Err(reason)) => return Err(SentinelError::NoQuorum(reason)),
-        (Asked::Replicas, Ok(service)) => write(service.describe_others()),
+        (Asked::Replicas, Ok(service)) => write(service.describe_replicas()),
         (Asked::Replicas, Err(_)) => write(Reply::array([])),
         (Asked::Sentinels, _) => {
             write(Reply::array(facts.sentinels.iter().map(Server::describe_as_sentinel)));
@@ -340,8 +340,8 @@ fn info(facts: &Facts<'_>, arguments: &Arguments<'_>) -> String {
         facts.now.0 / 1_000_000_000,
     );
     let clients = format!("# Clients\r\nconnected_clients:{}\r\n", facts.connections);
-    let master = facts.service.map(|Service { master, others, .. }| {
-        let (name, address, replicas) = (facts.name, &master.address, others.len());
+    let master = facts.service.map(|Service { master, replicas, .. }| {
+        let (name, address, replicas) = (facts.name, &master.address, replicas.len());
         let sentinels = facts.sentinels.len() + 1;
         format!("master0:name={name},status=ok,address={address},slaves={replicas},sentinels={sentinels}\r\n")
     });

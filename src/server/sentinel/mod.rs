@@ -7,7 +7,7 @@
 mod commands;
 mod connection;
 mod error;
-mod service;
+pub(crate) mod service;
 mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

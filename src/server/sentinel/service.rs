@@ -7,13 +7,15 @@ use crate::shared::cluster::{ClusterHandle, ClusterSnapshot};
 use annulus_cluster::membership::Liveness;
 use annulus_command::Reply;
 use annulus_core::message::endpoint::Endpoint;
-use annulus_core::message::topology::{Node, NodeState};
+use annulus_core::message::topology::{ModeSetting, Node, NodeState};
 use annulus_core::types::NodeNumber;
 
 /// A node, as clients see it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Server {
-    pub(super) address: Endpoint,
+pub(crate) struct Server {
+    /// `None` for a standalone node.
+    pub(crate) node: Option<NodeNumber>,
+    pub(crate) address: Endpoint,
     /// Forty hexadecimal digits; in a cluster, those of `CLUSTER MYID`.
     id: String,
     is_alive: bool,
@@ -21,12 +23,13 @@ pub(super) struct Server {
 
 /// The nodes behind the name of the service.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Service {
+pub(crate) struct Service {
     /// The node that clients are sent to.
-    pub(super) master: Server,
+    pub(crate) master: Server,
     /// Whether that node only stands in until a mirror has chosen its next primary.
     pub(super) is_interim: bool,
-    pub(super) others: Vec<Server>,
+    /// The nodes that say that they are its replicas.
+    pub(super) replicas: Vec<Server>,
     /// The term of a mirror, or the epoch of a ring.
     epoch: u64,
     pub(super) quorum: Quorum,
@@ -34,7 +37,7 @@ pub(super) struct Service {
 
 /// The members of a mirror, or the owners of a ring's keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Quorum {
+pub(crate) struct Quorum {
     pub(super) members: usize,
     /// The members that are not known to be dead.
     pub(super) usable: usize,
@@ -48,7 +51,7 @@ impl Quorum {
 
 /// Why this node names no master.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum NoMaster {
+pub(crate) enum NoMaster {
     #[error("this node is starting, or its cluster has not opened")]
     Starting,
     /// The others may have chosen another primary without this node.
@@ -59,18 +62,18 @@ pub(super) enum NoMaster {
 impl Service {
     /// The service of a standalone node.
     pub(super) fn standalone(address: Endpoint, id: &str) -> Self {
-        let master = Server { address, id: id.to_owned(), is_alive: true };
+        let master = Server { node: None, address, id: id.to_owned(), is_alive: true };
         Self {
             master,
             is_interim: false,
-            others: Vec::new(),
+            replicas: Vec::new(),
             epoch: 0,
             quorum: Quorum { members: 1, usable: 1 },
         }
     }
 
     /// The service of a cluster.
-    pub(super) fn of_cluster(snapshot: &ClusterSnapshot) -> Result<Self, NoMaster> {
+    pub(crate) fn of_cluster(snapshot: &ClusterSnapshot) -> Result<Self, NoMaster> {
         let ClusterSnapshot { topology, suspected_or_dead, admitted, .. } = snapshot;
         if !admitted || !topology.open {
             return Err(NoMaster::Starting);
@@ -99,10 +102,12 @@ impl Service {
         let server =
             |(number, node): (&NodeNumber, &Node)| Server::of(snapshot, *number, node.client_address.clone());
         let chosen = topology.nodes.iter().min_by_key(rank).expect("a majority of the members is usable");
+        let has_replicas = topology.settings.redis_mode == ModeSetting::Replicated;
+        let replicas = topology.nodes.iter().filter(|(number, _)| has_replicas && *number != chosen.0);
         Ok(Self {
             master: server(chosen),
             is_interim: mirror.is_some_and(|mirror| mirror.primary.is_none()),
-            others: topology.nodes.iter().filter(|(number, _)| *number != chosen.0).map(server).collect(),
+            replicas: replicas.map(server).collect(),
             epoch: mirror.map_or(topology.epoch.0, |mirror| mirror.term),
             quorum,
         })
@@ -113,7 +118,7 @@ impl Service {
         let details = [
             ("role-reported", "master".to_owned()),
             ("config-epoch", self.epoch.to_string()),
-            ("num-slaves", self.others.len().to_string()),
+            ("num-slaves", self.replicas.len().to_string()),
             ("num-other-sentinels", other_sentinels.to_string()),
             ("quorum", self.quorum.majority().to_string()),
         ];
@@ -122,8 +127,8 @@ impl Service {
     }
 
     /// The reply to `SENTINEL REPLICAS`.
-    pub(super) fn describe_others(&self) -> Reply<'static> {
-        Reply::array(self.others.iter().map(|other| {
+    pub(super) fn describe_replicas(&self) -> Reply<'static> {
+        Reply::array(self.replicas.iter().map(|other| {
             let (flags, link) = if other.is_alive { ("slave", "ok") } else { ("s_down,slave", "err") };
             let details = [
                 ("role-reported", "slave".to_owned()),
@@ -146,7 +151,7 @@ pub(super) fn other_sentinels(cluster: &ClusterHandle) -> Vec<Server> {
 impl Server {
     fn of(snapshot: &ClusterSnapshot, node: NodeNumber, address: Endpoint) -> Self {
         let id = format!("{:016x}{:024x}", snapshot.topology.cluster.0, node.0);
-        Self { address, id, is_alive: !snapshot.suspected_or_dead.contains_key(&node) }
+        Self { node: Some(node), address, id, is_alive: !snapshot.suspected_or_dead.contains_key(&node) }
     }
 
     /// An element of the reply to `SENTINEL SENTINELS`.

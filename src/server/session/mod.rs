@@ -2,6 +2,7 @@
 //!
 //! Invariant: a session ends with its connection, and only one worker uses it at a time.
 
+pub(crate) mod addressed;
 pub(crate) mod binding;
 pub(crate) mod client_filter;
 pub(crate) mod last_write;

@@ -17,7 +17,7 @@ use annulus_core::message::description::{
     Cluster, ClusterNode, LossDescription, RebalanceDescription, ReplicaSetDescription, RoundsDescription,
 };
 use annulus_core::message::settings::Settings;
-use annulus_core::message::topology::{RedisMode, Topology};
+use annulus_core::message::topology::{ModeSetting, Topology};
 use annulus_core::types::{NodeNumber, Timestamp};
 use annulus_store::Store;
 
@@ -26,10 +26,11 @@ pub(crate) fn own_state(shared: &Shared, cluster: &ClusterHandle) -> &'static st
     shared.mirror.as_ref().map_or_else(|| cluster.state(), |mirror| mirror::own_state(cluster, mirror))
 }
 
-/// The settings of a cluster. A mirror is one server for Redis clients, whatever mode its topology has.
+/// The settings of a cluster. A mirror is no Redis Cluster, although that is the default mode.
 pub(crate) fn settings_in_effect(topology: &Topology) -> Settings {
     let settings = &topology.settings;
-    let redis_mode = if topology.mirror.is_some() { RedisMode::Standalone } else { settings.redis_mode };
+    let fits = topology.mirror.is_none() || settings.redis_mode.fits_mirror();
+    let redis_mode = if fits { settings.redis_mode } else { ModeSetting::Standalone };
     Settings { redis_mode, ..*settings }
 }
 

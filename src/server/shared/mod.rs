@@ -159,7 +159,7 @@ impl Shared {
 
     /// What this node is for Redis clients.
     pub(crate) fn redis_mode(&self) -> RedisMode {
-        self.ring().map_or(RedisMode::Standalone, |ring| ring.snapshot().topology.settings.redis_mode)
+        self.ring().map_or(RedisMode::Standalone, |ring| ring.snapshot().topology.settings.redis_mode.into())
     }
 
     /// Whether Redis clients are told that they have reached a single server.

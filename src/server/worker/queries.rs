@@ -59,7 +59,7 @@ impl PendingQuery {
         let has_room =
             wanted.lists.len() + wanted.kills.len() + wanted.unblocks.len() < work::FILTERS_AT_ONCE_MAX;
         match &self.query {
-            Query::Info { sections } => {
+            Query::Info { sections, .. } => {
                 info::want_histograms(sections, wanted.counters.get_or_insert_default());
             }
             Query::Stats { .. } => {
@@ -364,8 +364,8 @@ fn answer(
     let killed = known.killed.get(pending.place).copied().unwrap_or(0);
     let out = output.bytes();
     match (&pending.query, &known.counters) {
-        (Query::Info { sections }, Some(merged)) => {
-            reply::verbatim(out, version, &info::info(engine, merged, sections));
+        (Query::Info { sections, session }, Some(merged)) => {
+            reply::verbatim(out, version, &info::info(engine, merged, sections, *session));
         }
         (Query::Stats { id }, Some(merged)) => info::answer_stats(engine, merged, *id, out),
         (Query::Latencies { operations }, Some(merged)) => {

@@ -44,7 +44,7 @@ pub(crate) fn founded(
         value_bytes_max: 16 << 20,
         durability: Durability::None,
         default_level: annulus::types::Level::Quorum,
-        redis_mode: annulus::message::topology::RedisMode::Cluster,
+        redis_mode: annulus::message::topology::ModeSetting::Cluster,
         notify_keyspace_events: annulus::message::notification::EventClasses::default(),
     };
     let mut topology = Topology::new(ClusterId(1), 7, settings);

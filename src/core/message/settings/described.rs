@@ -23,15 +23,15 @@ macro_rules! described_settings {
 
         impl Settings {
             /// The settings as clients see them.
-            pub const fn described(&self) -> ClusterSettings {
-                ClusterSettings { $($field: self.$field),+ }
+            pub fn described(&self) -> ClusterSettings {
+                ClusterSettings { $($field: self.$field.into()),+ }
             }
         }
 
         impl ClusterRow {
             /// The value of this setting, if descriptions have it.
             pub fn described_in(&self, described: &ClusterSettings) -> Option<i64> {
-                let settings = Settings { $($field: described.$field,)+ ..Settings::new(0) };
+                let settings = Settings { $($field: described.$field.into(),)+ ..Settings::new(0) };
                 (self.since <= DESCRIBED_UNTIL).then(|| (self.get)(&settings))
             }
         }
@@ -51,7 +51,7 @@ described_settings! {
     durability: Durability,
     /// The level of the connections to a ring that have not chosen one.
     default_level: Level,
-    /// What the cluster is for Redis clients.
+    /// What the cluster is for Redis clients. A mirror is `Standalone`, also if its setting is `replicated`.
     redis_mode: RedisMode,
     /// Which keyspace notifications are published.
     notify_keyspace_events: EventClasses,

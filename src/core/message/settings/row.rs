@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::redis_mode::RedisMode;
+use super::redis_mode::ModeSetting;
 use crate::message::notification::EventClasses;
 use crate::types::{Durability, Level};
 
@@ -137,7 +137,7 @@ macro_rules! choices {
         }
     )+};
 }
-choices!(Durability, Level, RedisMode);
+choices!(Durability, Level, ModeSetting);
 
 impl Number for EventClasses {
     fn of(number: i64, _: Unit) -> Self {

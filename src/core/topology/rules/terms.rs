@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 
 use crate::config::mirror::{LEASE, MEMBERS_MAX};
 use crate::message::topology::{
-    ClusterLayout, Denial, GroupPosition, Loss, MemberProcess, MemberReport, Mirror, MirrorChange, NodeState,
-    RedisMode, Reign, Setting, Standing, Succession, Topology, TopologyChange,
+    ClusterLayout, Denial, GroupPosition, Loss, MemberProcess, MemberReport, Mirror, MirrorChange,
+    ModeSetting, NodeState, Reign, Setting, Standing, Succession, Topology, TopologyChange,
 };
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Level, NodeNumber, WallTime};
@@ -189,13 +189,17 @@ impl Topology {
     /// Refuses the changes that belong to the other layout.
     pub(super) fn judge_layout(&self, command: &TopologyChange) -> Result<(), Denial> {
         let fits = match command {
-            TopologyChange::Mirror(_)
-            | TopologyChange::Set(Setting::PrimaryTimeoutMs(_))
-            | TopologyChange::SetForced(Setting::PrimaryTimeoutMs(_)) => self.mirror.is_some(),
+            TopologyChange::Mirror(_) => self.mirror.is_some(),
+            TopologyChange::Set(setting) | TopologyChange::SetForced(setting)
+                if let Setting::PrimaryTimeoutMs(_) | Setting::RedisMode(ModeSetting::Replicated) =
+                    setting =>
+            {
+                self.mirror.is_some()
+            }
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting)
                 if let Setting::ReplicationFactor(_)
                 | Setting::DefaultLevel(Level::One | Level::All)
-                | Setting::RedisMode(RedisMode::Cluster | RedisMode::Sharded) = setting =>
+                | Setting::RedisMode(ModeSetting::Cluster | ModeSetting::Sharded) = setting =>
             {
                 self.mirror.is_none()
             }
