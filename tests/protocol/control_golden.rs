@@ -9,9 +9,9 @@ use annulus::message::control::{
 };
 use annulus::message::description::survey::{AwaitedKey, Culprits, KeyName, LargeKey, StayingLock};
 use annulus::message::topology::{
-    ClusterLayout, Denial, GroupPosition, JoinRequest, Lineage, MemberProcess, MemberReport, Mirror,
-    MirrorChange, NodeState, ProtocolVersions, Rebalance, Reign, RingMembers, Setting, Settings, Standing,
-    Succession, Topology, TopologyChange,
+    ClusterLayout, Denial, GroupPosition, JoinRequest, Lineage, MEMORY_POLICIES, MemberProcess, MemberReport,
+    Mirror, MirrorChange, ModeSetting, NodeState, ProtocolVersions, Rebalance, Reign, RingMembers, Setting,
+    Settings, SharedSetting, SharedSettings, Standing, Succession, Topology, TopologyChange,
 };
 use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::handshake::{Handshake, Purpose, decode_handshake, encode_handshake};
@@ -72,7 +72,7 @@ fn topology() -> Topology {
         value_bytes_max: 16 << 20,
         durability: annulus::types::Durability::None,
         default_level: annulus::types::Level::Quorum,
-        redis_mode: annulus::message::topology::ModeSetting::Cluster,
+        redis_mode: ModeSetting::Cluster,
         notify_keyspace_events: annulus::message::notification::EventClasses::default(),
     };
     let mut topology = Topology::new(ClusterId(7), 8, settings);
@@ -344,6 +344,7 @@ fn the_state_that_version_18_adds() {
         leaving: [three].into(),
         has_opened: true,
         lost_in: 2,
+        settings: SharedSettings::new(),
     };
     let golden = "01 05 02 01 02 01 01 04 00 01 02 04 01 01 00 01 02 01 01 03 09 00 07 01 02 01 01 02 00 01 03 01 03 \
                   01 02";
@@ -365,7 +366,7 @@ fn what_version_20_adds() {
 fn what_version_21_adds() {
     let mut topology = Topology { protocol: 20, ..topology() };
     let earlier = postcard::to_stdvec(&topology).expect("it can be written");
-    let mode = annulus::message::topology::ModeSetting::Sharded;
+    let mode = ModeSetting::Sharded;
     let classes = annulus::message::notification::EventClasses::parse(b"EnAK").expect("they are letters");
     (topology.protocol, topology.settings.redis_mode) = (21, mode);
     topology.settings.notify_keyspace_events = classes;
@@ -373,6 +374,32 @@ fn what_version_21_adds() {
     assert_eq!(bytes, [&[21], &earlier[1..], b"\x02\x04AnKE"].concat());
     assert_eq!(postcard::to_stdvec(&Setting::RedisMode(mode)), Ok(vec![6, 2]));
     assert_eq!(postcard::to_stdvec(&Setting::NotifyKeyspaceEvents(classes)), Ok(b"\x07\x04AnKE".to_vec()));
+}
+
+#[test]
+fn what_version_25_adds_is_refused_before() {
+    let settings =
+        SharedSettings::from([(SharedSetting::MemoryPolicy, 2), (SharedSetting::SlowThreshold, -1)]);
+    let changes =
+        [TopologyChange::Share(settings), TopologyChange::Set(Setting::RedisMode(ModeSetting::Replicated))];
+    assert_eq!(
+        changes.each_ref().map(|it| hex(&postcard::to_stdvec(it).unwrap())),
+        ["17 02 00 04 04 01", "01 06 03"]
+    );
+    let ring = |protocol| Topology { protocol, ..topology() };
+    assert_eq!(bytes_of(&ring(25))[1..], bytes_of(&ring(24))[1..]);
+    let mut mirror = Topology { mirror: Some(Box::default()), ..ring(24) };
+    let earlier = bytes_of(&mirror);
+    for change in &changes {
+        assert_eq!(mirror.judge(change), Err(Denial::NeedsUpgrade(25)));
+        assert!(matches!(ring(25).judge(change), Err(Denial::OtherLayout(..))));
+    }
+    mirror.protocol = 25;
+    assert_eq!(mirror.apply(&changes[0]), Ok(()));
+    assert_eq!(bytes_of(&mirror), [&[25], &earlier[1..], &[2, 0, 4, 4, 1]].concat());
+    assert!(MEMORY_POLICIES.iter().all(|name| annulus::config::Eviction::named(name).is_some()));
+    let unknown = TopologyChange::Share([(SharedSetting::MemoryPolicy, 10)].into());
+    assert!(matches!(mirror.judge(&unknown), Err(Denial::OutOfBounds(_))));
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod layout;
 mod lineage;
 mod mirror;
 mod protocol_versions;
+mod shared_settings;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ pub use mirror::{
     Succession,
 };
 pub use protocol_versions::ProtocolVersions;
+pub use shared_settings::{MEMORY_POLICIES, SharedSetting, SharedSettings};
 pub use users::{StoredUser, UserChange, UserRules, UserTable};
 
 /// Maximum length of a name.
@@ -452,6 +454,8 @@ pub enum TopologyChange {
     },
     /// Changes the term or the members of a mirror.
     Mirror(MirrorChange),
+    /// Gives all members of a mirror these settings. Since version 25.
+    Share(SharedSettings),
 }
 
 /// The change in words, for the log.
@@ -472,6 +476,10 @@ impl std::fmt::Display for TopologyChange {
             Self::Users { .. } => return out.write_str("a change of users"),
             Self::UseProtocol(version) => return write!(out, "the change to protocol version {version}"),
             Self::Mirror(change) => return change.fmt(out),
+            Self::Share(settings) => {
+                let names: Vec<&str> = settings.keys().map(|setting| setting.name()).collect();
+                return write!(out, "setting {} for all members", names.join(", "));
+            }
             Self::Remove { node } => ("the removal of", node),
             Self::RevokeReplica { node, .. } | Self::LeaveOut { node, .. } => ("the revocation of", node),
             Self::ChangeZone { node, .. } => ("a new zone for", node),
@@ -499,6 +507,7 @@ impl TopologyChange {
             Self::KeepsValues { .. } | Self::LeaveOut { .. } => ProtocolVersions::V14,
             Self::FlushSpaces { .. } => ProtocolVersions::V15,
             Self::Mirror(_) => ProtocolVersions::V18,
+            Self::Share(_) => ProtocolVersions::V25,
             Self::Users { changes, .. } if changes.iter().any(UserChange::gives_default_a_password) => {
                 ProtocolVersions::V21
             }

@@ -17,7 +17,7 @@ use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::message::settings::ClusterRow;
 use crate::message::topology::{
     Denial, JoinRequest, Loss, MirrorChange, Name, Node, NodeState, ProtocolVersions, RingMembers, Setting,
-    Settings, Topology, TopologyChange, UserChange, UserTable,
+    Settings, SharedSettings, Topology, TopologyChange, UserChange, UserTable,
 };
 use crate::ring::{Member, Ring};
 use crate::topology::validate::is_time_of_a_stamp;
@@ -35,6 +35,13 @@ pub(crate) fn judge_setting(setting: Setting) -> Result<(), Denial> {
     let unit = row.unit.word().map(|word| format!(" {word}")).unwrap_or_default();
     let text = || format!("{subject} is {} to {}{unit}", row.bounds.start(), row.bounds.end());
     if row.bounds.contains(&number) { Ok(()) } else { Err(Denial::OutOfBounds(text())) }
+}
+
+fn judge_shared(settings: &SharedSettings) -> Result<(), Denial> {
+    match settings.iter().find(|(setting, number)| !setting.allows(**number)) {
+        Some((setting, number)) => Err(Denial::OutOfBounds(format!("{} cannot be {number}", setting.name()))),
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn judge_virtual_nodes(count: u16) -> Result<(), Denial> {
@@ -134,6 +141,9 @@ impl Topology {
             TopologyChange::Recover { .. } if self.has(command) => {}
             TopologyChange::Recover { node, .. } => self.begin_recovery(*node),
             TopologyChange::Mirror(change) => self.change_mirror(change),
+            TopologyChange::Share(settings) => {
+                self.mirror.iter_mut().for_each(|it| it.settings.extend(settings));
+            }
         }
         self.lineages.retain(|node, _| self.nodes.contains_key(node));
         Ok(())
@@ -211,6 +221,7 @@ impl Topology {
             TopologyChange::Users { .. } if self.has(command) => Ok(()),
             TopologyChange::Users { since, changes } => judge_users(&self.users, *since, changes),
             TopologyChange::Mirror(change) => self.judge_in_mirror(change),
+            TopologyChange::Share(settings) => judge_shared(settings),
         }
     }
 
@@ -230,6 +241,9 @@ impl Topology {
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => {
                 self.settings == self.settings.with(*setting)
             }
+            TopologyChange::Share(settings) => self.mirror.as_ref().is_some_and(|mirror| {
+                settings.iter().all(|(setting, number)| mirror.settings.get(setting) == Some(number))
+            }),
             TopologyChange::BoundStreamed { node, .. } => !self.is_to_bound_streamed(*node),
             TopologyChange::Recovered { node, incarnation, .. } => {
                 self.nodes.get(node).is_some_and(|present| {

@@ -172,9 +172,11 @@ impl Wanted {
             }
             return;
         }
-        let replaces = |other: &mut Pending| {
-            let (earlier, later) = (setting(&other.command), setting(&command));
-            earlier.is_some() && earlier == later
+        let replaces = |other: &mut Pending| match (&other.command, &command) {
+            (TopologyChange::Share(earlier), TopologyChange::Share(later)) => {
+                earlier.keys().any(|setting| later.contains_key(setting))
+            }
+            (earlier, later) => setting(earlier).is_some() && setting(earlier) == setting(later),
         };
         for earlier in self.pending.extract_if(.., replaces).collect::<Vec<_>>() {
             self.answer(&earlier.requesters, &Err(earlier.unconfirmed(NotAsked::Replaced)));

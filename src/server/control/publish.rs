@@ -11,11 +11,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::control::core::Core;
+use crate::shared::Shared;
 use crate::shared::cluster::ClusterSnapshot;
 use crate::shared::messages::ToWorker;
 use crate::shared::published_view::PublishedView;
 use annulus_cluster::replica::ReplicaRole;
-use annulus_core::message::topology::{Loss, NodeState, Topology};
+use annulus_core::config::Eviction;
+use annulus_core::message::topology::{Loss, MEMORY_POLICIES, NodeState, SharedSettings, Topology};
 use annulus_core::ring::Ring;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Epoch, NodeNumber, WallTime};
@@ -62,6 +64,7 @@ impl Publisher {
     ) {
         core.shared.programs.protocol.set(topology.protocol);
         core.shared.set_notifications(topology.settings.notify_keyspace_events);
+        topology.mirror.iter().for_each(|mirror| adopt_settings(&core.shared, &mirror.settings));
         let own = core.metadata.number;
         let node = topology.nodes.get(&own).filter(|_| core.admitted);
         let serves = topology.open && node.is_some() && topology.mirror.is_none();
@@ -165,6 +168,29 @@ impl Publisher {
             ),
         }
         true
+    }
+}
+
+/// Gives this member the settings that its mirror shares, in place of its own options.
+fn adopt_settings(shared: &Shared, settings: &SharedSettings) {
+    for (setting, &number) in settings {
+        let value = match setting.row() {
+            Some(row) if (row.get)(&shared.settings) == number => continue,
+            Some(row) => {
+                (row.set)(&shared.settings, number);
+                number.to_string()
+            }
+            None => {
+                let name = MEMORY_POLICIES[number as usize];
+                if shared.kept_settings.eviction_name(shared.store.evictor().policy()) == name {
+                    continue;
+                }
+                shared.kept_settings.set(setting.name(), name.into());
+                shared.store.set_eviction(Eviction::named(name).expect("it is the name of a policy"));
+                name.into()
+            }
+        };
+        tracing::info!("the mirror's setting holds in place of this node's: {} {value}", setting.name());
     }
 }
 

@@ -113,6 +113,7 @@ pub(crate) fn lost_agreement(world: &World) -> Option<String> {
         | TopologyChange::FlushSpaces { .. }
         | TopologyChange::Flushed { .. }
         | TopologyChange::Mirror(_)
+        | TopologyChange::Share(_)
         | TopologyChange::ChangeZone { .. }
         | TopologyChange::Recover { .. } => false,
         // The setting or user may have been changed again.

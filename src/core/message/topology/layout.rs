@@ -52,6 +52,9 @@ impl Serialize for Topology {
                 ProtocolVersions::V14 => parts.serialize_element(&self.lineages)?,
                 ProtocolVersions::V15 => parts.serialize_element(&self.flush.spaces)?,
                 ProtocolVersions::V18 => parts.serialize_element(&self.mirror)?,
+                ProtocolVersions::V25 if let Some(mirror) = &self.mirror => {
+                    parts.serialize_element(&mirror.settings)?;
+                }
                 _ => {}
             }
             self.settings.write(version, &mut parts)?;
@@ -88,6 +91,9 @@ impl<'de> Visitor<'de> for Parts {
                 ProtocolVersions::V14 => topology.lineages = parts.next_element()?.ok_or_else(missing)?,
                 ProtocolVersions::V15 => topology.flush.spaces = parts.next_element()?.ok_or_else(missing)?,
                 ProtocolVersions::V18 => topology.mirror = parts.next_element()?.ok_or_else(missing)?,
+                ProtocolVersions::V25 if let Some(mirror) = &mut topology.mirror => {
+                    mirror.settings = parts.next_element()?.ok_or_else(missing)?;
+                }
                 _ => {}
             }
             topology.settings.read(version, &mut parts)?;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::shared_settings::SharedSettings;
 use crate::types::{Incarnation, NodeNumber, WallTime};
 
 /// How a cluster divides its keys. It is chosen when the cluster is created.
@@ -137,6 +138,9 @@ pub struct Mirror {
     pub has_opened: bool,
     /// The last term whose primary may lack acknowledged writes; 0 if there was none.
     pub lost_in: u64,
+    /// The settings that clients have given all members. Since version 25.
+    #[serde(skip)]
+    pub settings: SharedSettings,
 }
 
 /// A change of a [`Mirror`]. One that names an earlier term than the present one has no effect.

@@ -189,7 +189,7 @@ impl Topology {
     /// Refuses the changes that belong to the other layout.
     pub(super) fn judge_layout(&self, command: &TopologyChange) -> Result<(), Denial> {
         let fits = match command {
-            TopologyChange::Mirror(_) => self.mirror.is_some(),
+            TopologyChange::Mirror(_) | TopologyChange::Share(_) => self.mirror.is_some(),
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting)
                 if let Setting::PrimaryTimeoutMs(_) | Setting::RedisMode(ModeSetting::Replicated) =
                     setting =>
@@ -405,6 +405,7 @@ impl Topology {
                 || mirror.members.is_empty() == self.open
                 || mirror.term > crate::config::topology::COUNTER_MAX
                 || mirror.primary_node().is_some_and(|node| !mirror.members.contains(&node))
+                || !mirror.settings.iter().all(|(setting, number)| setting.allows(*number))
                 || !named.all(|node| self.nodes.contains_key(node))
         })
     }
