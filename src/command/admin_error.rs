@@ -6,6 +6,13 @@ pub enum AdminError {
     /// The setting means something in Redis that would not happen here.
     #[error("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")]
     FixedSetting { name: &'static str, reason: &'static str },
+    #[error("ERR CONFIG SET failed - a name or a value has more than {0} bytes")]
+    LongSetting(usize),
+    /// The error of the member of a mirror that the client has connected to, with its code.
+    #[error("{0}")]
+    OfMember(String),
+    #[error("TIMEOUT the member {0} has not answered in time, so a change may lack there: try again")]
+    SilentMember(String),
     #[error("ERR CLIENT PAUSE mode must be WRITE or ALL")]
     PauseMode,
     #[error("ERR type should be one of the following: slow, large-request, large-reply")]

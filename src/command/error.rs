@@ -453,6 +453,7 @@ impl CommandError {
             Self::DoneInPart { .. } | Self::DoneAtReplicas { .. } | Self::Replicas(Failure::Unknown(_)) => {
                 ErrorKind::Unknown
             }
+            Self::Admin(AdminError::SilentMember(_)) => ErrorKind::Unknown,
             Self::NotDurable | Self::NoPrimary | Self::ScanEnded(_) => ErrorKind::Unavailable,
             Self::Replicas(Failure::Refused(cause)) => match cause.refusal() {
                 Refusal::OutOfMemory | Refusal::DeadCells => ErrorKind::OutOfMemory,

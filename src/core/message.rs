@@ -19,6 +19,8 @@ pub mod endpoint;
 pub mod failure;
 #[cfg(feature = "node")]
 pub mod gossip;
+#[cfg(feature = "node")]
+pub mod member;
 #[cfg(feature = "store")]
 pub mod peer;
 #[cfg(feature = "store")]

@@ -39,6 +39,7 @@ mod mirror_monitoring;
 mod mirror_operations;
 mod mirror_passing;
 mod mirror_sessions;
+mod mirror_settings;
 mod moves;
 mod mutated;
 pub(crate) mod nodes;

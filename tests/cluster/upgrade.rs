@@ -119,6 +119,12 @@ fn the_members_of_a_mirror_are_upgraded_under_writes_through_all_of_them() {
         cluster.nodes[node].end(Signal::TERM);
         cluster.restart_at(node, address);
         serve_under(&cluster, primary);
+        if !is_former && cluster.resp(node).info("protocol") < u64::from(ProtocolVersions::V25) && node != 0 {
+            for setting in ["maxmemory-policy allkeys", "cluster-redis-mode replicated"] {
+                let refusal = ask(&cluster, node, &format!("CONFIG SET {setting}")).unwrap().error();
+                assert!(refusal.contains("upgrade all nodes first"), "{refusal}");
+            }
+        }
     }
     counts.iter().for_each(|count| count.ends.store(true, Ordering::Relaxed));
     writers.into_iter().for_each(|writer| writer.join().unwrap());

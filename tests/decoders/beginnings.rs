@@ -7,6 +7,7 @@ use annulus::message::control::{
     ChangeResponse, ClockMessage, ClockReadings, ControlMessage, CopyState, KeyCopy,
 };
 use annulus::message::gossip::Peer;
+use annulus::message::member::{MemberAnswer, MemberQuestion};
 use annulus::message::peer::{
     Cell, Content, OperationId, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult,
     ReplicaTask, Room, Supersession,
@@ -251,6 +252,14 @@ fn control() -> Vec<Vec<u8>> {
         ControlMessage::StateFound { id: 1, report: Box::default(), member: None, culprits: Box::default() },
         ControlMessage::Unreached(vec![NodeNumber(1), NodeNumber(300)]),
         ControlMessage::SentinelAt("n1.example:26379".parse().expect("an address")),
+        ControlMessage::AskMember {
+            id: 1,
+            question: MemberQuestion::Change(vec![("hz".into(), "5".into())]),
+        },
+        ControlMessage::MemberAnswers {
+            id: 1,
+            answer: MemberAnswer::Settings(vec![("hz".into(), "5".into())]),
+        },
         ControlMessage::TlsAt("n1.example:7440".parse().expect("an address")),
     ];
     encode_each(&said, encode_control)

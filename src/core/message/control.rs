@@ -12,6 +12,7 @@ use crate::message::consensus;
 use crate::message::description::MemberDescription;
 use crate::message::description::survey::{Culprits, NodeReport};
 use crate::message::endpoint::Endpoint;
+use crate::message::member::{MemberAnswer, MemberQuestion};
 use crate::message::topology::{Denial, Topology, TopologyChange};
 use crate::types::{NodeNumber, ProcessId, Timestamp, ValueType, Version, WallTime};
 
@@ -129,6 +130,20 @@ pub enum ControlMessage {
         copy: KeyCopy,
         /// The type of the value.
         value_type: ValueType,
+    },
+    /// A question to a member of a mirror, for a client. Since version 25.
+    AskMember {
+        /// Identifies the answer.
+        id: u32,
+        /// The question.
+        question: MemberQuestion,
+    },
+    /// The answer to such a question.
+    MemberAnswers {
+        /// The id of the question.
+        id: u32,
+        /// The answer.
+        answer: MemberAnswer,
     },
 }
 

@@ -66,6 +66,8 @@ control_messages! {
     82 StateFound(id) { report: found, member: part, culprits: named } Postcard,
     83 ValueFound(id) { copy: found, value_type: kind } Postcard,
     84 TlsAt { 0: address } Postcard,
+    85 AskMember(id) { question: asked } Postcard,
+    86 MemberAnswers(id) { answer: told } Postcard,
 }
 
 /// Decodes a frame.

@@ -1,20 +1,24 @@
 //! CONFIG: settings of the node under the names of Redis.
 //!
 //! Invariant: CONFIG SET changes all of its settings or none. Settings that only the command line can change are
-//! read-only. No file is written.
+//! read-only. No file is written. In a mirror, the settings that decide replies mean all members, and the others mean
+//! the member that the client has connected to, also when that has passed the client on.
 
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::admin::redis_settings::{self, NO_OR_YES};
 use crate::execute::context::Context;
-use crate::execute::engine::Engine;
+use crate::execute::errand::{Errand, ErrandStep, living_members};
 use crate::execute::pause::Pause;
 use crate::execute::query::Query;
 use crate::machine::log_level::{log_level, set_log_level};
 use crate::machine::{memory, process};
+use crate::session::addressed::passing_member;
 use crate::shared::Shared;
 use crate::shared::census::Forget;
+use crate::shared::cluster::ClusterHandle;
 use crate::shared::description::settings_in_effect;
 use crate::shared::saving::Saving;
 use annulus_command::admin_error::AdminError;
@@ -28,13 +32,17 @@ use annulus_core::config::settings::{NODE_ROWS, NodeRow, Nodes, aliases_of, unal
 use annulus_core::config::{
     DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, parse_duration, parse_size,
 };
+use annulus_core::message::member::{GivenSettings, MemberQuestion};
 use annulus_core::message::notification::EventClasses;
 use annulus_core::message::settings::row::Unit;
 use annulus_core::message::settings::{CLUSTER_ROWS, DURABILITIES, NOTIFY_KEYSPACE_EVENTS};
-use annulus_core::message::topology::{Setting, TopologyChange};
-use annulus_core::protocol::resp::reply;
+use annulus_core::message::topology::{
+    MEMORY_POLICIES, Setting, SharedSetting, SharedSettings, TopologyChange,
+};
 use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::DATABASES;
+use annulus_core::types::NodeNumber;
 use annulus_value::glob::Pattern;
 
 fn help() -> String {
@@ -54,6 +62,7 @@ SET <parameter> <value> [<parameter> <value> ...]
     {all};
     with durability also {durable}; in a cluster also {in_cluster}; in a ring also maxmemory-dead, {in_ring};
     in a mirror also {in_mirror}.
+    A mirror keeps maxmemory-policy and the limits of collections, programs and the slow log for all its members.
     The tuning of Redis, such as hz, is accepted and has no effect.
 SET <cluster parameter> <value> [FORCE]
     Set {of_cluster}
@@ -105,15 +114,58 @@ pub(super) fn config(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
 fn get(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let patterns = arguments.iter_from(2, 1).map(|pattern| name_pattern(pattern, NAME_BYTES_MAX));
     let patterns = patterns.collect::<Result<Vec<Pattern>, _>>()?;
-    let wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
-    let chosen = settings(context.engine, &wanted);
-    let out = context.out.bytes();
-    reply::map_head(out, context.session.resp, chosen.len());
+    let shared = &context.engine.shared;
+    match passing_member(shared, context.session.id) {
+        Some(member) => {
+            context.ask(Errand { patterns, ..Errand::asking(vec![member], MemberQuestion::Settings) })
+        }
+        None => {
+            let chosen = settings(shared, &|name| matches_any(&patterns, name));
+            write_settings(&chosen, context.session.resp, context.out.bytes());
+        }
+    }
+    Ok(())
+}
+
+fn matches_any(patterns: &[Pattern], name: &str) -> bool {
+    patterns.iter().any(|pattern| pattern.matches(name.as_bytes()))
+}
+
+fn write_settings(chosen: &[(&str, String)], version: RespVersion, out: &mut Vec<u8>) {
+    reply::map_head(out, version, chosen.len());
     for (name, value) in chosen {
         reply::bulk(out, name.as_bytes());
         reply::bulk(out, value.as_bytes());
     }
-    Ok(())
+}
+
+/// Writes the reply to a CONFIG GET that a member with the settings `theirs` has passed on. Those that concern the
+/// whole mirror are taken from this node, which runs the client's commands.
+pub(crate) fn write_of_member(
+    shared: &Shared,
+    theirs: &[(String, String)],
+    patterns: &[Pattern],
+    version: RespVersion,
+    out: &mut Vec<u8>,
+) {
+    let of_mirror = settings(shared, &|name| {
+        is_of_cluster(name)
+            || shared_setting(name).is_some()
+            || ["proto-max-bulk-len", "requirepass"].contains(&name)
+    });
+    let chosen = theirs.iter().filter(|(name, _)| matches_any(patterns, name)).map(|(name, value)| {
+        (&name[..], of_mirror.iter().find(|(known, _)| known == name).map_or(value, |(_, own)| own).clone())
+    });
+    write_settings(&chosen.collect::<Vec<_>>(), version, out);
+}
+
+/// Whether a setting is one of a whole cluster, which is set by itself.
+fn is_of_cluster(name: &str) -> bool {
+    name == NOTIFY_KEYSPACE_EVENTS || CLUSTER_ROWS.iter().any(|it| it.redis_name == name)
+}
+
+fn shared_setting(name: &str) -> Option<SharedSetting> {
+    SharedSetting::named(unaliased(name))
 }
 
 /// A parsed change that was not applied yet.
@@ -135,21 +187,116 @@ enum Change {
 }
 
 fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Result<(), CommandError> {
-    let known = settings(context.engine, &|_| true);
-    let names: Vec<String> =
-        arguments.iter_from(2, 2).take(arguments.len() / 2 - 1).map(small_letters).collect();
+    let given: Vec<(&[u8], &[u8])> = arguments.iter_from(2, 2).zip(arguments.iter_from(3, 2)).collect();
     let shared = &context.engine.shared;
-    if names == ["requirepass"] && !force && !shared.users.password.is_set() {
+    let has_name = |holds: fn(&str) -> bool| given.iter().any(|(name, _)| holds(&small_letters(name)));
+    if given.len() == 1 && has_name(|name| name == "requirepass") && !force && !shared.users.password.is_set()
+    {
         return crate::users::commands::require_password(context, &arguments[3]);
     }
+    if let Some(cluster) = shared.mirror.as_ref().and(shared.cluster.as_ref())
+        && !force
+        && !has_name(is_of_cluster)
+        && let member = passing_member(shared, context.session.id)
+        && (member.is_some() || has_name(|name| shared_setting(name).is_some()))
+    {
+        let errand = errand_of(shared, cluster, member, &given)?;
+        context.ask(errand);
+        return Ok(());
+    }
+    let changes = parse(shared, &given)?;
+    if let [Change::Cluster(setting)] = changes[..] {
+        let command = if force { TopologyChange::SetForced(setting) } else { TopologyChange::Set(setting) };
+        context.ask(Pause::ChangeTopology(command));
+        return Ok(());
+    }
+    if force || changes.iter().any(|change| matches!(change, Change::Cluster(_))) {
+        return Err(CommandError::ClusterSetting);
+    }
+    changes.into_iter().for_each(|change| change.apply(shared));
+    reply::ok(context.out.bytes());
+    Ok(())
+}
+
+/// The steps of a CONFIG SET in a mirror. The shared settings go into the log. The others are for the member that has
+/// passed the client on, or else for this one: it checks them first, and changes them last, so that a lower memory
+/// limit meets the policy that came with it.
+fn errand_of(
+    shared: &Shared,
+    cluster: &ClusterHandle,
+    passing: Option<NodeNumber>,
+    given: &[(&[u8], &[u8])],
+) -> Result<Errand, CommandError> {
+    let (of_mirror, own): (Vec<_>, Vec<_>) =
+        given.iter().copied().partition(|(name, _)| shared_setting(&small_letters(name)).is_some());
+    let (mut settings, mut steps) = (SharedSettings::new(), VecDeque::new());
+    for ((name, _), change) in of_mirror.iter().zip(parse(shared, &of_mirror)?) {
+        let number = match change {
+            Change::Eviction(_, name) => {
+                MEMORY_POLICIES.iter().position(|it| *it == name).map(|it| it as i64)
+            }
+            Change::Node(_, number) => Some(number),
+            _ => None,
+        };
+        let name = small_letters(name);
+        let Some((setting, number)) = shared_setting(&name).zip(number) else {
+            return Err(CommandError::Setting { name, reason: SettingError::OneOf(MEMORY_POLICIES) });
+        };
+        settings.insert(setting, number);
+    }
+    if given.iter().any(|(name, value)| name.len().max(value.len()) > GIVEN_BYTES_MAX) {
+        return Err(AdminError::LongSetting(GIVEN_BYTES_MAX).into());
+    }
+    let own: GivenSettings = own.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+    let ask = |question| ErrandStep::Ask(vec![passing.unwrap_or(cluster.own.node)], question);
+    if !settings.is_empty() {
+        steps.extend((!own.is_empty()).then(|| ask(MemberQuestion::Check(own.clone()))));
+        steps.push_back(ErrandStep::Share(settings.clone()));
+        // The client's next command may run on any of them.
+        steps.extend(living_members(shared).map(|all| ErrandStep::Ask(all, MemberQuestion::Has(settings))));
+    }
+    steps.extend((!own.is_empty()).then(|| ask(MemberQuestion::Change(own))));
+    let snapshot = cluster.snapshot();
+    let member = passing.and_then(|node| snapshot.topology.nodes.get(&node));
+    let in_words = |step| {
+        let words: Vec<&[u8]> =
+            given.iter().flat_map(|(name, value)| [*name, *value]).step_by(step).collect();
+        let through = member.map(|it| format!(" (through {})", it.name)).unwrap_or_default();
+        format!("{}{through}", String::from_utf8_lossy(&words.join(&b' ')))
+    };
+    Ok(Errand { steps, audited: Some((in_words(1), in_words(2))), ..Errand::default() })
+}
+
+/// Parses settings that concern only this member of a mirror.
+fn parse_own(shared: &Shared, given: &GivenSettings) -> Result<Vec<Change>, CommandError> {
+    let is_own = |name: &str| !is_of_cluster(name) && shared_setting(name).is_none();
+    if !given.iter().all(|(name, _)| is_own(&small_letters(name))) {
+        return Err(CommandError::ClusterSetting);
+    }
+    parse(shared, &given.iter().map(|(name, value)| (&name[..], &value[..])).collect::<Vec<_>>())
+}
+
+/// Whether this member would accept these values of its own settings.
+pub(super) fn check_own(shared: &Shared, given: &GivenSettings) -> Result<(), CommandError> {
+    parse_own(shared, given).map(drop)
+}
+
+/// Changes settings of this member's own.
+pub(super) fn set_own(shared: &Shared, given: &GivenSettings) -> Result<(), CommandError> {
+    parse_own(shared, given).map(|changes| changes.into_iter().for_each(|change| change.apply(shared)))
+}
+
+/// Parses the names and values of a CONFIG SET.
+fn parse(shared: &Shared, given: &[(&[u8], &[u8])]) -> Result<Vec<Change>, CommandError> {
+    let known = settings(shared, &|_| true);
+    let names: Vec<String> = given.iter().map(|(name, _)| small_letters(name)).collect();
     let other_descriptors = other_descriptors(shared.mailboxes.len(), shared.cluster.is_some());
     let mut changes = Vec::new();
-    for (place, name) in names.iter().enumerate() {
-        let value = &arguments[3 + 2 * place];
+    for (place, (name, &(given_name, value))) in names.iter().zip(given).enumerate() {
         let present = known.iter().find(|(known, _)| known == name).map(|(_, text)| text.as_bytes());
         let fixed = redis_settings::fixed(name);
         match (fixed, present) {
-            (None, None) => return Err(CommandError::word(WrongWord::Setting, &arguments[2 + 2 * place])),
+            (None, None) => return Err(CommandError::word(WrongWord::Setting, given_name)),
             (Some((name, reason)), _) if !present.is_some_and(|present| means_the_same(present, value)) => {
                 return Err(AdminError::FixedSetting { name, reason }.into());
             }
@@ -162,27 +309,14 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
                 Some(_) => Change::Cluster(Setting::NotifyKeyspaceEvents(it)),
                 None => Change::Notifications(it),
             }),
-            false => {
-                let saving = &context.engine.shared.saving;
-                durability(name, value, saving, &changes).map_or_else(
-                    || Change::read(name, value, other_descriptors),
-                    |own| own.map(Change::Durability),
-                )
-            }
+            false => durability(name, value, &shared.saving, &changes).map_or_else(
+                || Change::read(name, value, other_descriptors),
+                |own| own.map(Change::Durability),
+            ),
         };
         changes.push(change.map_err(|reason| CommandError::Setting { name: name.clone(), reason })?);
     }
-    if let [Change::Cluster(setting)] = changes[..] {
-        let command = if force { TopologyChange::SetForced(setting) } else { TopologyChange::Set(setting) };
-        context.ask(Pause::ChangeTopology(command));
-        return Ok(());
-    }
-    if force || changes.iter().any(|change| matches!(change, Change::Cluster(_))) {
-        return Err(CommandError::ClusterSetting);
-    }
-    changes.into_iter().for_each(|change| change.apply(&context.engine.shared));
-    reply::ok(context.out.bytes());
-    Ok(())
+    Ok(changes)
 }
 
 /// The name of a setting, for any of its names.
@@ -355,9 +489,11 @@ impl Change {
 /// No name of a setting is longer.
 const NAME_BYTES_MAX: usize = 64;
 
+/// Maximum length of a name or a value that is sent to another member.
+const GIVEN_BYTES_MAX: usize = 256;
+
 /// The `wanted` ones of the settings that CONFIG GET returns, under the names of Redis.
-fn settings(engine: &Engine, wanted: &dyn Fn(&str) -> bool) -> Vec<(&'static str, String)> {
-    let shared = &engine.shared;
+pub(super) fn settings(shared: &Shared, wanted: &dyn Fn(&str) -> bool) -> Vec<(&'static str, String)> {
     let durability = shared.saving.wanted();
     let level =
         shared.kept_settings.get("loglevel").filter(|name| LogLevel::named(name) == Some(log_level()));

@@ -1,5 +1,5 @@
-//! What nodes tell each other for their operators: their states, copies of a key, slow commands, and how far a
-//! transfer is.
+//! What nodes tell each other for their operators: their states, copies of a key, slow commands, how far a
+//! transfer is, and what a client asks of a mirror's member.
 //!
 //! Invariant: no decision about a key depends on it. A search ends with the request that began it, and answers that
 //! come later are ignored. A node tells its progress only while it receives data, and once afterwards.
@@ -9,6 +9,7 @@ mod chronicle;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use crate::admin::member::answer_member;
 use crate::control::core::Core;
 use crate::control::lines::Source;
 use crate::shared::census::{Census, ClusterSearch, Sought, Wanted, copy_of};
@@ -48,6 +49,9 @@ impl Inspection {
             Sought::Key(key) => ControlMessage::FindKey { id: self.last_id, key: key.clone() },
             Sought::SlowLog => ControlMessage::FindSlow { id: self.last_id },
             Sought::Reports => ControlMessage::FindReport { id: self.last_id },
+            Sought::Member(question) => {
+                ControlMessage::AskMember { id: self.last_id, question: question.clone() }
+            }
         };
         for &node in &search.nodes {
             if !core.lines.send_to(node, &question) {
@@ -90,7 +94,12 @@ impl Inspection {
                 };
                 core.lines.send_message(source, &answer);
             }
+            ControlMessage::AskMember { id, question } if core.shared.mirror.is_some() => {
+                let answer = answer_member(&core.shared, core.clock.now(), &question);
+                core.lines.send_message(source, &ControlMessage::MemberAnswers { id, answer });
+            }
             ControlMessage::KeyFound { id, .. }
+            | ControlMessage::MemberAnswers { id, .. }
             | ControlMessage::SlowFound { id, .. }
             | ControlMessage::ReportFound { id, .. }
             | ControlMessage::MemberFound { id, .. }

@@ -12,6 +12,7 @@ pub(crate) mod deferred;
 pub(crate) mod delegation;
 pub(crate) mod engine;
 pub(crate) mod environment;
+pub(crate) mod errand;
 pub(crate) mod expired_fields;
 pub(crate) mod flushes;
 mod functions;

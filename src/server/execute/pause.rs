@@ -3,6 +3,7 @@
 use crate::capture::execute::RdbCopy;
 use crate::channels::execute::ChannelQuery;
 use crate::execute::deferred::DeferredRequest;
+use crate::execute::errand::Errand;
 use crate::execute::long_running::Unfinished;
 use crate::execute::query::Query;
 use crate::shared::mirror::PrimaryAddress;
@@ -28,6 +29,8 @@ pub(crate) enum Pause {
     Relay(PrimaryAddress),
     /// Ask all nodes for their states.
     Survey,
+    /// Ask other members of the mirror, or change the settings that they share.
+    Errand(Box<Errand>),
     /// Change subscriptions, or wait for room for messages.
     Channels(ChannelQuery),
     /// Check a password, and log the client in if it is right.
@@ -53,6 +56,12 @@ pub(crate) enum Pause {
 impl From<Query> for Pause {
     fn from(query: Query) -> Self {
         Self::Query(query)
+    }
+}
+
+impl From<Errand> for Pause {
+    fn from(errand: Errand) -> Self {
+        Self::Errand(Box::new(errand))
     }
 }
 

@@ -4,6 +4,7 @@
 //! left by then. A change that moves keys is sent only after the nodes have reported that they have room for them.
 
 use crate::execute::engine::Engine;
+use crate::layout::errands::Errands;
 use crate::shared::cluster::ClusterSnapshot;
 use crate::shared::description::survey::Surveying;
 use crate::shared::events::audit::AuditedChange;
@@ -43,6 +44,7 @@ pub(crate) struct Changes {
     /// The sessions among those that set keyspace notifications. Other nodes announce the next writes of such a client,
     /// so its reply waits for a round trip to each node, behind the entry of the log.
     notifying: Vec<u64>,
+    pub(crate) errands: Errands,
 }
 
 impl Changes {
@@ -105,12 +107,13 @@ impl Changes {
 
     #[inline]
     pub(crate) const fn has_surveys(&self) -> bool {
-        !self.surveys.is_empty()
+        !self.surveys.is_empty() || self.errands.are_asking()
     }
 
     /// Goes on with the surveys that are over.
     #[cold]
     pub(crate) fn attend(&mut self, engine: &mut Engine, connections: &mut Connections) {
+        self.errands.attend(engine, connections);
         let now = engine.now;
         let over: Vec<_> = self.surveys.extract_if(.., |pending| pending.surveying.is_over(now)).collect();
         for PendingSurvey { surveying, requester, change, is_confirmation } in over {
@@ -155,6 +158,9 @@ impl Changes {
         requester @ Requester { client, count, worker, .. }: Requester,
         outcome: Result<(), CommandError>,
     ) {
+        if self.errands.handle_outcome(engine, connections, requester, &outcome) {
+            return;
+        }
         if self.notifying.extract_if(.., |session| *session == client.session).count() > 0
             && let (Ok(()), Some(cluster)) = (&outcome, &engine.shared.cluster)
             && let Some(surveying) = Surveying::begin(cluster, engine.now, Some(worker))

@@ -6,6 +6,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod confirming;
+mod errands;
 mod features;
 pub(crate) mod field_sweep;
 mod mirror;

@@ -14,6 +14,7 @@ use crate::shared::cluster::ClusterHandle;
 use crate::shared::messages::{ToControl, ToWorker};
 use annulus_core::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
 use annulus_core::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};
+use annulus_core::message::member::MemberQuestion;
 use annulus_core::message::peer::{Cell, Content};
 use annulus_core::metrics::{Histograms, Recorder};
 use annulus_core::types::{KeyHash, NodeNumber, ValueType};
@@ -167,6 +168,8 @@ pub(crate) enum Sought {
     SlowLog,
     /// Their states at this moment.
     Reports,
+    /// Their answers as members of a mirror.
+    Member(MemberQuestion),
 }
 
 /// A search on other nodes.
@@ -189,6 +192,20 @@ impl ClusterSearch {
     ) -> Option<Arc<Self>> {
         let search = Arc::new(Self { sought, nodes, requester, found: Mutex::default() });
         cluster.control.send(ToControl::Search(Arc::clone(&search))).ok().map(|()| search)
+    }
+
+    /// The same for a worker. If the mailbox is full, the search is complete without any answer.
+    pub(crate) fn begin_or_give_up(
+        cluster: &ClusterHandle,
+        sought: Sought,
+        nodes: Vec<NodeNumber>,
+        worker: usize,
+    ) -> Arc<Self> {
+        let search = Arc::new(Self { sought, nodes, requester: Some(worker), found: Mutex::default() });
+        if !search.nodes.is_empty() && cluster.control.send(ToControl::Search(Arc::clone(&search))).is_err() {
+            search.nodes.iter().for_each(|node| search.add(*node, None));
+        }
+        search
     }
 
     /// Records the answer of a node, or that it could not be asked.

@@ -7,9 +7,10 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::execute::context::Context;
 use crate::execute::engine::Engine;
+use crate::execute::errand::{Errand, living_members};
 use crate::execute::pause::Pause;
 use crate::users::password::Account;
-use crate::users::shared::{RefusalEntry, UserCommand};
+use crate::users::shared::UserCommand;
 use annulus_command::Reply;
 use annulus_command::error::{CommandError, WrongWord, quoted};
 use annulus_command::level::Leveled;
@@ -25,6 +26,7 @@ use annulus_core::config::PASSWORD_BYTES_MAX;
 use annulus_core::config::topology::USERS_BYTES_MAX;
 use annulus_core::config::users::LOG_ENTRIES_MAX;
 use annulus_core::config::work::STEPS_OF_PERMISSION;
+use annulus_core::message::member::{LoggedRefusal, MemberQuestion};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_value::budget::Budget;
@@ -105,7 +107,7 @@ pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
         Asked::Load => return Err(CommandError::User(UserError::NothingToLoad)),
         Asked::Save if context.engine.shared.users.are_stored => reply::ok(context.out.bytes()),
         Asked::Save => return Err(CommandError::User(UserError::NoDirectory)),
-        Asked::Log => context.reply(&log(context.engine, arguments.get(2))?),
+        Asked::Log => log(context, arguments.get(2))?,
         Asked::WhoAmI => reply::bulk(context.out.bytes(), context.session.user_name().as_bytes()),
         Asked::Delete => {
             let names = texts(arguments)?;
@@ -282,24 +284,41 @@ fn password(out: &mut Vec<u8>, bits: Option<&[u8]>) -> Result<(), CommandError> 
     Ok(())
 }
 
-fn log(engine: &Engine, argument: Option<&[u8]>) -> Result<Reply<'static>, CommandError> {
-    let users = &engine.shared.users;
+/// ACL LOG. In a mirror it means the refusals of all members.
+fn log(context: &mut Context<'_>, argument: Option<&[u8]>) -> Result<(), CommandError> {
     let count = match argument {
-        Some(word) if word.eq_ignore_ascii_case(b"reset") => {
-            users.forget_refusals();
-            return Ok(Reply::Done);
-        }
-        Some(text) => string::parse_integer(text).ok_or(CommandError::NotAnInteger)?,
-        None => 10,
+        Some(word) if word.eq_ignore_ascii_case(b"reset") => None,
+        Some(text) => Some(string::parse_integer(text).ok_or(CommandError::NotAnInteger)?),
+        None => Some(10),
     };
-    let count = usize::try_from(count).unwrap_or(0).min(LOG_ENTRIES_MAX);
-    let describe = |entry: &RefusalEntry| {
-        let RefusalEntry { id, count, origin, reason, object, user, client, at, created, updated } = entry;
-        let age = format!("{:.3}", engine.now.nanos_since(*at) as f64 / 1e9);
+    let count = count.map(|count| usize::try_from(count).unwrap_or(0).min(LOG_ENTRIES_MAX));
+    let shared = &context.engine.shared;
+    match (living_members(shared), count) {
+        (Some(members), _) => {
+            let question = count.map_or(MemberQuestion::ForgetRefusals, MemberQuestion::Refusals);
+            context.ask(Errand::asking(members, question));
+        }
+        (None, Some(count)) => {
+            context.reply(&describe_refusals(&shared.users.logged_refusals(context.engine.now, count)));
+        }
+        (None, None) => {
+            shared.users.forget_refusals();
+            context.reply(&Reply::Done);
+        }
+    }
+    Ok(())
+}
+
+/// The reply to ACL LOG.
+pub(crate) fn describe_refusals(entries: &[LoggedRefusal]) -> Reply<'static> {
+    let describe = |entry: &LoggedRefusal| {
+        let LoggedRefusal { id, count, reason, context, object, user, client, age_ns, created, updated } =
+            entry;
+        let age = format!("{:.3}", *age_ns as f64 / 1e9);
         Reply::fields([
             ("count", Reply::Integer(*count as i64)),
             ("reason", Reply::text(reason)),
-            ("context", Reply::text(origin.name())),
+            ("context", Reply::text(context)),
             ("object", Reply::text(object)),
             ("username", Reply::text(user)),
             ("age-seconds", Reply::Double(age.bytes().collect())),
@@ -309,5 +328,5 @@ fn log(engine: &Engine, argument: Option<&[u8]>) -> Result<Reply<'static>, Comma
             ("timestamp-last-updated", Reply::Integer(updated.0 as i64)),
         ])
     };
-    Ok(Reply::array(users.refusals().iter().take(count).map(describe)))
+    Reply::array(entries.iter().map(describe))
 }

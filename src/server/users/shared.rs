@@ -27,6 +27,7 @@ use annulus_command::{CommandError, Dialect};
 use annulus_core::config::Password;
 use annulus_core::config::users::{LOG_ENTRIES_MAX, LOG_GROUPED_FOR, WAITING_MAX};
 use annulus_core::message::RequestId;
+use annulus_core::message::member::LoggedRefusal;
 use annulus_core::message::topology::{StoredUser, UserTable};
 use annulus_core::protocol::resp::RespVersion;
 use annulus_core::seeded_bug::seeded_bug;
@@ -451,6 +452,17 @@ impl UserRegistry {
     /// The last refusals, the newest first.
     pub(crate) fn refusals(&self) -> Vec<RefusalEntry> {
         self.records.lock().unwrap_or_else(PoisonError::into_inner).refusals.iter().cloned().collect()
+    }
+
+    /// So many of them as ACL LOG shows them at `now`.
+    pub(crate) fn logged_refusals(&self, now: Timestamp, count: usize) -> Vec<LoggedRefusal> {
+        let logged =
+            |RefusalEntry { id, count, origin, reason, object, user, client, at, created, updated }| {
+                let (reason, context, age_ns) =
+                    (String::from(reason), origin.name().into(), now.nanos_since(at));
+                LoggedRefusal { id, count, reason, context, object, user, client, age_ns, created, updated }
+            };
+        self.refusals().into_iter().take(count).map(logged).collect()
     }
 
     /// Empties ACL LOG.

@@ -204,6 +204,9 @@ impl Queries {
             Pause::RdbCopy(copy) => self.rdb_copies.add(client, copy),
             Pause::Relay(member) => connections.open_relay(engine, registry, client, member),
             Pause::Survey => self.changes.survey(engine, connections, requester, None),
+            Pause::Errand(errand) => {
+                self.changes.errands.begin(engine, connections, (requester, actor(connections)), *errand);
+            }
             Pause::Query(query) => {
                 self.waiting.push_back(PendingQuery { client, query, place: 0, spread: None });
             }

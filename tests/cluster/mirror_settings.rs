@@ -1,0 +1,136 @@
+//! CONFIG and ACL LOG in a mirror mean the same through every member, before and after it has passed a client on.
+
+use rustix::process::Signal;
+use support::harness::{Client, Reply, call, wait_until};
+
+use crate::cluster::mirror_operations::{mirror, primary, roles, settle};
+use crate::cluster::nodes::{Cluster, name};
+use crate::cluster::operating::exits;
+use crate::node::programs::{converse, transaction};
+
+#[track_caller]
+fn setting(client: &mut Client, name: &str) -> String {
+    client.call(&["CONFIG", "GET", name]).items()[1].clone().text()
+}
+
+/// A client whose commands run on the primary.
+fn passed_on(cluster: &Cluster, node: usize) -> Client {
+    let mut client = cluster.resp(node);
+    assert_eq!((call(&mut client, "DEL absent"), client.info("mirror_is_primary")), (Reply::Integer(0), 1));
+    client
+}
+
+#[test]
+fn settings_that_decide_replies_hold_on_all_members_and_outlast_their_processes() {
+    let mut cluster = mirror(3, &["--memory-max", "16MiB", "--durability", "interval"]);
+    let [old, follower, other] = roles(&cluster);
+    let shared = [
+        ("maxmemory-policy", "allkeys-lru"),
+        ("collection-max", "2048"),
+        ("lua-time-limit", "20000"),
+        ("program-memory-max", "8388608"),
+        ("slowlog-log-slower-than", "-1"),
+        ("slowlog-max-len", "7"),
+    ];
+    let assert_hold = |cluster: &Cluster| {
+        for node in 0..3 {
+            let mut client = cluster.resp(node);
+            assert_eq!(shared.map(|(name, _)| setting(&mut client, name)), shared.map(|(_, value)| value));
+        }
+        let mut client = cluster.resp(follower);
+        assert!(client.call(&["RPUSH", "list", &"x".repeat(3000)]).error().contains("collection-max"));
+    };
+    let mut clients = [cluster.resp(follower), passed_on(&cluster, other), cluster.resp(old)];
+    for (client, pairs) in clients.iter_mut().zip(shared.chunks(2)) {
+        let words = pairs.iter().flat_map(|(name, value)| [*name, *value]);
+        assert_eq!(client.call(&["CONFIG", "SET"].into_iter().chain(words).collect::<Vec<_>>()), Reply::ok());
+    }
+    assert_eq!(clients[0].info("mirror_is_primary"), 0, "an operator still asks this member");
+    assert_hold(&cluster);
+    cluster.logs(follower, &["audit: config done", "maxmemory-policy allkeys-lru collection-max 2048"]);
+    let value = "x".repeat(256 << 10);
+    (0..100).for_each(|key| assert_eq!(clients[0].call(&["SET", &key.to_string(), &value]), Reply::ok()));
+
+    cluster.end(Signal::TERM, 0..3);
+    (0..3).for_each(|node| cluster.restart(node));
+    settle(&cluster, 0);
+    assert_hold(&cluster);
+}
+
+#[test]
+fn members_keep_their_options_until_a_client_sets_the_value() {
+    let mut cluster = mirror(1, &[]);
+    cluster.add(1, &["--memory-policy", "volatile", "--program-time-max", "9000"]);
+    settle(&cluster, 1);
+    let both = |name| [0, 1].map(|node| setting(&mut cluster.resp(node), name));
+    assert_eq!(both("maxmemory-policy"), ["noeviction", "volatile"]);
+    // The member has this value already.
+    converse(&mut cluster.resp(0), &[("CONFIG SET maxmemory-policy noeviction", "+OK")]);
+    assert_eq!(both("maxmemory-policy"), ["noeviction"; 2]);
+    assert_eq!(both("program-time-max"), ["30000", "9000"]);
+}
+
+#[test]
+fn the_own_settings_are_those_of_the_member_that_a_client_has_connected_to() {
+    let cluster = mirror(3, &["--memory-max", "128MiB"]);
+    let [primary, follower, other] = roles(&cluster);
+    let of_each = |name| [follower, primary, other].map(|node| setting(&mut cluster.resp(node), name));
+    for (mut client, count) in [(cluster.resp(follower), "500"), (passed_on(&cluster, follower), "600")] {
+        let usual = setting(&mut cluster.resp(primary), "maxclients");
+        let set = format!("CONFIG SET maxclients {count} hz {count} program-time-max {count}");
+        assert_eq!(call(&mut client, &set), Reply::ok());
+        converse(
+            &mut client,
+            &[
+                ("CONFIG SET maxclients 9 maxmemory-policy none", "-ERR CONFIG SET failed"),
+                ("CONFIG SET program-time-max 9 maxclients x", "-ERR CONFIG SET failed"),
+                ("CONFIG SET program-time-max 9 lua-time-limit 8", "-ERR CONFIG SET failed"),
+                ("CONFIG SET program-time-max 9 unknown 1", "-ERR Unknown option"),
+                ("CONFIG SET program-time-max 9 cluster-drift-max-ms 600", "-ERR CONFIG SET failed"),
+                (
+                    &format!("CONFIG SET program-time-max 9 hz {}", "0".repeat(5 << 20)),
+                    "-ERR CONFIG SET failed",
+                ),
+            ],
+        );
+        assert_eq!(
+            ["maxclients", "hz", "program-time-max"].map(|name| setting(&mut client, name)),
+            [count; 3]
+        );
+        assert_eq!(of_each("maxclients"), [count, &usual, &usual]);
+        assert_eq!(of_each("program-time-max"), [count; 3]);
+        assert_eq!(setting(&mut client, "port"), cluster.nodes[follower].address.port().to_string());
+        assert_eq!(call(&mut client, &format!("CONFIG SET cluster-drift-max-ms {count}1")), Reply::ok());
+        assert_eq!(setting(&mut client, "cluster-drift-max-ms"), format!("{count}1"));
+    }
+    let mut client = passed_on(&cluster, follower);
+    let replies = transaction(&mut client, &["CONFIG SET maxmemory 64mb", "INCR n", "CONFIG GET maxmemory"]);
+    assert_eq!(format!("{replies:?}"), r#"[+OK, :1, ["maxmemory", "67108864"]]"#);
+    assert_eq!(of_each("maxmemory"), ["67108864", "134217728", "134217728"]);
+    cluster.logs(primary, &["audit: config done", &format!("maxmemory 64mb (through {})", name(follower))]);
+}
+
+#[test]
+fn acl_log_has_the_refusals_of_all_members() {
+    let cluster = mirror(3, &[]);
+    let [old, follower, other] = roles(&cluster);
+    converse(&mut cluster.resp(old), &[("ACL SETUSER reader on >secret +get ~open", "+OK")]);
+    converse(&mut cluster.resp(follower), &[("AUTH nobody guess", "-WRONGPASS")]);
+    converse(&mut cluster.resp(old), &[("AUTH reader secret", "+OK"), ("GET closed", "-NOPERM")]);
+    let objects = |client: &mut Client, line| -> Vec<String> {
+        call(client, line).items().into_iter().map(|entry| entry.items()[7].clone().text()).collect()
+    };
+    let assert_logged = |expected: &[&str]| {
+        for node in 0..3 {
+            assert_eq!(objects(&mut cluster.resp(node), "ACL LOG"), expected);
+            assert_eq!(objects(&mut passed_on(&cluster, node), "ACL LOG"), expected);
+        }
+    };
+    assert_logged(&["closed", "AUTH"]);
+    assert_eq!(objects(&mut cluster.resp(other), "ACL LOG 1"), ["closed"]);
+    exits(&cluster, old, &format!("switch-over {}", name(other)), 0);
+    wait_until("all know the new primary", || (0..3).all(|node| primary(&cluster, node) == other));
+    assert_logged(&["closed", "AUTH"]);
+    converse(&mut cluster.resp(follower), &[("ACL LOG RESET", "+OK")]);
+    assert_logged(&[]);
+}
