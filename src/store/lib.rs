@@ -62,6 +62,7 @@ mod shard;
 mod shard_notes;
 mod sharing;
 pub mod sharing_cells;
+mod shown_uses;
 mod slabs;
 mod space_counts;
 mod stream;

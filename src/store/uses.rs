@@ -5,8 +5,8 @@
 //! probation equals the share of new keys that are used there. Where new keys are rarely used, this keeps the most
 //! frequent keys, as LFU does. Where they mostly are, up to half of the cache is for them, and it acts like LRU.
 //!
-//! Invariant: a count is only a hint. It is not saved or sent, and a use may go uncounted. The read of a key whose
-//! count is at its maximum writes nothing. This file takes no locks and removes nothing.
+//! Invariant: a count is only a hint. It is not saved, a mirror's followers learn it late, and a use may go uncounted.
+//! The read of a key whose count is at its maximum writes nothing. This file takes no locks and removes nothing.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 

@@ -1,4 +1,5 @@
 //! CONFIG and ACL LOG in a mirror mean the same through every member, before and after it has passed a client on.
+//! A cache stays one when another member takes over.
 
 use rustix::process::Signal;
 use support::harness::{Client, Reply, call, wait_until};
@@ -133,4 +134,26 @@ fn acl_log_has_the_refusals_of_all_members() {
     assert_logged(&["closed", "AUTH"]);
     converse(&mut cluster.resp(follower), &[("ACL LOG RESET", "+OK")]);
     assert_logged(&[]);
+}
+
+#[test]
+fn a_cache_keeps_the_keys_that_were_read_when_another_member_takes_over() {
+    let cluster = mirror(3, &["--memory-max", "16MiB", "--memory-policy", "allkeys"]);
+    let ([old, new, _], value) = (roles(&cluster), "x".repeat(8000));
+    let hot: Vec<String> = (0..100).map(|key| format!("hot{key}")).collect();
+    let with_hot = |command| [command].into_iter().chain(hot.iter().map(String::as_str)).collect::<Vec<_>>();
+    let mut client = cluster.resp(old);
+    client.set_all(hot.iter().cloned(), &[&value], 50);
+    // A round of the primary through so few keys takes a few heartbeats, and these writes take at least forty.
+    for round in 0..40 {
+        client.call(&with_hot("MGET"));
+        client.set_all((0..60).map(|key| format!("{round}:{key}")), &[&value], 60);
+        assert_eq!(call(&mut client, "BLPOP absent 0.05"), Reply::Null);
+    }
+    exits(&cluster, old, &format!("switch-over {}", name(new)), 0);
+    let mut client = cluster.resp(new);
+    client.set_all((0..1000).map(|key| format!("later{key}")), &[&value], 50);
+    assert!(client.info("evicted_keys") > 900, "the cache is full");
+    let kept = client.call(&with_hot("EXISTS")).number();
+    assert!(kept >= 95, "{kept} of the 100 keys that were read are left");
 }

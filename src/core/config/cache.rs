@@ -30,6 +30,11 @@ pub const SHOWN_READ_INTERVAL: u32 = 32;
 pub const SHOWN_FOREIGN_READ_INTERVAL: u32 = 4;
 /// A read at quorum is shown to all replicas while its key has fewer uses than this.
 pub const SHOWN_USES: u8 = 3;
+/// With a heartbeat, the primary of a mirror shows its followers the counts of whole shards with about so many cells: a
+/// million keys take about 25 s, and 4 bytes for each key that was used.
+pub const SHOWN_CELLS: usize = 2048;
+/// It then pauses so long for each cell, which skips heartbeats after a large shard.
+pub const SHOWN_CELL_PAUSE: Duration = Duration::from_micros(12);
 
 /// In a cluster, keys are evicted while less than this share of the limit of values is free, as its divisor.
 pub const HEADROOM_SHARE: i64 = 10;

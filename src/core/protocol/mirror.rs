@@ -77,6 +77,12 @@ pub enum ToFollower {
         /// The first token after the page; `None` for the last page.
         next: Option<u64>,
     },
+    /// How often the keys of a cache were used: in place of records, a word of four bytes for each key that was. Since
+    /// version 25.
+    Uses {
+        /// The first and the last token of the keys.
+        span: (u64, u64),
+    },
 }
 
 /// The groups that a member keeps.

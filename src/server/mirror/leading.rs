@@ -11,6 +11,7 @@ use crate::mirror::feed::FollowerStream;
 use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::readers::Reader;
+use crate::mirror::showing_uses::ShowingUses;
 use crate::net::link::LinkError;
 use crate::shared::mirror::{FollowerStatus, WorkerRole};
 use annulus_cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally, Timeouts};
@@ -49,6 +50,7 @@ pub(super) struct Leading {
     beat: Beat,
     digest_at: Timestamp,
     next_shard: usize,
+    showing_uses: ShowingUses,
 }
 
 impl Leading {
@@ -77,6 +79,7 @@ impl Leading {
             beat: Beat::default(),
             digest_at: now.after(DIGEST_INTERVAL),
             next_shard: fastrand::usize(..1 << 16),
+            showing_uses: ShowingUses::default(),
         }
     }
 
@@ -163,6 +166,7 @@ impl Leading {
         let beats = now >= self.beat.sent.after(BEAT_INTERVAL);
         if beats {
             self.send_beat(host, mirror);
+            self.showing_uses.attend(host, &mut self.feeds, now);
         }
         if beats || self.health.resigns {
             self.judge_health(host, history, mirror, now);

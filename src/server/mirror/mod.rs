@@ -24,6 +24,7 @@ mod link;
 mod member;
 mod readers;
 mod receiver;
+mod showing_uses;
 mod succession;
 
 use std::io;

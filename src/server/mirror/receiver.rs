@@ -200,6 +200,11 @@ impl Receiver {
                 }
             }
             (ToFollower::Digest { .. }, _) => {}
+            (ToFollower::Uses { span: (first, last) }, _) => {
+                host.shared
+                    .store
+                    .adopt_uses(TokenSpan { first: RingToken(first), last: RingToken(last) }, records);
+            }
             _ => return Err(Trouble::Misplaced),
         }
         Ok(())

@@ -148,3 +148,28 @@ fn a_write_takes_what_another_thread_has_evicted_when_no_key_can_go() {
     let stored = (last + 1..last + 11).filter(|key| put(1, *key).is_ok()).count();
     assert!(stored > 0 && store.used_bytes() <= 16 << 20, "{stored}");
 }
+
+#[test]
+fn a_store_with_other_shards_adopts_the_counts_that_another_shows() {
+    let [primary, follower] = [16, 4].map(|shards| store(shards, Some(16 << 20)));
+    let keys = || (0..200_u8).map(|number| ([number], number % 8));
+    for (store, is_primary) in [(&primary, true), (&follower, false)] {
+        assert!(store.shown_uses(&mut 0, 1).is_none(), "it is no cache yet");
+        store.set_eviction(Eviction::All);
+        for (key, reads) in keys() {
+            Writer::new(store, 0).put(&key, b"value").unwrap();
+            (0..if is_primary { reads } else { 3 }).for_each(|_| assert!(get(store, &key, NOW).is_some()));
+        }
+    }
+    let (mut next_shard, mut bytes) = (0, 0);
+    while next_shard < 16 {
+        let shown = primary.shown_uses(&mut next_shard, 20).unwrap();
+        assert!(shown.steps < 60, "{shown:?}");
+        follower.adopt_uses(shown.span, &shown.words);
+        bytes += shown.words.len();
+    }
+    assert_eq!(bytes, 4 * 175);
+    for (key, reads) in keys() {
+        assert_eq!(follower.table.read(follower.hash(&key), &key, |cell| cell.unwrap().uses()), reads);
+    }
+}
