@@ -50,7 +50,7 @@ fn the_user_of_the_guide_runs_every_command_for_keys() {
         assert_says(&run(&["get", "app:1"]), 0, "7");
         assert_says(&run(&["scan"]), 0, "app:1");
         assert_says(&run(&["remove", "app:1"]), 0, "removed");
-        assert_says(&run(&["get", "other"]), 1, "no permissions");
+        assert_says(&run(&["get", "other"]), 1, "No permissions");
         assert_says(&run(&["cluster", "status"]), 1, "no permissions");
     }
 }
@@ -79,7 +79,7 @@ fn a_url_names_the_node_and_the_user_and_no_error_repeats_its_password() {
     for (url, code, words) in [
         (format!("redis://{address}"), 0, "value"),
         (format!("VALKEY://{address}/0"), 0, "value"),
-        (format!("redis://a:hush%2F%40%2c@{address}/"), 1, "no permissions"),
+        (format!("redis://a:hush%2F%40%2c@{address}/"), 1, "No permissions"),
         (format!("redis://a:hush@{address}"), 1, "refused the password of the user a"),
         (format!("redis://a:hush,hush@{address}"), 2, "--target"),
         (format!("redis://a:hush%@{address}"), 2, "%25"),

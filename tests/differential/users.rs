@@ -170,7 +170,7 @@ fn compare_users(kind: Reference) {
             let same = expected == actual
                 || expected.starts_with(b"-")
                 || expected.ends_with(b"the '' key\r\n")
-                || (kind == Reference::Valkey9 && refuse_alike(&expected, &actual))
+                || refuse_alike(&expected, &actual)
                 || has_no_certain_keys(&mut candidate, &command[3..]);
             assert!(
                 same,

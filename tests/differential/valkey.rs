@@ -50,7 +50,8 @@ pub(crate) fn ends_pipeline(command: &[Vec<u8>]) -> bool {
     ["bl", "br", "bz", "xread"].iter().any(|start| name.starts_with(start.as_bytes()))
 }
 
-/// Whether two replies to `ACL DRYRUN` refuse for the same reason. Valkey names the user, and all bytes of a key.
+/// Whether two replies to `ACL DRYRUN` refuse for the same reason. Redis 7.0 does not name the user, and
+/// Valkey names all bytes of a key.
 pub(crate) fn refuse_alike(expected: &[u8], actual: &[u8]) -> bool {
     let reason = |reply: &[u8]| {
         let text = String::from_utf8_lossy(reply);

@@ -43,20 +43,20 @@ fn a_user_may_do_what_its_rules_say() {
     let mut app = client(&node, "app", "secret");
     assert_eq!(
         app.call(&["ACL", "WHOAMI"]).error(),
-        "NOPERM this user has no permissions to run the 'acl|whoami' command"
+        "NOPERM User app has no permissions to run the 'acl|whoami' command"
     );
     done(&mut app, "SET app:1 v");
     done(&mut app, "MSET app:1 v app:2 v");
     assert_eq!(app.call(&["GET", "shared:1"]), Reply::Null);
     assert!(matches!(app.call(&["CLIENT", "ID"]), Reply::Integer(_)));
-    let key = "NOPERM this user has no permissions to access one of the keys used as arguments";
+    let key = "NOPERM No permissions to access a key";
     for line in
         ["SET shared:1 v", "GET other", "MGET app:1 other", "MSET app:1 v other v", "SET shared:1 v GET"]
     {
         refused(&mut app, line, key);
     }
     for (line, name) in [("APPEND app:1 v", "append"), ("DBSIZE", "dbsize"), ("CLIENT LIST", "client|list")] {
-        refused(&mut app, line, &format!("NOPERM this user has no permissions to run the '{name}' command"));
+        refused(&mut app, line, &format!("NOPERM User app has no permissions to run the '{name}' command"));
     }
     refused(
         &mut app,
@@ -208,7 +208,7 @@ fn the_default_user_can_be_limited_for_both_protocols() {
     native.greeting();
     let mut forbidden = |request| {
         native.send(&frame(7, request));
-        native.frame().windows(14).any(|bytes| bytes == b"no permissions")
+        native.frame().windows(14).any(|bytes| bytes.eq_ignore_ascii_case(b"no permissions"))
     };
     assert!(!forbidden(Request::Get { key: b"open:1" }));
     assert!(forbidden(Request::Get { key: b"closed" }));

@@ -14,11 +14,11 @@ const COLLECTION_READS: [&str; 6] = ["hgetall", "lrange", "smembers", "zrange", 
 /// Rules that mark a user for backups. The guide has given such users the last two, and never `+client|pause`.
 const BACKUP_RULES: [&str; 4] = ["+capture", "+capture|hold", "+acl|list", "+function|dump"];
 
-fn require(is_allowed: bool, command: &str) -> Result<(), Forbidden> {
-    if is_allowed { Ok(()) } else { Err(Forbidden::Command(command.into())) }
-}
-
 impl User {
+    fn require(&self, is_allowed: bool, command: &str) -> Result<(), Forbidden> {
+        if is_allowed { Ok(()) } else { Err(Forbidden::command(self.name(), command)) }
+    }
+
     /// Checks a subcommand of CAPTURE, for a user that may run the command.
     pub(crate) fn check_capture(&self, subcommand: &[u8]) -> Result<(), Forbidden> {
         self.check_reads_all_values()?;
@@ -26,9 +26,9 @@ impl User {
         let has_rule = |rule| self.selectors.iter().any(|selector| selector.has_rule(rule));
         if subcommand.eq_ignore_ascii_case(b"hold") {
             let makes_backups = BACKUP_RULES.into_iter().any(has_rule) && !has_rule("-client|pause");
-            return require(allows("client|pause") || makes_backups, "capture|hold");
+            return self.require(allows("client|pause") || makes_backups, "capture|hold");
         }
-        require(!subcommand.eq_ignore_ascii_case(b"scripts") || allows("script|show"), "script|show")
+        self.require(!subcommand.eq_ignore_ascii_case(b"scripts") || allows("script|show"), "script|show")
     }
 
     /// Checks that it may list the keys, and read each of them whatever its type.
@@ -37,13 +37,13 @@ impl User {
             return Err(Forbidden::Key(b"*".into()));
         }
         let reads = |name| self.selectors.iter().any(|it| it.covers_all_keys() && it.allows(name));
-        require(reads("dump") || COLLECTION_READS.into_iter().all(reads), "dump")?;
-        require(reads("scan") || reads("keys"), "scan")
+        self.require(reads("dump") || COLLECTION_READS.into_iter().all(reads), "dump")?;
+        self.require(reads("scan") || reads("keys"), "scan")
     }
 
     /// Checks that it may leave database 0 for this one, where a request names a database without SELECT.
     pub fn check_selects(&self, space: Space) -> Result<(), Forbidden> {
         let selects = |selector: &Selector| selector.selects(space);
-        require(space == Space::DEFAULT || self.selectors.iter().any(selects), "select")
+        self.require(space == Space::DEFAULT || self.selectors.iter().any(selects), "select")
     }
 }

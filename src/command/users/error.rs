@@ -50,9 +50,9 @@ pub enum RuleError {
 /// What a user may not do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Forbidden {
-    #[error("this user has no permissions to run the '{0}' command")]
-    Command(String),
-    #[error("this user has no permissions to access one of the keys used as arguments")]
+    #[error("User {} has no permissions to run the '{}' command", .0.user, .0.command)]
+    Command(Box<ForbiddenCommand>),
+    #[error("No permissions to access a key")]
     Key(Vec<u8>),
     #[error(
         "this user has patterns for keys, and comparing all keys of this request with them takes too long: \
@@ -73,7 +73,19 @@ pub enum Forbidden {
     Level(&'static str),
 }
 
+/// The names of a user, and of a command that it may not run.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForbiddenCommand {
+    pub user: String,
+    pub command: String,
+}
+
 impl Forbidden {
+    #[cold]
+    pub fn command(user: &str, command: &str) -> Self {
+        Self::Command(Box::new(ForbiddenCommand { user: user.into(), command: command.into() }))
+    }
+
     /// A copy with only as much of a key or channel as is logged.
     pub fn truncated(&self) -> Self {
         let cut = |name: &[u8]| name[..name.len().min(QUOTED_BYTES_MAX)].to_vec();

@@ -352,7 +352,7 @@ impl User {
     ) -> Result<(), Forbidden> {
         let mut closest = None;
         for selector in &self.selectors {
-            match selector.check(command, argument, keys.clone(), needs, budget) {
+            match selector.check(self.name(), command, argument, keys.clone(), needs, budget) {
                 Ok(()) if entry(command).is_about_keys() && !self.levels.has(level) => {
                     return Err(Forbidden::Level(level.name()));
                 }
@@ -633,7 +633,7 @@ mod tests {
             "MSET a 1 b 2",
             "AT one GET d",
         ] {
-            assert!(forbidden(&limited, line).expect(line).contains("one of the keys"), "{line}");
+            assert!(forbidden(&limited, line).expect(line).contains("access a key"), "{line}");
         }
         for line in ["APPEND a v", "CLIENT KILL x", "AT all APPEND a v"] {
             assert!(forbidden(&limited, line).expect(line).contains("to run the"), "{line}");

@@ -280,6 +280,7 @@ impl Selector {
     #[inline(always)]
     pub fn check<'a>(
         &self,
+        user: &str,
         command: CommandId,
         argument: Option<&[u8]>,
         keys: impl Iterator<Item = (KeyAccess, &'a [u8])>,
@@ -296,7 +297,7 @@ impl Selector {
             || spec.is_allowed_unauthenticated()
             || self.first_arguments.iter().any(is_allowed);
         if !allowed {
-            return Err((None, Forbidden::Command(action.described().0)));
+            return Err((None, Forbidden::command(user, &action.described().0)));
         }
         self.databases.check(spec.name, needs.databases).map_err(|forbidden| (None, forbidden))?;
         if let Some((kind, arguments, count)) = needs.channels.filter(|_| !self.all_channels) {

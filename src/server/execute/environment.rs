@@ -228,7 +228,7 @@ impl Environment for Node<'_> {
         let budget = &mut Budget::new(STEPS_OF_PERMISSION);
         match self.account(user) {
             Some(account) => forbidden_of_command(&account.user, id, &arguments, space, level, budget),
-            None => Some(Forbidden::Command(entry(id).name.into())),
+            None => Some(Forbidden::command(&user.name, entry(id).name)),
         }
     }
 

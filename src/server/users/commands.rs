@@ -247,7 +247,7 @@ fn dry_run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
         Ok(()) => reply::ok(out),
         Err(Forbidden::Key(key)) => {
             let key = quoted(&key, usize::MAX);
-            let text = [b"This user has no permissions to access the '", key, b"' key"].concat();
+            let text = [b"User ", name, b" has no permissions to access the '", key, b"' key"].concat();
             reply::bulk(out, &text);
         }
         Err(Forbidden::Channel(channel)) => {
@@ -263,6 +263,7 @@ fn dry_run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
                 &[b"User ", name, b" has no permissions to access database ", object.as_bytes()].concat(),
             );
         }
+        Err(forbidden @ Forbidden::Command(_)) => reply::bulk(out, forbidden.to_string().as_bytes()),
         Err(forbidden) => reply::bulk(out, format!("T{}", &forbidden.to_string()[1..]).as_bytes()),
     }
     Ok(())

@@ -493,7 +493,7 @@ fn forget_one(refusals: &mut VecDeque<RefusalEntry>) {
 /// The reason of a refusal and its object, as ACL LOG shows them.
 pub(crate) fn refused(forbidden: &Forbidden) -> (&'static str, &[u8]) {
     match forbidden {
-        Forbidden::Command(name) => ("command", name.as_bytes()),
+        Forbidden::Command(names) => ("command", names.command.as_bytes()),
         Forbidden::Key(key) => ("key", key),
         Forbidden::ManyKeys => ("key", b"too many keys"),
         Forbidden::Channel(channel) => ("channel", channel),

@@ -6,7 +6,7 @@ use support::harness::{Client, Reply, node, request, wait_until};
 use super::collections::{counts, replies};
 use crate::node::messages::says;
 
-const NO_KEY: &str = "-NOPERM this user has no permissions to access one of the keys used as arguments";
+const NO_KEY: &str = "-NOPERM No permissions to access a key";
 
 /// A node with an unrestricted client and a restricted one, both in database 1.
 fn start() -> (RunningNode, Client, Client) {
