@@ -13,6 +13,8 @@ pub enum AdminError {
     OfMember(String),
     #[error("TIMEOUT the member {0} has not answered in time, so a change may lack there: try again")]
     SilentMember(String),
+    #[error("ERR modules are not offered")]
+    NoModules,
     #[error("ERR CLIENT PAUSE mode must be WRITE or ALL")]
     PauseMode,
     #[error("ERR type should be one of the following: slow, large-request, large-reply")]

@@ -96,6 +96,7 @@ pub enum NodeCommand {
     Lolwut,
     /// Publishing and subscribing.
     Messages,
+    Module,
     Monitor,
     Ping,
     Quit,
@@ -809,6 +810,7 @@ pub static COMMANDS: &[Spec] = &[
     command("memory",      -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  NAMES,  Subject::Keys(keyspace::memory)),
     command("mget",        -2, READ,       STRING,    ALL_KEYS,        READS,  Subject::Keys(string::mget))
         .with(Role::KeyByKey),
+    command("module",      -2, NO_FLAGS,   SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Module)),
     command("monitor",     -1, SUBSCRIBES, OPERATOR,  NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Monitor)),
     command("move",        3,  OOM_OK,     KEYSPACE,  ONE_KEY,         BOTH,   Subject::Keys(keyspace::relocate))
         .with(Role::OtherDatabases(OtherDatabases::At(2))),

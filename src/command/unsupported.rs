@@ -10,7 +10,6 @@ const FAMILIES: Families = &[
     ("any node takes any request, so that no client needs a map of the nodes", &["asking"]),
     ("a node connects to no other server; DUMP and RESTORE copy a key", &["migrate", "restore-asking"]),
     ("nodes are equal and replicate among themselves", &["failover", "psync", "replicaof", "slaveof"]),
-    ("modules are not offered", &["module"]),
     ("debugging commands are not offered", &["debug", "pfdebug", "pfselftest"]),
 ];
 

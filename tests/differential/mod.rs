@@ -319,7 +319,6 @@ fn what_is_not_offered_says_so() {
     let annulus = Server::annulus();
     let mut connection = Connection::open(&annulus, 2);
     for (command, reason) in [
-        ("module list", "modules are not offered"),
         ("PFDEBUG GETREG k", "debugging commands are not offered"),
         ("PFSELFTEST", "debugging commands are not offered"),
     ] {
@@ -354,6 +353,6 @@ fn compare_lists_of_commands(kind: Reference) {
         }
     }
     println!("{offered} offered, {refused} refused with a reason");
-    assert!(offered > 220 && refused > 7, "{offered} offered, {refused} refused");
+    assert!(offered > 221 && refused > 6, "{offered} offered, {refused} refused");
     assert_eq!(unexplained, [""; 0], "give each a reason in src/command/unsupported.rs");
 }

@@ -184,6 +184,8 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
     ("latency", OPERATOR, &["doctor", "graph", "histogram", "history", "latest", "reset", "trace"]),
     ("memory", PLAIN, &["doctor", "help", "malloc-stats", "purge", "stats"]),
     ("memory", READER, &["usage"]),
+    ("module", PLAIN, &["help"]),
+    ("module", OPERATOR, &["list", "load", "loadex", "unload"]),
     ("object", PLAIN.and(Categories::KEYSPACE), &["help"]),
     ("object", KEYSPACE_READER, &["encoding", "freq", "idletime", "refcount"]),
     ("pubsub", PLAIN, &["help"]),

@@ -27,8 +27,8 @@ const SUBCOMMANDS: &str = "\
 /// subcommand that does not exist.
 const ONCE_REFUSED: &str = "\
     bgrewriteaof bgsave bitfield bitfield_ro discard eval eval_ro evalsha evalsha_ro exec fcall fcall_ro function \
-    lastsave lcs lolwut monitor move multi psubscribe publish pubsub punsubscribe replconf save script shutdown \
-    spublish ssubscribe subscribe sunsubscribe swapdb sync unsubscribe unwatch watch";
+    lastsave lcs lolwut module monitor move multi psubscribe publish pubsub punsubscribe replconf save script \
+    shutdown spublish ssubscribe subscribe sunsubscribe swapdb sync unsubscribe unwatch watch";
 
 /// Whether a stored user may have any rule about this command, so that none is an error.
 pub(super) fn was_refused(command: &str) -> bool {

@@ -12,6 +12,7 @@ mod documentation;
 pub(crate) mod in_script;
 pub(crate) mod info;
 pub(crate) mod member;
+mod module;
 mod node;
 mod redis_settings;
 mod ring;
@@ -55,6 +56,7 @@ pub(crate) fn run(
         NodeCommand::Latency => node::latency(context, arguments),
         NodeCommand::Lolwut => node::lolwut(context),
         NodeCommand::Messages => channels::commands::run(context, arguments),
+        NodeCommand::Module => module::module(context, arguments),
         NodeCommand::Monitor => monitor::commands::monitor(context, arguments),
         NodeCommand::Ping => clients::ping(context, arguments),
         NodeCommand::Quit => clients::quit(context, arguments),

@@ -124,8 +124,7 @@ const cases = {
 
   async whatIsNotOffered(client) {
     if (reference) return; // it offers them
-    await checkError("modules", client.sendCommand(["MODULE", "LIST"]),
-      "ERR unknown command 'MODULE': modules are not offered");
+    await checkError("modules", client.sendCommand(["MODULE", "LOAD", "none"]), "ERR modules are not offered");
     check("a transaction", await client.multi().set("a", "1").get("a").exec(), ["OK", "1"]);
     check("and the connection serves on", await client.ping(), "PONG");
   },

@@ -279,8 +279,8 @@ def keys_of_all_kinds(client, protocol):
     check("FCALL", client.fcall("second", 1, "a", "one", "two"), b"two")
     client.function_delete("echoes")
     if not REFERENCE:
-        check_error("what is not offered says why", lambda: client.execute_command("MODULE", "LIST"),
-                    "unknown command 'MODULE': modules are not offered")
+        check_error("what is not offered says why", lambda: client.execute_command("MODULE", "LOAD", "none"),
+                    "modules are not offered")
 
 
 @case

@@ -63,7 +63,7 @@ fn typed_commands() {
     assert_eq!(found, ["number"]);
     let refused = connection.incr::<_, _, i64>("text", 1).unwrap_err();
     assert_eq!(refused.detail(), Some("value is not an integer or out of range"));
-    let refused = redis::cmd("MODULE").arg("LIST").exec(&mut connection).unwrap_err();
+    let refused = redis::cmd("MODULE").arg("LOAD").arg("none").exec(&mut connection).unwrap_err();
     assert!(refused.detail().unwrap().contains("modules are not offered"), "{refused}");
     let mut transaction = redis::pipe();
     transaction.atomic().set("text", "changed").ignore().incr("counted", 1).get("text");
