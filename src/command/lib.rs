@@ -7,6 +7,7 @@
 
 pub mod admin_error;
 pub(crate) mod argument;
+pub mod arities;
 pub mod blocking;
 mod bounds;
 pub mod cells;

@@ -48,6 +48,20 @@ impl<T: Copy> Subcommands<T> {
     }
 }
 
+/// A table of subcommands, whatever they mean.
+pub trait Arities {
+    /// The number of words of a subcommand as Redis gives it: if negative, the minimum.
+    fn arity(&self, name: &[u8]) -> Option<i8>;
+}
+
+impl<T> Arities for Subcommands<T> {
+    fn arity(&self, name: &[u8]) -> Option<i8> {
+        let (_, takes, _) = self.rows.iter().find(|row| name.eq_ignore_ascii_case(row.0.as_bytes()))?;
+        let least = *takes.start() as i8;
+        Some(if takes.start() == takes.end() { least } else { -least })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -29,7 +29,6 @@ pub(crate) const RELAYS: &[&str] =
 const UNORDERED: &str = "the order of a hash or a set is nobody's promise";
 const RANDOM: &str = "it is random; outside programs, a dialogue checks the members";
 const PAGED: &str = "pages and cursors follow the layout; outside programs, a dialogue compares whole scans";
-const LATE_ARITY: &str = "the arguments of a subcommand are counted only when it runs";
 const TIMED: &str = "times come from the server's clock, and the nodes of a radix tree from its layout";
 
 const ARGUMENTS_FIRST: &str = "wrong arguments are refused whether the key is present or not; redis-server 7.0 looks \
@@ -112,16 +111,6 @@ const EXCEPTIONS: &[Exception] = &[
     Exception { name: &["zscan"], reason: PAGED, agree: same_kind_or_no_cursor },
     Exception { name: &["xgroup", "help"], reason: "it tells what this server does", agree: same_kind },
     Exception { name: &["xinfo", "help"], reason: "it tells what this server does", agree: same_kind },
-    Exception {
-        name: &["command", "getkeysandflags", "xgroup"],
-        reason: LATE_ARITY,
-        agree: same_or_miscounted,
-    },
-    Exception {
-        name: &["command", "getkeysandflags", "xinfo"],
-        reason: LATE_ARITY,
-        agree: same_or_miscounted,
-    },
     Exception { name: &["xinfo"], reason: TIMED, agree: same_but_for_times },
     Exception { name: &["xpending"], reason: TIMED, agree: same_but_for_times },
 ];
@@ -354,11 +343,6 @@ fn same_or_too_long(expected: &[u8], actual: &[u8]) -> Result<(), String> {
         || actual.starts_with(b"-ERR values of ") && expected.starts_with(b"-ERR Insuff")
         || actual.starts_with(b"-ERR ") && expected.starts_with(b"-ERR The specified keys");
     if same { Ok(()) } else { Err(differ(expected, actual)) }
-}
-
-fn same_or_miscounted(expected: &[u8], actual: &[u8]) -> Result<(), String> {
-    let is_miscounted = expected.starts_with(b"-ERR Invalid number of arguments");
-    if is_miscounted || expected == actual { Ok(()) } else { Err(differ(expected, actual)) }
 }
 
 fn both_measured(expected: &[u8], actual: &[u8]) -> Result<(), String> {

@@ -5,7 +5,7 @@ use crate::keyspace::MemoryTask;
 use crate::keyspace::rule::expiry_rule;
 use crate::multi_key::same_name_in;
 use crate::parse::{Bounds, Parsed, database, each, integer, moment, multi_key, read, update, word};
-use crate::subcommand::Subcommands;
+use crate::subcommand::{Arities, Subcommands};
 use crate::update::ExpiryRule;
 use crate::{Command, MultiKey, PerKey, Read, Update};
 use annulus_core::message::ExpiryChange;
@@ -156,6 +156,8 @@ const OBJECT: Subcommands<Asked> = Subcommands::new(
     ],
 );
 
+pub(crate) const OBJECT_ARITIES: &dyn Arities = &OBJECT;
+
 const MEMORY: Subcommands<Asked> = Subcommands::new(
     "memory",
     &[
@@ -167,6 +169,8 @@ const MEMORY: Subcommands<Asked> = Subcommands::new(
         ("usage", 3..=usize::MAX, Asked::Usage),
     ],
 );
+
+pub(crate) const MEMORY_ARITIES: &dyn Arities = &MEMORY;
 
 /// OBJECT ENCODING | REFCOUNT | IDLETIME | FREQ key, OBJECT HELP
 pub(crate) fn object<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {

@@ -12,7 +12,7 @@ use super::trim::STEP_ENTRIES_MAX;
 use crate::argument::integer;
 use crate::collections::{Call, Replies};
 use crate::error::CommandError;
-use crate::subcommand::Subcommands;
+use crate::subcommand::{Arities, Subcommands};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::{ValueType, WallTime};
@@ -38,6 +38,8 @@ const SUBCOMMANDS: Subcommands<Asked> = Subcommands::new(
         ("help", 2..=2, Asked::Help),
     ],
 );
+
+pub(crate) const XINFO_ARITIES: &dyn Arities = &SUBCOMMANDS;
 
 /// Checks the subcommand of an XINFO, and the number of its arguments.
 pub(crate) fn check_xinfo(arguments: &Arguments<'_>) -> Result<(), CommandError> {

@@ -9,7 +9,7 @@ use super::id::Id;
 use crate::argument::integer;
 use crate::collections::{Call, refusal};
 use crate::error::CommandError;
-use crate::subcommand::Subcommands;
+use crate::subcommand::{Arities, Subcommands};
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
@@ -37,6 +37,8 @@ const SUBCOMMANDS: Subcommands<Asked> = Subcommands::new(
         ("help", 2..=2, Asked::Help),
     ],
 );
+
+pub(crate) const XGROUP_ARITIES: &dyn Arities = &SUBCOMMANDS;
 
 /// Checks the subcommand of an XGROUP, and the number of its arguments.
 pub(crate) fn check_xgroup(arguments: &Arguments<'_>) -> Result<(), CommandError> {

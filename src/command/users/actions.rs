@@ -45,6 +45,12 @@ impl Action {
         place.map(|place| Self((COMMANDS.len() + place) as u16))
     }
 
+    /// All subcommands of a command.
+    pub fn subcommands_of(command: &Spec) -> impl Iterator<Item = Self> {
+        let own = subcommands().enumerate().filter(|(_, (of, ..))| *of == command.name);
+        own.map(|(place, _)| Self((COMMANDS.len() + place) as u16))
+    }
+
     /// The command or `command|subcommand` with this name, in upper or lower case.
     pub fn named(name: &[u8]) -> Option<Self> {
         match name.iter().position(|&byte| byte == b'|') {
@@ -91,8 +97,7 @@ impl Actions {
     pub(crate) fn change(&mut self, action: Action, allowed: bool) {
         self.set(action, allowed);
         if let Some(command) = COMMANDS.get(usize::from(action.0)) {
-            let own = subcommands().enumerate().filter(|(_, (of, ..))| *of == command.name);
-            own.for_each(|(place, _)| self.set(Action((COMMANDS.len() + place) as u16), allowed));
+            Action::subcommands_of(command).for_each(|subcommand| self.set(subcommand, allowed));
         }
     }
 

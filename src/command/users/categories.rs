@@ -34,8 +34,8 @@ impl Categories {
 
     pub(crate) const NONE: Self = Self(0);
     pub(crate) const KEYSPACE: Self = Self(1);
-    pub(super) const READ: Self = Self(1 << 1);
-    pub(super) const WRITE: Self = Self(1 << 2);
+    pub const READ: Self = Self(1 << 1);
+    pub const WRITE: Self = Self(1 << 2);
     pub(crate) const SET: Self = Self(1 << 3);
     pub(crate) const SORTED_SET: Self = Self(1 << 4);
     pub(crate) const LIST: Self = Self(1 << 5);

@@ -21,7 +21,7 @@ use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, WrongWord, capitals};
 use annulus_command::level::level_named;
 use annulus_command::parse::database;
-use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::users::DEFAULT_USER;
 use annulus_command::{Reply, string, write_resp};
 use annulus_core::config::work::CLIENT_NAME_BYTES_MAX;
@@ -259,6 +259,8 @@ const CLIENT: Subcommands<Asked> = Subcommands::new(
         ("unpause", 2..=2, Asked::Unpause),
     ],
 );
+
+pub(super) const CLIENT_ARITIES: &dyn Arities = &CLIENT;
 
 /// Whether a subcommand of CLIENT uses the ids of clients, pauses them, or tracks keys. In a mirror, the primary
 /// answers those.

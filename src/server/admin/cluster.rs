@@ -7,7 +7,7 @@ use crate::execute::context::Context;
 use crate::execute::pause::Pause;
 use annulus_cluster::membership::Liveness;
 use annulus_command::error::{CommandError, WrongWord};
-use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_core::message::description::Cluster;
 use annulus_core::message::topology::{Denial, TopologyChange};
 use annulus_core::protocol::resp::reply;
@@ -107,6 +107,8 @@ const CLUSTER: Subcommands<Asked> = Subcommands::new(
         ("zone", ANY, Asked::Change),
     ],
 );
+
+pub(super) const CLUSTER_ARITIES: &dyn Arities = &CLUSTER;
 
 pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let asked = CLUSTER.choose(arguments)?;

@@ -1,12 +1,13 @@
 //! COMMAND: the table of commands for clients.
 
 use crate::admin::documentation::document;
+use crate::admin::subcommands::{arity, is_miscounted};
 use crate::execute::context::Context;
 use annulus_command::Reply;
 use annulus_command::error::{CommandError, capitals, check_names, name_pattern};
 use annulus_command::key_flags::flagged_keys;
-use annulus_command::spec::{COMMANDS, Spec, Subject, entry, find};
-use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::spec::{COMMANDS, KeyPositions, Spec, Subject, entry, find};
+use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::users::actions::Action;
 use annulus_command::users::categories::Categories;
 use annulus_core::protocol::resp::reply;
@@ -54,6 +55,8 @@ const COMMAND: Subcommands<Asked> = Subcommands::new(
     ],
 );
 
+pub(super) const COMMAND_ARITIES: &dyn Arities = &COMMAND;
+
 pub(super) fn command(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let asked = if arguments.len() == 1 { Asked::Info } else { COMMAND.choose(arguments)? };
     match asked {
@@ -62,7 +65,7 @@ pub(super) fn command(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         Asked::Info if arguments.len() <= 2 => context.reply(&Reply::array(COMMANDS.iter().map(describe))),
         Asked::Info => {
             check_names(arguments.len() - 2)?;
-            let describe = |name| find(name).map(entry).map_or(Reply::Nil, describe);
+            let describe = |name| describe_named(name).unwrap_or(Reply::Nil);
             context.reply(&Reply::array(arguments.iter_from(2, 1).map(describe)));
         }
         Asked::List => list(context, arguments)?,
@@ -122,7 +125,7 @@ fn get_keys(
     if command.keys.first.is_none() && !is_counted {
         return Err(CommandError::NoKeys);
     }
-    if !command.fits(arguments.len()) {
+    if !command.fits(arguments.len()) || is_miscounted(command, arguments) {
         return Err(CommandError::CommandArguments);
     }
     let count = command.key_places(arguments).len();
@@ -145,26 +148,73 @@ fn get_keys(
     Ok(())
 }
 
-/// The names of a command's flags, with those that follow from its categories.
-fn flag_names(command: &Spec) -> impl Iterator<Item = &'static str> {
+/// The names of the flags that follow from a command's categories.
+fn implied_flags(categories: Categories) -> impl Iterator<Item = &'static str> {
     let implied =
         [(Categories::ADMIN, "admin"), (Categories::PUBSUB, "pubsub"), (Categories::BLOCKING, "blocking")];
-    let implied = implied.into_iter().filter(|(category, _)| command.group.overlaps(*category));
-    command.flag_names().chain(implied.map(|(_, name)| name))
+    implied.into_iter().filter(move |(category, _)| categories.overlaps(*category)).map(|(_, name)| name)
 }
 
-fn describe(entry: &Spec) -> Reply<'static> {
-    Reply::array([
-        Reply::Value(entry.name.as_bytes()),
-        Reply::Integer(entry.arity.into()),
-        Reply::Set(flag_names(entry).map(Reply::Status).collect()),
-        Reply::Integer(entry.keys.first.map_or(0, |first| first.get() as i64)),
-        Reply::Integer(entry.keys.last.into()),
-        Reply::Integer(entry.keys.first.map_or(0, |_| entry.keys.step.into())),
-        Reply::Set(Categories::of(entry).names().map(Reply::Status).collect()),
-        // There are no tips, key specifications or subcommands.
-        Reply::array([]),
-        Reply::array([]),
-        Reply::array([]),
-    ])
+/// What COMMAND INFO says of a command or a subcommand.
+struct Description {
+    name: String,
+    arity: i8,
+    flags: Vec<&'static str>,
+    keys: Option<KeyPositions>,
+    categories: Categories,
+    subcommands: Vec<Reply<'static>>,
+}
+
+impl Description {
+    fn reply(self) -> Reply<'static> {
+        let first = self.keys.and_then(|keys| keys.first);
+        Reply::array([
+            Reply::text(self.name),
+            Reply::Integer(self.arity.into()),
+            Reply::Set(self.flags.into_iter().map(Reply::Status).collect()),
+            Reply::Integer(first.map_or(0, |first| first.get() as i64)),
+            Reply::Integer(self.keys.map_or(0, |keys| keys.last.into())),
+            Reply::Integer(first.and(self.keys).map_or(0, |keys| keys.step.into())),
+            Reply::Set(self.categories.names().map(Reply::Status).collect()),
+            // There are no tips or key specifications.
+            Reply::array([]),
+            Reply::array([]),
+            Reply::array(self.subcommands),
+        ])
+    }
+}
+
+/// Describes a `command` or a `command|subcommand`.
+fn describe_named(name: &[u8]) -> Option<Reply<'static>> {
+    let mut parts = name.splitn(2, |byte| *byte == b'|');
+    let id = find(parts.next()?)?;
+    match parts.next() {
+        None => Some(describe(entry(id))),
+        Some(subcommand) => describe_subcommand(entry(id), Action::subcommand(id, subcommand)?),
+    }
+}
+
+fn describe(command: &Spec) -> Reply<'static> {
+    let subcommands = Action::subcommands_of(command).filter_map(|it| describe_subcommand(command, it));
+    Description {
+        name: command.name.into(),
+        arity: command.arity,
+        flags: command.flag_names().chain(implied_flags(command.group)).collect(),
+        keys: Some(command.keys),
+        categories: Categories::of(command),
+        subcommands: subcommands.collect(),
+    }
+    .reply()
+}
+
+/// Describes a subcommand, unless it is one that only the rules of users know.
+fn describe_subcommand(command: &Spec, subcommand: Action) -> Option<Reply<'static>> {
+    let (name, categories) = subcommand.described();
+    let arity = arity(command, name.split_once('|')?.1.as_bytes())?;
+    let accesses = [(Categories::READ, "readonly"), (Categories::WRITE, "write")];
+    let access = accesses.into_iter().find(|(it, _)| categories.overlaps(*it)).map(|(_, flag)| flag);
+    let inherited = command.flag_names().filter(|flag| accesses.iter().all(|(_, other)| flag != other));
+    let flags = access.into_iter().chain(inherited).chain(implied_flags(categories)).collect();
+    let keys = access.map(|_| command.keys);
+    Some(Description { name, arity, flags, keys, categories, subcommands: Vec::new() }.reply())
 }

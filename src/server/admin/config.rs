@@ -26,7 +26,7 @@ use annulus_command::error::{
     CommandError, SettingError, WrongWord, check_names, name_pattern, small_letters,
 };
 use annulus_command::string;
-use annulus_command::subcommand::Subcommands;
+use annulus_command::subcommand::{Arities, Subcommands};
 use annulus_core::config::process::other_descriptors;
 use annulus_core::config::settings::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
 use annulus_core::config::{
@@ -94,6 +94,8 @@ const CONFIG: Subcommands<Asked> = Subcommands::new(
         ("set", 4..=usize::MAX, Asked::Set),
     ],
 );
+
+pub(super) const CONFIG_ARITIES: &dyn Arities = &CONFIG;
 
 pub(super) fn config(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     check_names(arguments.len() - 2)?;

@@ -20,6 +20,7 @@ mod role;
 mod saving;
 mod slots;
 mod slow_commands;
+pub(crate) mod subcommands;
 pub(crate) mod unknown;
 
 use crate::execute::context::Context;

@@ -2,7 +2,7 @@
 
 use crate::execute::context::Context;
 use annulus_command::admin_error::AdminError;
-use annulus_command::subcommand::Subcommands;
+use annulus_command::subcommand::{Arities, Subcommands};
 use annulus_command::{CommandError, Reply};
 use annulus_core::protocol::resp::request::Arguments;
 
@@ -31,6 +31,8 @@ const MODULE: Subcommands<Asked> = Subcommands::new(
         ("unload", 3..=3, Asked::Change),
     ],
 );
+
+pub(super) const MODULE_ARITIES: &dyn Arities = &MODULE;
 
 pub(super) fn module(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match MODULE.choose(arguments)? {

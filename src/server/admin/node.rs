@@ -8,7 +8,7 @@ use crate::trace::commands::trace;
 use annulus_command::error::{CommandError, check_names};
 use annulus_command::parse::integer;
 use annulus_command::spec::find;
-use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::{Reply, string};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
@@ -112,6 +112,8 @@ const LATENCY: Subcommands<Latency> = Subcommands::new(
         ("trace", 2..=2, Latency::Trace),
     ],
 );
+
+pub(super) const LATENCY_ARITIES: &dyn Arities = &LATENCY;
 
 pub(super) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match LATENCY.choose(arguments)? {

@@ -10,7 +10,7 @@ use crate::execute::query::Query;
 use crate::shared::census::Forget;
 use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, capitals};
-use annulus_command::subcommand::Subcommands;
+use annulus_command::subcommand::{Arities, Subcommands};
 use annulus_command::{Reply, string};
 use annulus_core::config::work::SLOW_ENTRIES_TOLD;
 use annulus_core::protocol::resp::request::Arguments;
@@ -54,6 +54,8 @@ const SLOWLOG: Subcommands<Asked> = Subcommands::new(
     ],
 );
 
+pub(super) const SLOWLOG_ARITIES: &dyn Arities = &SLOWLOG;
+
 const COMMANDLOG: Subcommands<Asked> = Subcommands::new(
     "commandlog",
     &[
@@ -63,6 +65,8 @@ const COMMANDLOG: Subcommands<Asked> = Subcommands::new(
         ("reset", 3..=3, Asked::Forget),
     ],
 );
+
+pub(super) const COMMANDLOG_ARITIES: &dyn Arities = &COMMANDLOG;
 
 pub(super) fn slowlog(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     run(context, arguments, SLOWLOG.choose(arguments)?)

@@ -17,7 +17,7 @@ use annulus_command::CommandError;
 use annulus_command::channels::{ChannelError, check_name, subscription_bytes};
 use annulus_command::role::ChannelUse;
 use annulus_command::spec::entry;
-use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::users::forbidden_of_command;
 use annulus_core::config::channels::{CONNECTION_BYTES_MAX, NAME_BYTES_MAX};
 use annulus_core::config::work::{STEPS_OF_PERMISSION, STEPS_PER_KEY};
@@ -118,6 +118,8 @@ const PUBSUB: Subcommands<Asked> = Subcommands::new(
         ("shardnumsub", ANY, Asked::Subscribers(Subscription::ShardChannel)),
     ],
 );
+
+pub(crate) const PUBSUB_ARITIES: &dyn Arities = &PUBSUB;
 
 const HELP: &[&str] = &[
     "PUBSUB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

@@ -16,7 +16,7 @@ use annulus_command::error::{CommandError, WrongWord, quoted};
 use annulus_command::level::Leveled;
 use annulus_command::spec::{Spec, Subject, entry, find};
 use annulus_command::string;
-use annulus_command::subcommand::{ANY, Subcommands};
+use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::users::actions::Action;
 use annulus_command::users::categories::Categories;
 use annulus_command::users::error::{Forbidden, RuleError, UserError};
@@ -94,6 +94,8 @@ const ACL: Subcommands<Asked> = Subcommands::new(
         ("whoami", 2..=2, Asked::WhoAmI),
     ],
 );
+
+pub(crate) const ACL_ARITIES: &dyn Arities = &ACL;
 
 pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match ACL.choose(arguments)? {
