@@ -4,6 +4,7 @@
 //! at their places in that of EXEC. One of them may pause, so EXEC stays in the input, and runs again until
 //! its reply is complete.
 
+use crate::admin::subcommands::is_miscounted;
 use crate::execute::context::{Context, fail};
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
@@ -13,7 +14,7 @@ use crate::net::output::Output;
 use crate::session::transaction::{Stage, Transaction};
 use crate::session::{Replies, Session};
 use crate::worker::dispatch;
-use annulus_command::error::WrongWord;
+use annulus_command::error::{WrongWord, small_letters};
 use annulus_command::level::Leveled;
 use annulus_command::program_error::ProgramError;
 use annulus_command::role::Role;
@@ -115,6 +116,9 @@ fn check(id: CommandId, arguments: &Arguments<'_>) -> Result<(), CommandError> {
         _ => match arguments.get(1).filter(|_| spec.has_subcommands) {
             Some(name) if Action::subcommand(id, name).is_none() => {
                 Err(CommandError::name(WrongWord::Subcommand(spec.name), name))
+            }
+            Some(name) if is_miscounted(spec, arguments) => {
+                Err(CommandError::SubcommandArity { command: spec.name, given: small_letters(name) })
             }
             _ => Ok(()),
         },
