@@ -34,6 +34,31 @@ pub enum WantedReplies {
     None = 2,
 }
 
+/// What a client has switched on. These only show in CLIENT LIST.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Switches {
+    /// READONLY.
+    pub only_reads: bool,
+    /// CLIENT NO-EVICT.
+    pub no_evict: bool,
+    /// CLIENT NO-TOUCH.
+    pub no_touch: bool,
+    /// CLIENT CAPA redirect.
+    pub follows_redirections: bool,
+}
+
+impl Switches {
+    fn bits(self) -> u8 {
+        let all = [self.only_reads, self.no_evict, self.no_touch, self.follows_redirections];
+        all.into_iter().rev().fold(0, |bits, is_on| bits << 1 | u8::from(is_on))
+    }
+
+    fn of_bits(bits: u8) -> Self {
+        let [only_reads, no_evict, no_touch, follows_redirections] = [1, 2, 4, 8].map(|bit| bits & bit != 0);
+        Self { only_reads, no_evict, no_touch, follows_redirections }
+    }
+}
+
 /// The session of a client that is authenticated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PassedSession<'a> {
@@ -67,6 +92,8 @@ pub struct PassedSession<'a> {
     pub certificate_names: Vec<&'a str>,
     /// The id that HELLO may have told the client; `None` from a follower of protocol 18.
     pub id: Option<u64>,
+    /// They follow the id, so they are all off without one, and from a follower before protocol 25.
+    pub switches: Switches,
 }
 
 /// Encodes a session.
@@ -95,6 +122,7 @@ pub fn encode_session(session: &PassedSession<'_>) -> Vec<u8> {
     body.extend(wire_length(session.certificate_names.len()).to_le_bytes());
     session.certificate_names.iter().for_each(|name| put_counted(name.as_bytes(), &mut body));
     body.extend(session.id.into_iter().flat_map(u64::to_le_bytes));
+    body.extend(session.id.map(|_| session.switches.bits()));
     let mut message = Vec::with_capacity(size_of::<u32>() + body.len());
     put_counted(&body, &mut message);
     message
@@ -153,6 +181,7 @@ fn decode_body(mut reader: Reader<'_>) -> Result<PassedSession<'_>, Malformed> {
             .map(|_| reader.counted_text(Field::Operands))
             .collect::<Result<_, _>>()?,
         id: reader.u64(Field::Operands).ok(),
+        switches: Switches::of_bits(reader.u8(Field::Flags).unwrap_or(0)),
     })
 }
 
@@ -199,6 +228,7 @@ mod tests {
             peer: Some("10.1.2.3:258".parse().unwrap()),
             certificate_names: vec!["c"],
             id: None,
+            switches: Switches::default(),
         }
     }
 
@@ -208,8 +238,8 @@ mod tests {
                          \x01\0\0\0n\0\0\0\0\x01\0\0\x001\x06\0\0\0\x02\x01\x0a\x01\x02\x03\x01\0\0\0\x01\0\0\0c";
         assert_eq!(encode_session(&sample()), expected);
         for peer in [None, sample().peer, Some("[2001:db8::7]:65535".parse().unwrap())] {
-            let session =
-                PassedSession { peer, resp: None, misses_watch: true, id: peer.map(|_| 1 << 50), ..sample() };
+            let (id, switches) = (peer.map(|_| 1 << 50), Switches::of_bits(peer.map_or(0, |_| 0b1101)));
+            let session = PassedSession { peer, resp: None, misses_watch: true, id, switches, ..sample() };
             let bytes = encode_session(&session);
             assert!((0..bytes.len()).all(|end| decode_session(&bytes[..end]) == Ok(None)));
             assert_eq!(decode_session(&[&bytes[..], b"PING\r\n"].concat()), Ok(Some((session, bytes.len()))));

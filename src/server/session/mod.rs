@@ -23,6 +23,8 @@ use crate::session::transaction::{Stage, Transaction};
 use crate::tracking::session::Tracking;
 use crate::users::session::SessionLogin;
 use annulus_command::spec::CommandId;
+use annulus_command::users::actions::Action;
+use annulus_core::protocol::passed_session::Switches;
 use annulus_core::protocol::resp::RespVersion;
 use annulus_core::space::Space;
 use annulus_core::types::{Level, RequestContext, Timestamp};
@@ -79,6 +81,9 @@ pub(crate) struct ClientDetails {
     pub(crate) descriptor: i32,
     /// The last command.
     pub(crate) command: Option<CommandId>,
+    /// The last command that has subcommands, and the one that it named.
+    pub(crate) subcommand: Option<(CommandId, Action)>,
+    pub(crate) switches: Switches,
 }
 
 /// One client's session.
@@ -321,6 +326,10 @@ impl Session {
         self.set_level(Level::default());
         self.has_own_level = false;
         self.details.name = Box::default();
+        self.details.switches = Switches {
+            follows_redirections: self.details.switches.follows_redirections,
+            ..Switches::default()
+        };
         self.monitoring.is_monitor = false;
     }
 }

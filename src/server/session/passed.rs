@@ -53,6 +53,7 @@ impl Session {
             peer,
             certificate_names: credentials.certificate_names.iter().map(String::as_str).collect(),
             id: Some(self.id),
+            switches: self.details.switches,
         }
     }
 
@@ -71,7 +72,7 @@ impl Session {
         if passed.misses_watch {
             self.transaction.get_or_insert_default().misses_watch = true;
         }
-        self.details.name = passed.name.into();
+        (self.details.name, self.details.switches) = (passed.name.into(), passed.switches);
         (self.details.library_name, self.details.library_version) =
             (passed.library_name.into(), passed.library_version.into());
         self.log_in(account);
