@@ -69,7 +69,7 @@ fn a_subscriber_of_resp2_gets_messages_and_may_send_few_commands() {
     says(b, "PUBSUB NUMSUB a s;PUBSUB SHARDNUMSUB s;PUBSUB NUMPAT", "*4 $1 a :1 $1 s :0 *2 $1 s :1 :1");
     says(b, "PUBSUB CHANNELS [b-z];PUBSUB SHARDCHANNELS", "*1 $1 b *1 $1 s");
     let list = b.call(&["CLIENT", "LIST", "TYPE", "pubsub"]).text();
-    assert!(list.lines().count() == 1 && list.contains("flags=P db=0 sub=2 psub=1 ssub=1"), "{list}");
+    assert!(list.lines().count() == 1 && list.contains("flags=P capa= db=0 sub=2 psub=1 ssub=1"), "{list}");
     let fields = ["pubsub_clients", "pubsub_channels", "messages_published", "messages_delivered"];
     assert_eq!(fields.map(|field| b.info(field)), [1, 2, 4, 3]);
     says(b, "PUBLISH b last", ":1");

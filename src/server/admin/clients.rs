@@ -98,6 +98,16 @@ pub(super) fn select(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
     Ok(())
 }
 
+/// READONLY and READWRITE. Every node accepts reads and writes of all keys, so only CLIENT LIST shows the choice.
+pub(super) fn choose_only_reads(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+) -> Result<(), CommandError> {
+    context.session.details.switches.only_reads = arguments[0].eq_ignore_ascii_case(b"readonly");
+    reply::ok(context.out.bytes());
+    Ok(())
+}
+
 pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let (user, password) = match arguments.len() {
         2 if !context.engine.shared.users.needs_password() => {
@@ -224,8 +234,9 @@ enum Asked {
     Replies,
     SetInfo,
     SetName,
-    /// Options that have no effect: no client is evicted, and a cache counts every read.
-    Switch,
+    /// These two only show in CLIENT LIST: no client is evicted, and a cache counts every read.
+    NoEvict,
+    NoTouch,
     /// The only capability is to follow redirections, and a node sends none.
     Capabilities,
     Caching,
@@ -247,8 +258,8 @@ const CLIENT: Subcommands<Asked> = Subcommands::new(
         ("info", 2..=2, Asked::Info),
         ("kill", 3..=usize::MAX, Asked::Kill),
         ("list", ANY, Asked::List),
-        ("no-evict", 3..=3, Asked::Switch),
-        ("no-touch", 3..=3, Asked::Switch),
+        ("no-evict", 3..=3, Asked::NoEvict),
+        ("no-touch", 3..=3, Asked::NoTouch),
         ("pause", 3..=4, Asked::Pause),
         ("reply", 3..=3, Asked::Replies),
         ("setinfo", 4..=4, Asked::SetInfo),
@@ -300,9 +311,17 @@ pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
         }
         Asked::Info => context.ask(Query::Clients(ClientFilter::of_id(context.session.id))),
         Asked::Replies => choose_replies(context, &arguments[2])?,
-        Asked::Capabilities => reply::ok(context.out.bytes()),
-        Asked::Switch => {
-            on_or_off(&arguments[2])?;
+        Asked::Capabilities => {
+            let follows = arguments.iter_from(2, 1).any(|name| name.eq_ignore_ascii_case(b"redirect"));
+            context.session.details.switches.follows_redirections |= follows;
+            reply::ok(context.out.bytes());
+        }
+        Asked::NoEvict => {
+            context.session.details.switches.no_evict = is_on(&arguments[2])?;
+            reply::ok(context.out.bytes());
+        }
+        Asked::NoTouch => {
+            context.session.details.switches.no_touch = is_on(&arguments[2])?;
             reply::ok(context.out.bytes());
         }
         Asked::Unblock => unblock(context, arguments)?,
@@ -393,9 +412,12 @@ fn choose_replies(context: &mut Context<'_>, choice: &[u8]) -> Result<(), Comman
     Ok(())
 }
 
-fn on_or_off(choice: &[u8]) -> Result<(), CommandError> {
-    let known = choice.eq_ignore_ascii_case(b"on") || choice.eq_ignore_ascii_case(b"off");
-    if known { Ok(()) } else { Err(CommandError::Syntax) }
+fn is_on(choice: &[u8]) -> Result<bool, CommandError> {
+    match capitals(choice).as_slice() {
+        b"ON" => Ok(true),
+        b"OFF" => Ok(false),
+        _ => Err(CommandError::Syntax),
+    }
 }
 
 const CLIENT_HELP: &[&str] = &[

@@ -23,6 +23,7 @@ mod slow_commands;
 pub(crate) mod subcommands;
 pub(crate) mod unknown;
 
+use crate::execute::client_line::record_subcommand;
 use crate::execute::context::Context;
 use crate::{capture, channels, monitor, users};
 use annulus_command::CommandError;
@@ -38,6 +39,7 @@ pub(crate) fn run(
     arguments: &Arguments<'_>,
     command: NodeCommand,
 ) -> Result<(), CommandError> {
+    record_subcommand(context.session, context.id, arguments);
     match command {
         NodeCommand::Acl => users::commands::acl(context, arguments),
         NodeCommand::Auth => clients::auth(context, arguments),
@@ -61,7 +63,7 @@ pub(crate) fn run(
         NodeCommand::Monitor => monitor::commands::monitor(context, arguments),
         NodeCommand::Ping => clients::ping(context, arguments),
         NodeCommand::Quit => clients::quit(context, arguments),
-        NodeCommand::Readonly => node::any_node_serves(context, arguments),
+        NodeCommand::Readonly => clients::choose_only_reads(context, arguments),
         NodeCommand::Replconf => capture::commands::replconf(context, arguments),
         NodeCommand::Reset => clients::reset(context, arguments),
         NodeCommand::Role => node::role(context, arguments),

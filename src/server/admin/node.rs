@@ -1,4 +1,4 @@
-//! Commands about the node: TIME, WAIT, ROLE, READONLY, READWRITE, LATENCY and LOLWUT.
+//! Commands about the node: TIME, WAIT, ROLE, LATENCY and LOLWUT.
 
 use crate::admin::role::Role;
 use crate::execute::context::Context;
@@ -75,15 +75,6 @@ pub(super) fn wait(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 
 pub(super) fn role(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
     context.reply(&Role::of(&context.engine.shared, Some(context.session.id)).reply());
-    Ok(())
-}
-
-/// Every node accepts reads and writes of all keys.
-pub(super) fn any_node_serves(
-    context: &mut Context<'_>,
-    _arguments: &Arguments<'_>,
-) -> Result<(), CommandError> {
-    reply::ok(context.out.bytes());
     Ok(())
 }
 

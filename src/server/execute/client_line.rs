@@ -1,18 +1,20 @@
 //! A line of CLIENT LIST.
 //!
-//! Invariant: the line has every field of Redis 7.2, in its order. Fields of features that do not exist here, such as
-//! read buffers, have the values of a client that does not use them.
+//! Invariant: the line has every field of Redis 7.4 and Valkey's `capa`, in their order. Fields of features that do not
+//! exist here, such as read buffers, have the values of a client that does not use them.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
 
 use crate::session::Session;
+use crate::session::letters::{capabilities, flags};
 use crate::session::transaction::Stage;
 use crate::shared::Shared;
-use crate::tracking;
 use crate::tracking::session::redirection;
-use annulus_command::spec::entry;
+use annulus_command::spec::{CommandId, Subject, entry};
+use annulus_command::users::actions::Action;
 use annulus_core::protocol::resp::RespVersion;
+use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::Timestamp;
 
 /// State of a connection that is not in its session.
@@ -41,6 +43,21 @@ impl Traffic {
     }
 }
 
+/// Records the subcommand of a request about the node. Other commands leave it, so that they pay nothing for it.
+pub(crate) fn record_subcommand(session: &mut Session, id: CommandId, arguments: &Arguments<'_>) {
+    if entry(id).has_subcommands && matches!(entry(id).subject, Subject::Node(_)) {
+        let named = arguments.get(1).and_then(|name| Action::subcommand(id, name));
+        session.details.subcommand = named.map(|subcommand| (id, subcommand));
+    }
+}
+
+fn last_command(session: &Session) -> String {
+    match (session.details.command, session.details.subcommand) {
+        (Some(id), Some((of, subcommand))) if of == id => subcommand.described().0,
+        (command, _) => command.map_or("NULL", |id| entry(id).name).into(),
+    }
+}
+
 /// Returns the line of one connection.
 pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let text = String::from_utf8_lossy;
@@ -53,19 +70,12 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     );
     let queuing = session.transaction.as_ref().filter(|_| session.stage() == Stage::Queuing);
     let multi = queuing.map_or(-1, |transaction| transaction.program.commands.len() as i64);
-    let marks = [(session.is_subscriber(), 'P'), (multi >= 0, 'x'), (session.readiness.is_blocked(), 'b')];
-    let marks = [(session.monitoring.is_monitor, 'O')]
-        .into_iter()
-        .chain(marks)
-        .chain(tracking::session::marks(session.tracking()))
-        .chain([(traffic.is_unix, 'U')]);
-    let flags: String = marks.filter_map(|(is_set, mark)| is_set.then_some(mark)).collect();
-    let flags = if flags.is_empty() { "N" } else { &flags };
+    let (flags, capabilities) = (flags(session, traffic.is_unix), capabilities(session));
     let [sub, psub, ssub] = session.subscriptions();
     let watch = session.transaction.as_ref().map_or(0, |transaction| transaction.watched.len());
     let events = if *output_bytes > 0 { "rw" } else { "r" };
     // Writing to a string cannot fail.
-    let _ = write!(line, " flags={flags} db={}", session.database().number());
+    let _ = write!(line, " flags={flags} capa={capabilities} db={}", session.database().number());
     let _ = write!(
         line,
         " sub={sub} psub={psub} ssub={ssub} multi={multi} watch={watch} qbuf={input_bytes} qbuf-free=0 \
@@ -75,7 +85,7 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let _ = writeln!(
         line,
         " cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
-        session.details.command.map_or("NULL", |id| entry(id).name),
+        last_command(session),
         session.user_name(),
         redirection(session.tracking()),
         if session.resp == RespVersion::Three { 3 } else { 2 },

@@ -7,6 +7,7 @@ pub(crate) mod binding;
 pub(crate) mod client_filter;
 pub(crate) mod last_write;
 pub(crate) mod moved;
+pub(crate) mod letters;
 pub(crate) mod passed;
 pub(crate) mod readiness;
 pub(crate) mod transaction;
