@@ -4,6 +4,7 @@
 //! Nothing of a judgement is kept, so a request that has waited is judged again.
 
 use crate::admin::unknown;
+use crate::execute::client_line::record_subcommand;
 use crate::execute::engine::Engine;
 use crate::execute::native;
 use crate::layout::Layout;
@@ -225,6 +226,7 @@ impl Ran<'_> {
     ) {
         let (arguments, session) = (&self.arguments(request), &mut connection.session);
         let command = if let Kind::Command(id) = request.kind { Some(id) } else { None };
+        command.into_iter().for_each(|id| record_subcommand(session, id, arguments));
         let (mut error, failed) = match reason {
             Reason::BehindRefusedMulti => {
                 return unknown::refuse_in_transaction(engine, session, output, arguments);

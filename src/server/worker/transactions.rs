@@ -5,6 +5,7 @@
 //! its reply is complete.
 
 use crate::admin::subcommands::is_miscounted;
+use crate::execute::client_line::record_subcommand;
 use crate::execute::context::{Context, fail};
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
@@ -59,6 +60,7 @@ pub(crate) fn queue(
     id: CommandId,
     arguments: &Arguments<'_>,
 ) {
+    record_subcommand(session, id, arguments);
     let (transaction, mut id, mut is_apart) = (session.transaction.get_or_insert_default(), id, false);
     if matches!(entry(id).subject, Subject::AtLevel) && entry(id).fits(arguments.len()) {
         Leveled::of(arguments).into_iter().for_each(|leveled| transaction.raise_level(leveled.level));
