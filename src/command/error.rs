@@ -302,6 +302,8 @@ pub enum WrongWord {
     UserRule(RuleError),
     #[error("ERR Unknown client type '\0'")]
     ClientType,
+    #[error("ERR Unknown {0} found in the provided filter: \0")]
+    ClientLetters(&'static str),
     #[error("ERR Unknown option or number of arguments for CONFIG SET - '\0'")]
     Setting,
     #[error("ERR nothing is given up: \0 is not a dead node; these are dead: {0}")]

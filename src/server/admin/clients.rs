@@ -21,10 +21,12 @@ use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, WrongWord, capitals};
 use annulus_command::level::level_named;
 use annulus_command::parse::database;
+use annulus_command::program_error::ProgramError;
 use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::users::DEFAULT_USER;
 use annulus_command::{Reply, string, write_resp};
 use annulus_core::config::work::CLIENT_NAME_BYTES_MAX;
+use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::message::{self, Outcome};
 use annulus_core::protocol::client::encode_response;
 use annulus_core::protocol::resp::request::Arguments;
@@ -354,7 +356,14 @@ fn filter(
     used: FilterUse,
 ) -> Result<ClientFilter, CommandError> {
     let users = context.engine.shared.users.current();
-    ClientFilter::parse(arguments, used, context.session.id, |name| users.get(name).is_some())
+    let filter = ClientFilter::parse(arguments, used, context.session.id, |name| users.get(name).is_some())?;
+    // The members of a mirror send their kills to each other.
+    let shared = &context.engine.shared;
+    let is_sent = used == FilterUse::Kill && shared.mirror.is_some();
+    if is_sent && filter.names_letters() && shared.programs.protocol.get() < ProtocolVersions::V25 {
+        return Err(ProgramError::NotUpgraded("client kill with flags or capa").into());
+    }
+    Ok(filter)
 }
 
 fn pause(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -426,7 +435,7 @@ const CLIENT_HELP: &[&str] = &[
     "    What this connection is, and what it says of itself.",
     "LIST [<filter> <value> ...]",
     "    Return a line for each connection of the node. The filters are MAXAGE, IDLE and SKIPME, and, also after",
-    "    NOT-, ID, TYPE, ADDR, LADDR, IP, USER, NAME, LIB-NAME, LIB-VER and DB.",
+    "    NOT-, ID, TYPE, ADDR, LADDR, IP, USER, NAME, LIB-NAME, LIB-VER, DB, FLAGS and CAPA.",
     "KILL <ip:port> | <filter> <value> ...",
     "    Close connections.",
     "UNBLOCK <id> [TIMEOUT|ERROR]",

@@ -8,6 +8,7 @@ use std::mem::discriminant;
 use serde::{Deserialize, Serialize};
 
 use crate::session::Session;
+use crate::session::letters::{capabilities, flags};
 use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, WrongWord, capitals, check_names, small_letters};
 use annulus_command::parse::database;
@@ -20,6 +21,22 @@ const TEXT_BYTES_MAX: usize = 1024;
 
 fn text(value: &[u8]) -> Vec<u8> {
     value[..value.len().min(TEXT_BYTES_MAX)].into()
+}
+
+/// The flags that Valkey knows. Those of its replication and its internal states match no connection.
+const FLAGS: &str = "OSMPxbtRBdcuAUreTIiEN";
+const CAPABILITIES: &str = "r";
+
+fn has_all(letters: &str, wanted: &[u8]) -> bool {
+    wanted.iter().all(|letter| letters.as_bytes().contains(letter))
+}
+
+/// Those of the `known` letters that a value has, each once.
+fn letters(value: &[u8], known: &str, what: &'static str) -> Result<Vec<u8>, CommandError> {
+    if !has_all(known, value) {
+        return Err(CommandError::word(WrongWord::ClientLetters(what), value));
+    }
+    Ok(known.bytes().filter(|letter| value.contains(letter)).collect())
 }
 
 /// Something that is true of some connections. A new kind goes at the end, because members send these to each other.
@@ -40,6 +57,9 @@ enum Condition {
     /// It has existed, or been idle, for at least so many seconds.
     Age(u64),
     Idle(u64),
+    /// It has all of these letters in CLIENT LIST. Nodes before protocol 25 lack these two.
+    Flags(Vec<u8>),
+    Capabilities(Vec<u8>),
 }
 
 /// What a filter knows of a connection.
@@ -47,12 +67,13 @@ pub(crate) struct Candidate<'c> {
     pub(crate) session: &'c Session,
     pub(crate) age_s: u64,
     pub(crate) idle_s: u64,
+    pub(crate) is_unix: bool,
     /// Returns the addresses of the client and of the node.
     pub(crate) ends: &'c dyn Fn() -> [String; 2],
 }
 
 impl Condition {
-    fn holds(&self, Candidate { session, age_s, idle_s, ends }: &Candidate<'_>) -> bool {
+    fn holds(&self, Candidate { session, age_s, idle_s, is_unix, ends }: &Candidate<'_>) -> bool {
         match self {
             Self::Ids(ids) => ids.binary_search(&session.id).is_ok(),
             Self::Subscribes(wanted) => *wanted == Some(session.is_subscriber()),
@@ -68,6 +89,8 @@ impl Condition {
             Self::Database(wanted) => session.database() == *wanted,
             Self::Age(least_s) => age_s >= least_s,
             Self::Idle(least_s) => idle_s >= least_s,
+            Self::Flags(wanted) => has_all(&flags(session, *is_unix), wanted),
+            Self::Capabilities(wanted) => has_all(capabilities(session), wanted),
         }
     }
 
@@ -97,6 +120,8 @@ impl Condition {
             }
             b"MAXAGE" => Self::Age(seconds("maxage")?),
             b"IDLE" => Self::Idle(seconds("idle")?),
+            b"FLAGS" => Self::Flags(letters(value, FLAGS, "flags")?),
+            b"CAPA" => Self::Capabilities(letters(value, CAPABILITIES, "capa")?),
             _ => return Err(CommandError::Syntax),
         })
     }
@@ -127,6 +152,11 @@ impl ClientFilter {
     /// Whether it chooses connections by their user.
     pub(crate) fn names_user(&self) -> bool {
         self.conditions.iter().any(|(_, condition)| matches!(condition, Condition::User(_)))
+    }
+
+    /// Whether it has a condition that nodes before protocol 25 cannot read.
+    pub(crate) fn names_letters(&self) -> bool {
+        self.conditions.iter().any(|(_, it)| matches!(it, Condition::Flags(_) | Condition::Capabilities(_)))
     }
 
     /// A filter for the connection with this id.

@@ -19,7 +19,7 @@ impl Connection {
             .map(|since| engine.now.nanos_since(since) / 1_000_000_000);
         self.half_closed_since.is_none()
             && !matches!(session.readiness, Readiness::PassedOn | Readiness::AwaitsSession)
-            && filter.matches(&Candidate { session, age_s, idle_s, ends })
+            && filter.matches(&Candidate { session, age_s, idle_s, is_unix: self.peer.is_none(), ends })
     }
 }
 
