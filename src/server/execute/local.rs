@@ -16,7 +16,8 @@ impl LocalContext<'_> {
                 if read.looks_at_all() || matches!(read, Read::Range { .. }) {
                     reads::leave_if_large(self.engine, self.hash, key, read)?;
                 }
-                reads::read_one(self.engine, self.hash, key, read, self.dialect, self.out).map_err(taken)
+                reads::read_one(self.engine, self.operation, self.hash, key, read, self.dialect, self.out)
+                    .map_err(taken)
             }
             Command::Update { key, update } => updates::run(self, key, &update, None).map(drop),
             Command::PerKey { each, keys, arguments } => per_key::run(self, each, keys, &arguments),

@@ -23,11 +23,12 @@ use annulus_command::functions::concerns_libraries;
 use annulus_command::program_error::ProgramError;
 use annulus_command::saving_error::SavingError;
 use annulus_command::spec::{ProgramCommand, entry, named};
+use annulus_command::string::parse_integer;
 use annulus_command::words::Words;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::message::notification::EventList;
-use annulus_core::metrics::ErrorKind;
+use annulus_core::metrics::{ErrorKind, Recorder};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
@@ -281,6 +282,7 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
     } else {
         session.end_transaction();
         result?;
+        count_inner_errors(&mut engine.recorder, &outcome.reply);
         reply_with(outcome, out);
     }
     engine.workbench.keep_buffers(buffers);
@@ -301,8 +303,32 @@ fn wait_for_room(context: &mut Context<'_>) {
 #[inline]
 pub(crate) fn count_error(engine: &mut Engine, outcome: &Outcome, operation: u16) {
     if outcome.reply.first() == Some(&b'-') {
-        engine.recorder.error_reply(ErrorKind::Command, Some(operation), &outcome.reply);
+        engine.recorder.error_reply(ErrorKind::State, Some(operation), &outcome.reply);
     }
+}
+
+/// Counts the errors within the reply of a transaction. They count for no command.
+#[inline]
+pub(crate) fn count_inner_errors(recorder: &mut Recorder, reply: &[u8]) {
+    if reply.first() == Some(&b'*') && reply.contains(&b'-') {
+        errors_in(reply).for_each(|error| recorder.error_reply(ErrorKind::State, None, error));
+    }
+}
+
+/// The lines of the errors in a reply. The bytes of strings are skipped.
+fn errors_in(mut reply: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let lines = std::iter::from_fn(move || {
+        let (line, rest) = reply.split_at(reply.iter().position(|byte| *byte == b'\n')? + 1);
+        let length = match line {
+            [b'$' | b'=', digits @ .., b'\r', b'\n'] => {
+                parse_integer(digits).and_then(|it| usize::try_from(it).ok())
+            }
+            _ => None,
+        };
+        reply = rest.get(length.map_or(0, |bytes| bytes + reply::END.len())..)?;
+        Some(line)
+    });
+    lines.filter(|line| line.starts_with(b"-"))
 }
 
 /// Writes the reply.

@@ -7,15 +7,39 @@ use crate::execute::engine::Engine;
 use crate::execute::hindrance::taken;
 use crate::net::output::Output;
 use annulus_command::error::WRONG_TYPE;
+use annulus_command::spec::{GET, named};
 use annulus_command::string::versions;
 use annulus_command::{CommandError, Dialect, Read, Reply, begin_value, end_value, write_value};
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::program::STEPS_ON_WORKER_MAX;
 use annulus_core::config::work::BYTES_PER_STEP;
+use annulus_core::metrics::ErrorKind;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version};
 use annulus_store::{LiveCell, Need, Patience, ShardTaken, is_long};
+
+/// In the place of a number of copied bytes, these say that a read has failed. So a read that succeeds tests nothing
+/// more than whether it has copied much.
+const HAS_WRONG_TYPE: usize = usize::MAX;
+const HAS_FAILED: usize = usize::MAX - 1;
+
+/// Charges the bytes that a read has copied, or counts its error.
+#[inline(never)]
+fn account(engine: &mut Engine, operation: u16, bytes: usize) {
+    match bytes {
+        HAS_WRONG_TYPE => engine.recorder.error_reply(ErrorKind::State, Some(operation), b"-WRONGTYPE"),
+        HAS_FAILED => engine.recorder.error(ErrorKind::State, Some(operation)),
+        _ => engine.charge_bytes(bytes),
+    }
+}
+
+/// Writes the error of a read, and returns what [`account`] needs to count it.
+#[cold]
+fn fail(out: &mut Output, dialect: Dialect, text: &'static str) -> usize {
+    annulus_command::write(dialect, &Reply::Error(text), Version::default(), out.bytes());
+    if text == WRONG_TYPE { HAS_WRONG_TYPE } else { HAS_FAILED }
+}
 
 /// Writes a reply that was computed from `view`; returns how many bytes of a long value were copied.
 #[inline(always)]
@@ -63,7 +87,7 @@ pub(super) fn answer_value(
                 0
             }
         },
-        Some(_) if is_strict => answer(out, dialect, &Reply::Error(WRONG_TYPE), None),
+        Some(_) if is_strict => fail(out, dialect, WRONG_TYPE),
         _ => answer(out, dialect, &Reply::Nil, None),
     }
 }
@@ -100,6 +124,7 @@ fn answer_long(out: &mut Output, dialect: Dialect, view: LiveCell<'_>, part: &[u
 #[inline(always)]
 pub(crate) fn read_one(
     engine: &mut Engine,
+    operation: u16,
     hash: KeyHash,
     key: &[u8],
     read: Read,
@@ -124,14 +149,18 @@ pub(crate) fn read_one(
             // The time that is left of a key never rises from one worker's reply to another's.
             let now = if matches!(read, Read::Value) { now } else { now.max(store.time()) };
             let dialect = dialect.into();
-            let copied = answer(out, dialect, &read.evaluate(view.map(LiveCell::current), now), view);
+            let reply = read.evaluate(view.map(LiveCell::current), now);
+            if let Reply::Error(text) = reply {
+                return (view.is_some(), fail(out, dialect, text));
+            }
+            let copied = answer(out, dialect, &reply, view);
             let examined = if read.looks_at_all() { view.map_or(0, |view| view.value().len()) } else { 0 };
             (view.is_some(), copied + examined)
         },
     )?;
     engine.recorder.found(found);
     if bytes > 0 {
-        engine.charge_bytes(bytes);
+        account(engine, operation, bytes);
     }
     Ok(())
 }
@@ -175,7 +204,7 @@ fn read_versioned(
         |view| {
             let Some(cell) = view else { return (false, answer(out, dialect, &Reply::Nil, None)) };
             if cell.value_type().is_collection() {
-                return (true, answer(out, dialect, &Reply::Error(WRONG_TYPE), None));
+                return (true, fail(out, dialect, WRONG_TYPE));
             }
             reply::array_head(out.bytes(), 2);
             let copied_bytes = answer(out, dialect, &Reply::Value(cell.value()), view);
@@ -185,7 +214,7 @@ fn read_versioned(
     )?;
     engine.recorder.found(found);
     if copied_bytes > 0 {
-        engine.charge_bytes(copied_bytes);
+        account(engine, const { named("getv").0 }, copied_bytes);
     }
     Ok(())
 }
@@ -213,7 +242,7 @@ pub(crate) fn get(
         .map_err(taken)?;
     engine.recorder.found(found);
     if bytes > 0 {
-        engine.charge_bytes(bytes);
+        account(engine, GET.0, bytes);
     }
     Ok(())
 }

@@ -179,9 +179,10 @@ fn get(
     key: &[u8],
     hash: Option<KeyHash>,
 ) -> Result<Option<Box<Pause>>, Hindrance> {
-    engine.recorder.count(operation_of(&Request::Get { key }));
+    let operation = operation_of(&Request::Get { key });
+    engine.recorder.count(operation);
     let hash = hash.unwrap_or_else(|| engine.shared.store.hash(key));
-    read_one(engine, hash, key, Read::Value, id, out).map(|()| None).map_err(|_| Hindrance::Taken)
+    read_one(engine, operation, hash, key, Read::Value, id, out).map(|()| None).map_err(|_| Hindrance::Taken)
 }
 
 /// Defers the request about a single key at the beginning of `input`.

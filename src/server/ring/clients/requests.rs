@@ -222,7 +222,7 @@ impl Dispatcher<'_, '_> {
         let Given { operation, dialect, hash, .. } = given;
         let (mark, unlocked) = (client.out.mark(), engine.shared.store.unlocked(hash, key));
         let Some(unlocked) = unlocked else { return false };
-        let was_read = read_one(engine, hash, key, read, dialect, client.out).is_ok();
+        let was_read = read_one(engine, operation, hash, key, read, dialect, client.out).is_ok();
         if !was_read || !engine.shared.store.is_still(unlocked) {
             client.out.rewind(mark);
             return false;
