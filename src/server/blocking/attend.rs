@@ -25,7 +25,7 @@ use annulus_command::{CommandError, Dialect};
 use annulus_core::config::blocking::CLIENTS_PER_TURN_MAX;
 use annulus_core::config::passing::LEASE_CHECK_INTERVAL;
 use annulus_core::config::work;
-use annulus_core::metrics::Timing;
+use annulus_core::metrics::{ErrorKind, Timing};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
 use annulus_program::Outcome;
@@ -173,6 +173,11 @@ impl Connections {
         let timing =
             Timing { queue_ns: 0, local_ns: 0, replicas_ns: parked.tried_ns, disk_ns: 0, flush_ns: 0 };
         engine.recorder.record_many(operation, level, &timing, 1);
+        if let Some(Ok(Some(error))) = &reply
+            && error.starts_with(b"-")
+        {
+            engine.recorder.error_reply(ErrorKind::State, Some(operation), error);
+        }
         self.end_pause(engine, parked.client, |engine, session, output| {
             session.closing |= reply.is_none();
             session.awaits_all =

@@ -11,7 +11,7 @@ use crate::execute::context::Context;
 use crate::execute::deferred::Deferred;
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
-use crate::execute::programs::prepare_admitted;
+use crate::execute::programs::{count_error, prepare_admitted};
 use crate::session::Session;
 use crate::session::transaction::Watches;
 use annulus_command::CommandError;
@@ -53,6 +53,7 @@ pub(crate) fn begin(
     if engine.has_all_keys {
         match try_here(engine, session, &mut wait)? {
             Tried::Ended(outcome) if outcome.blocked.is_none() => {
+                count_error(engine, &outcome, id.0);
                 out.give(outcome.reply);
                 return Ok(());
             }

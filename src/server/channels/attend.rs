@@ -140,7 +140,7 @@ impl Connections {
         let mut replies = Confirmations { version, bytes: out };
         let before: u32 = self.channels.subscribers.counts(slot).iter().sum();
         let awaited = self.change(engine, client, query, &mut replies).unwrap_or_else(|error| {
-            engine.recorder.error(ErrorKind::Command, None);
+            engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
             refuse(Dialect::Resp(version), "", &error, replies.bytes);
             Awaited::Nothing
         });

@@ -182,6 +182,9 @@ impl Changes {
             }
         }
         // Only RESP has these commands, and their replies are the same in RESP 2 and 3.
+        if let Err(error) = &outcome {
+            engine.recorder.error(error.kind(), None);
+        }
         connections.answer(engine, client, Dialect::Resp(RespVersion::Two), &outcome.map(|()| count));
     }
 }

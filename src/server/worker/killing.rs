@@ -10,6 +10,7 @@ use crate::session::readiness::Readiness;
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
 use annulus_command::{CommandError, Dialect, refuse};
+use annulus_core::metrics::ErrorKind;
 use annulus_core::protocol::resp::{RespVersion, reply};
 
 impl Connection {
@@ -49,10 +50,19 @@ impl Connections {
 }
 
 /// Encodes the reply to a kill. The form with only an address is not counted.
-pub(crate) fn answer_kill(closed: u64, is_counted: bool, version: RespVersion, out: &mut Vec<u8>) {
+pub(crate) fn answer_kill(
+    engine: &mut Engine,
+    closed: u64,
+    is_counted: bool,
+    version: RespVersion,
+    out: &mut Vec<u8>,
+) {
     match (is_counted, closed) {
         (true, _) => reply::integer(out, closed as i64),
-        (false, 0) => refuse(Dialect::Resp(version), "", &CommandError::NoSuchClient, out),
+        (false, 0) => {
+            engine.recorder.error(ErrorKind::Command, None);
+            refuse(Dialect::Resp(version), "", &CommandError::NoSuchClient, out);
+        }
         (false, _) => reply::ok(out),
     }
 }

@@ -392,7 +392,7 @@ fn answer(
             }
             output.bytes().extend_from_slice(reply::END);
         }
-        (Query::Kill { counted, .. }, _) => answer_kill(killed, *counted, version, out),
+        (Query::Kill { counted, .. }, _) => answer_kill(engine, killed, *counted, version, out),
         (Query::Unblock(..), _) => {
             reply::integer(out, (known.unblocked.get(pending.place) == Some(&true)).into());
         }

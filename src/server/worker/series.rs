@@ -95,7 +95,7 @@ impl Ran<'_> {
         let access = if only_reads { Access::Shared } else { Access::Exclusive };
         let result =
             run_series(engine, session, (hashes, commands), access, output, |engine, number, error| {
-                engine.recorder.error_reply(ErrorKind::Command, Some(operation(&series[number])), error);
+                engine.recorder.error_reply(ErrorKind::State, Some(operation(&series[number])), error);
             });
         // Alone, each request would meet the taken shard too, and make a commit of its own.
         let waits = result == Err(Some(Hindrance::Taken)) && may_wait;

@@ -8,8 +8,8 @@ use crate::shared::Shared;
 use crate::shared::description::survey::durability_in_effect;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
-use annulus_command::Dialect;
 use annulus_command::saving_error::SavingError;
+use annulus_command::{CommandError, Dialect};
 use annulus_core::config::Durability;
 use annulus_core::protocol::resp::RespVersion;
 
@@ -29,6 +29,9 @@ impl SnapshotWaits {
                 return connections.slab.client(client).is_some();
             };
             let outcome = outcome.map(|()| None).map_err(Into::into);
+            if let Err(error) = &outcome {
+                engine.recorder.error(CommandError::kind(error), None);
+            }
             connections.answer(engine, client, Dialect::Resp(RespVersion::Two), &outcome);
             false
         });

@@ -9,7 +9,7 @@ use crate::execute::client_line::record_subcommand;
 use crate::execute::context::{Context, fail};
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
-use crate::execute::programs::publish;
+use crate::execute::programs::{count_inner_errors, publish};
 use crate::execute::refusals::log_refusals;
 use crate::net::output::Output;
 use crate::session::transaction::{Stage, Transaction};
@@ -156,6 +156,7 @@ pub(super) fn reply_to_exec(
     let mut transaction = session.transaction.take().unwrap_or_default();
     if transaction.unsent.effects == 0 {
         session.monitoring.note_exec(Some(&transaction.unsent.outcome));
+        count_inner_errors(&mut engine.recorder, &transaction.unsent.outcome.reply);
     }
     let pause = run_effects(engine, session, out, &mut transaction, is_sent);
     session.transaction = Some(transaction);

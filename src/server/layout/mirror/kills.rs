@@ -153,8 +153,8 @@ impl Connections {
             }
             let closed = reply.kill.closed.iter().map(|count| count.load(Ordering::Relaxed));
             let closed = closed.fold(0, u64::saturating_add);
-            self.end_pause(engine, reply.client, |_, session, output| {
-                answer_kill(closed, reply.is_counted, session.resp, output.bytes());
+            self.end_pause(engine, reply.client, |engine, session, output| {
+                answer_kill(engine, closed, reply.is_counted, session.resp, output.bytes());
             });
         }
     }
