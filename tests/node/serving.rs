@@ -138,7 +138,7 @@ fn the_slow_log_keeps_what_took_long_and_no_password() {
         }
     }
     let Reply::Integer(length) = client.call(&["SLOWLOG", "LEN"]) else { panic!("a number") };
-    assert!((6..=12).contains(&length), "at most 6 for each of two workers: {length}");
+    assert_eq!(length, 6, "whatever the number of workers");
     assert_eq!(client.call(&["CONFIG", "SET", "slowlog-log-slower-than", "-1"]), Reply::ok());
     wait_until("the log is empty", || {
         client.call(&["SLOWLOG", "RESET"]);

@@ -230,7 +230,7 @@ node_settings! {
         name: "slowlog-log-slower-than", unit: MICROSECONDS, bounds: -1..=i64::MAX, default: 10_000,
         flag_before: None, redis: Some(("slowlog-log-slower-than", Nodes::All)),
     }
-    /// Maximum number of slow commands in the log of each worker.
+    /// Maximum number of slow commands in the log.
     slow_entries_max: usize {
         name: "slowlog-max-len", unit: Unit::Count, bounds: 0..=i64::MAX, default: 128,
         flag_before: None, redis: Some(("slowlog-max-len", Nodes::All)),

@@ -280,6 +280,8 @@ pub(crate) fn log_if_slow(
             peer: engine.peer,
             client_name: session.details.name.clone(),
         };
-        engine.slow_log.add(entry, engine.shared.settings.slow_entries_max());
+        // SLOWLOG is logged before it reads the log, and must not displace an entry that it returns.
+        let entries_max = engine.shared.settings.slow_entries_max();
+        engine.slow_log.add(entry, entries_max + usize::from(entries_max > 0));
     }
 }

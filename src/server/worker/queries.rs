@@ -376,6 +376,7 @@ fn answer(
         }
         (Query::SlowLog { count, before }, _) => {
             let entries = known.slow.iter().filter(|entry| entry.id < *before);
+            let entries = entries.take(engine.shared.settings.slow_entries_max());
             let Some(count) = *count else { return reply::integer(out, entries.count() as i64) };
             let entries = entries.take(count);
             let entries =
