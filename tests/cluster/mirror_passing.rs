@@ -15,6 +15,7 @@ use support::harness::{Client, Reply, call, request, wait_until};
 use support::scratch::Scratch;
 
 use crate::cluster::nodes::{Cluster, name};
+use crate::node::small_replies::{assert_idle_writes_break_no_watch, assert_switches_are_shown};
 use crate::node::tls::{Certificates, VALIDITY};
 
 /// A mirror of three whose nodes all serve.
@@ -193,6 +194,18 @@ fn a_starting_node_refuses_no_certificate_for_good() {
     [primary, other].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::CONT));
     wait_until("it is its user", || new.says("ACL WHOAMI") == "new");
     wait_until("it must log in", || unknown.says("ACL WHOAMI").starts_with("-NOAUTH"));
+}
+
+#[test]
+fn a_client_keeps_its_switches_and_is_killed_by_them() {
+    let mirror = Mirror::start(&[]);
+    let [client, other, idle] =
+        &mut [mirror.follower, mirror.other, mirror.other].map(|it| mirror.cluster.resp(it));
+    assert_switches_are_shown(client);
+    assert_idle_writes_break_no_watch(client, other);
+    assert_eq!(call(idle, "CLIENT NO-EVICT ON"), Reply::ok());
+    assert_eq!(call(client, "CLIENT KILL FLAGS e"), Reply::Integer(1));
+    assert_eq!(idle.rest(), b"");
 }
 
 #[test]

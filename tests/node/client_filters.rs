@@ -25,6 +25,7 @@ fn connections_are_chosen_by_what_they_are_and_are_not() {
         "+OK +OK +OK +OK",
     );
     says(c, "CLIENT SETNAME c;CLIENT SETINFO lib-name x", "+OK +OK");
+    says(c, "CLIENT NO-TOUCH ON;CLIENT NO-EVICT ON;CLIENT CAPA redirect", "+OK +OK +OK");
     let ids =
         [&mut *a, b].map(|client| format!("{:?}", client.call(&["CLIENT", "ID"]))).join(" ").replace(':', "");
     for (options, names) in [
@@ -32,6 +33,11 @@ fn connections_are_chosen_by_what_they_are_and_are_not() {
         ("not-name b", "ac"),
         ("LIB-NAME x", "bc"),
         ("LIB-NAME x NOT-LIB-VER 1", "c"),
+        ("FLAGS Te", "c"),
+        ("FLAGS Tx", ""),
+        ("FLAGS N", "ab"),
+        ("NOT-FLAGS N CAPA r", "c"),
+        ("NOT-CAPA r", "ab"),
         ("DB 2", "b"),
         ("NOT-DB 2 SKIPME yes", "c"),
         ("IP 127.0.0.1 USER default NOT-TYPE primary", "abc"),
@@ -50,6 +56,7 @@ fn connections_are_chosen_by_what_they_are_and_are_not() {
             ("CLIENT KILL MAXAGE 0", "-ERR maxage should be greater than 0"),
             ("CLIENT KILL IDLE x", "-ERR idle is not an integer"),
             ("CLIENT KILL DB 16", "-ERR DB number should be between 0 and 15"),
+            ("CLIENT KILL FLAGS Nz", "-ERR Unknown flags found in the provided filter: Nz"),
             ("CLIENT KILL NOT-IDLE 1", "-ERR syntax error"),
             ("CLIENT KILL NAME b DB", "-ERR syntax error"),
             ("CLIENT KILL MAXAGE 1 NOT-NAME b", ":1"),

@@ -41,6 +41,7 @@ pub(crate) mod rights;
 mod saving;
 mod serving;
 mod slow;
+pub(crate) mod small_replies;
 mod stop;
 pub(crate) mod strings;
 mod taken_shards;
