@@ -11,6 +11,7 @@ import traceback
 
 import redis
 from redis.backoff import NoBackoff
+from redis.cache import CacheConfig
 from redis.retry import Retry
 
 import checks
@@ -281,6 +282,22 @@ def keys_of_all_kinds(client, protocol):
     if not REFERENCE:
         check_error("what is not offered says why", lambda: client.execute_command("MODULE", "LOAD", "none"),
                     "modules are not offered")
+
+
+@case
+def client_side_cache(client, protocol):
+    if REFERENCE or protocol == 2:  # it needs Redis 7.4, and RESP3
+        return
+    client.config_set("extended-redis-compatibility", "yes")
+    caching = redis.Redis(host="127.0.0.1", port=PORT, protocol=3, cache_config=CacheConfig())
+    client.set("city", "Oslo")
+    check("the first GET", caching.get("city"), b"Oslo")
+    hits = client.info("stats")["keyspace_hits"]
+    check("the second is cached", [caching.get("city"), client.info("stats")["keyspace_hits"]], [b"Oslo", hits])
+    client.set("city", "Bergen")
+    wait_until("a write invalidates it", lambda: caching.get("city") == b"Bergen")
+    caching.close()
+    client.config_set("extended-redis-compatibility", "no")
 
 
 @case
