@@ -11,6 +11,7 @@ use serde_json::Value;
 use support::harness::{Reply, kill, wait_until};
 
 use crate::cluster::nodes::Cluster;
+use crate::node::small_replies::assert_errors_are_counted_once;
 
 /// What stands behind `name=` in a line of INFO.
 fn field(line: &str, name: &str) -> f64 {
@@ -57,6 +58,12 @@ fn the_time_of_each_operation_is_told_by_level_and_stage() {
     assert_eq!(client.call(&["CONFIG", "RESETSTAT"]), Reply::ok());
     assert_eq!(client.info_text("levelstat_set_one"), None);
     assert_eq!(client.info("rounds_fast_path"), 0);
+}
+
+#[test]
+fn every_error_is_counted_once() {
+    let cluster = Cluster::start(3);
+    assert_errors_are_counted_once(&mut cluster.resp(0), &mut cluster.resp(0));
 }
 
 #[test]

@@ -131,6 +131,11 @@ const FAILURES: &[(&str, &str)] = &[
 fn every_error_is_counted_once() {
     let node = node(|_| {});
     let [client, other] = &mut [(); 2].map(|()| Client::connect(node.address()));
+    assert_errors_are_counted_once(client, other);
+}
+
+/// Both clients are those of one node.
+pub(crate) fn assert_errors_are_counted_once(client: &mut Client, other: &mut Client) {
     assert_eq!(client.call(&["SET", "string", "\r\n-ERR only a value\r\n"]), Reply::ok());
     converse(client, &[("RPUSH list a", ":1"), ("XGROUP CREATE stream g $ MKSTREAM", "+OK")]);
     let assert_one = |client: &mut Client, code: &str, lines: &str| {

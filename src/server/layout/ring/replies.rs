@@ -5,7 +5,7 @@
 
 use crate::execute::engine::Engine;
 use crate::execute::flushes;
-use crate::execute::programs::publish;
+use crate::execute::programs::{count_inner_errors, publish};
 use crate::execute::refusals::log_refusals;
 use crate::machine::sockets::Registry;
 use crate::ring::{Finished, KeptReply, Owner, PartReply, Recipient, ReplyTo, RingWorker};
@@ -19,9 +19,9 @@ use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use crate::worker::dispatch::log_if_slow;
 use crate::worker::transactions::prepare_reply;
-use annulus_command::CommandError;
 use annulus_command::counted::{is_write, operation_name};
 use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
+use annulus_command::{CommandError, Reply};
 use annulus_core::metrics::{ErrorKind, Recorder, Timing};
 use annulus_core::types::{Level, Timestamp};
 use annulus_program::Outcome;
@@ -73,8 +73,13 @@ pub(in crate::layout) fn run_turn(
         let slot = reply.reply_to.client.slot;
         conclude(engine, connections, reply);
         Connections::note_version(engine, reply);
-        if let Some(KeptReply::Resp(bytes)) = &reply.reply {
-            count_in_reply(&mut engine.recorder, reply.reply_to.operation, bytes);
+        let (recorder, operation) = (&mut engine.recorder, reply.reply_to.operation);
+        match &reply.reply {
+            Some(KeptReply::Resp(bytes)) => count_in_reply(recorder, operation, bytes),
+            Some(KeptReply::Plain { reply: Reply::Error(text), .. }) => {
+                count_in_reply(recorder, operation, format!("-{text}").as_bytes());
+            }
+            _ => {}
         }
         let slow = slow_request(engine, connections, reply);
         let told = deliver(connections, reply, &bytes[reply.short.clone()], engine.limits.output_bytes_max);
@@ -174,8 +179,10 @@ fn count_in_reply(recorder: &mut Recorder, operation: u16, mut reply: &[u8]) {
     if reply.first() == Some(&b'-') {
         return recorder.error_reply(ErrorKind::State, Some(operation), reply);
     }
-    if !matches!(operation_name(usize::from(operation)), "get" | "mget") {
-        return;
+    match operation_name(usize::from(operation)) {
+        "exec" => return count_inner_errors(recorder, reply),
+        "get" | "mget" => {}
+        _ => return,
     }
     while let Some(end) = reply.iter().position(|byte| *byte == b'\n') {
         let digits = reply.get(1..end).and_then(|it| str::from_utf8(it).ok());
