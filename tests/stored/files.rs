@@ -233,8 +233,13 @@ fn the_files_of_protocol_24_open() {
 }
 
 #[test]
+fn the_files_of_protocol_25_open() {
+    opens("protocol-25", 25, Stores::Collections);
+}
+
+#[test]
 fn the_mirrors_of_all_protocols_open_whole() {
-    (18..=24).for_each(|protocol| mirror_opens_whole(&format!("protocol-{protocol}/mirror")));
+    (18..=25).for_each(|protocol| mirror_opens_whole(&format!("protocol-{protocol}/mirror")));
 }
 
 fn mirror_opens_whole(name: &str) {
@@ -259,6 +264,14 @@ fn mirror_opens_whole(name: &str) {
         // Otherwise the primary would hide that a follower has not read its files.
         assert_eq!((client.info("mirror_copies"), client.info("losses")), (0, 0));
         assert_eq!(client.call(&["AT", "one", "GET", "restarted"]), Reply::bulk("all"));
+        for (name, usual, shared) in [
+            ("cluster-redis-mode", "standalone", "replicated"),
+            ("maxmemory-policy", "noeviction", "volatile-lru"),
+            ("program-time-max", "30000", "20000"),
+        ] {
+            let expected = [name, if stored.protocol >= 25 { shared } else { usual }];
+            assert_eq!(client.call(&["CONFIG", "GET", name]).items(), expected.map(Reply::bulk));
+        }
     }
 }
 
