@@ -256,7 +256,10 @@ impl Member {
         if let Part::Sealed(term) = self.part
             && chosen.is_some_and(|chosen| chosen != process)
         {
-            tracing::warn!(term = mirror.term, "another node is the primary now");
+            match self.role {
+                WorkerRole::HandsBack(_) => tracing::info!(term = mirror.term, "this node has handed over"),
+                _ => tracing::warn!(term = mirror.term, "another node is the primary now"),
+            }
             self.set_role(host, WorkerRole::Waits);
             self.part = Part::Deposed(term);
         }
