@@ -73,14 +73,7 @@ pub(in crate::layout) fn run_turn(
         let slot = reply.reply_to.client.slot;
         conclude(engine, connections, reply);
         Connections::note_version(engine, reply);
-        let (recorder, operation) = (&mut engine.recorder, reply.reply_to.operation);
-        match &reply.reply {
-            Some(KeptReply::Resp(bytes)) => count_in_reply(recorder, operation, bytes),
-            Some(KeptReply::Plain { reply: Reply::Error(text), .. }) => {
-                count_in_reply(recorder, operation, format!("-{text}").as_bytes());
-            }
-            _ => {}
-        }
+        count_content(&mut engine.recorder, reply);
         let slow = slow_request(engine, connections, reply);
         let told = deliver(connections, reply, &bytes[reply.short.clone()], engine.limits.output_bytes_max);
         if let (Some((duration_us, arguments)), Some(_)) = (slow, reply.answers) {
@@ -171,6 +164,19 @@ fn count(recorder: &mut Recorder, reply: &Finished) {
     }
     if let Some(Err(kind)) = reply.answers {
         recorder.error(kind, Some(reply.reply_to.operation));
+    }
+}
+
+/// Counts what only the content of a reply shows, before that is delivered.
+#[inline]
+fn count_content(recorder: &mut Recorder, finished: &Finished) {
+    let operation = finished.reply_to.operation;
+    match &finished.reply {
+        Some(KeptReply::Resp(bytes)) => count_in_reply(recorder, operation, bytes),
+        Some(KeptReply::Plain { reply: Reply::Error(text), .. }) => {
+            count_in_reply(recorder, operation, format!("-{text}").as_bytes());
+        }
+        _ => {}
     }
 }
 
