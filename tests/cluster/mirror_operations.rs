@@ -366,6 +366,7 @@ fn the_cluster_client_goes_to_the_primary_and_to_its_successor() {
     exits(&cluster, first, "wait --timeout 30", 0);
     // The last primary passes the connection on, until the client renews what it knows of the cluster.
     assert!(writes_without(&cluster, &[]));
+    // No event tells when that is due.
     std::thread::sleep(annulus::config::client::KNOWLEDGE_LASTS);
     assert!(writes_without(&cluster, &[]));
     assert!(writes_without(&cluster, &[first]));

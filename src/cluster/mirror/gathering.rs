@@ -46,7 +46,7 @@ impl Gathering {
 
 #[test]
 fn a_node_is_awaited_until_each_of_its_workers_has_answered_for_the_term() {
-    let (mut gathering, node) = (Gathering::new(7, super::at(0)), NodeNumber(1));
+    let (mut gathering, node) = (Gathering::new(7, Timestamp(0)), NodeNumber(1));
     for (term, worker) in [(7, 0), (7, 0), (6, 1)] {
         gathering.note(term, node, (worker, 2));
         assert!(gathering.awaits(node));
