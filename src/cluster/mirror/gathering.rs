@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use annulus_core::config::mirror::GATHER_MAX;
+use annulus_core::config::mirror::{GATHER_MAX, GATHER_SILENCE};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 
@@ -14,8 +14,9 @@ use annulus_core::types::{NodeNumber, Timestamp};
 pub struct Gathering {
     /// The term whose primary has handed the sessions back.
     pub term: u64,
-    /// When the wait ends in any case.
+    /// When the wait ends, unless further sessions arrive.
     pub until: Timestamp,
+    began_at: Timestamp,
     /// For each node, the workers that have answered, and the number of all its workers.
     answers: BTreeMap<NodeNumber, (BTreeSet<u16>, u16)>,
 }
@@ -24,7 +25,12 @@ impl Gathering {
     /// Begins to wait for the sessions of a term.
     #[must_use]
     pub fn new(term: u64, now: Timestamp) -> Self {
-        Self { term, until: now.after(GATHER_MAX), answers: BTreeMap::new() }
+        Self { term, until: now.after(GATHER_SILENCE), began_at: now, answers: BTreeMap::new() }
+    }
+
+    /// Records that a session has arrived, so that many of them on a busy node are not cut off.
+    pub fn note_arrival(&mut self, now: Timestamp) {
+        self.until = now.after(GATHER_SILENCE).clamp(self.until, self.began_at.after(GATHER_MAX));
     }
 
     /// Records that the sessions of one of a node's workers are back.
@@ -53,4 +59,13 @@ fn a_node_is_awaited_until_each_of_its_workers_has_answered_for_the_term() {
     }
     gathering.note(7, node, (1, 2));
     assert!(!gathering.awaits(node) && gathering.awaits(NodeNumber(2)));
+}
+
+#[test]
+fn arrivals_extend_the_wait_up_to_a_bound() {
+    let mut gathering = Gathering::new(7, Timestamp(0));
+    gathering.note_arrival(Timestamp(5));
+    assert_eq!(gathering.until, Timestamp(5).after(GATHER_SILENCE));
+    gathering.note_arrival(Timestamp(0).after(GATHER_MAX));
+    assert_eq!(gathering.until, Timestamp(0).after(GATHER_MAX));
 }

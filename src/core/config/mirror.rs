@@ -66,8 +66,11 @@ pub const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// If that time is over before it could hand the sessions back, it takes so much longer for those that can move.
 pub const HAND_BACK_MIN: Duration = Duration::from_millis(100);
 
-/// How long the next primary waits for these sessions, if a live node does not say that it has passed on its own.
-pub const GATHER_MAX: Duration = Duration::from_secs(1);
+/// The next primary gives up the sessions of a live node when none has arrived for so long, …
+pub const GATHER_SILENCE: Duration = Duration::from_secs(1);
+
+/// … or when it has waited so long in all. New requests wait longer than that for a primary.
+pub const GATHER_MAX: Duration = Duration::from_millis(2_500);
 
 /// How long a node that is told to stop waits for another one to become the primary.
 pub const STOP_HAND_OVER_MAX: Duration = Duration::from_secs(4);

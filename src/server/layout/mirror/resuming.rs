@@ -97,7 +97,9 @@ impl Connections {
             self.resume_recipient(engine, slot);
         }
         let is_in_time = self.passing.role == WorkerRole::Gathers(term)
-            && engine.shared.mirror.as_ref().is_some_and(|it| it.sessions.gathering().is_some());
+            && engine.shared.mirror.as_ref().is_some_and(|mirror| {
+                mirror.sessions.gathering().as_mut().map(|it| it.note_arrival(engine.now)).is_some()
+            });
         seeded_bug!(LateSessionResumes => if !is_in_time {
             self.slab[slot].session.set_binding(Binding::Bound);
             return Ok(());
