@@ -119,7 +119,7 @@ fn get(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
     let shared = &context.engine.shared;
     match passing_member(shared, context.session.id) {
         Some(member) => {
-            context.ask(Errand { patterns, ..Errand::asking(vec![member], MemberQuestion::Settings) })
+            context.ask(Errand { patterns, ..Errand::asking(vec![member], MemberQuestion::Settings) });
         }
         None => {
             let chosen = settings(shared, &|name| matches_any(&patterns, name));

@@ -181,10 +181,10 @@ impl Errands {
                             session.resp,
                             output.bytes(),
                         );
-                    })
+                    });
                 }
                 Some(MemberAnswer::Refused(why)) => {
-                    running.end(engine, connections, Err(AdminError::OfMember(why).into()))
+                    running.end(engine, connections, Err(AdminError::OfMember(why).into()));
                 }
                 _ => self.take_step(engine, connections, running),
             },

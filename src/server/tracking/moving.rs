@@ -3,7 +3,7 @@
 //! Invariant: this node does not know what such a client has read, so the client is told to drop everything. The
 //! worker follows the store's changes before the client reads again.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::execute::engine::Engine;
 use crate::session::ConnectionId;
@@ -32,7 +32,7 @@ impl Connections {
             let recipient = (tracking.redirection != 0).then(|| {
                 let moved = lock(&engine.shared.tracking.moved);
                 let gone = || Arc::new(Recipient { is_gone: true.into(), ..Recipient::default() });
-                moved.get(&tracking.redirection).and_then(|it| it.upgrade()).unwrap_or_else(gone)
+                moved.get(&tracking.redirection).and_then(Weak::upgrade).unwrap_or_else(gone)
             });
             let added = engine.tracker.add(ConnectionId { slot, session: session.id }, tracking, recipient);
             session.closing |= added.is_err();
