@@ -123,6 +123,26 @@ fn a_client_keeps_the_id_that_its_follower_has_told_it() {
 }
 
 #[test]
+fn a_list_of_clients_has_each_connection_of_all_members_once() {
+    let mirror = Mirror::start(&[]);
+    let mut clients: Vec<Client> = (0..12).map(|number| mirror.cluster.resp(number % 3)).collect();
+    for (number, client) in clients.iter_mut().enumerate() {
+        assert_eq!(call(client, "CLIENT SETNAME listed"), Reply::ok());
+        // Half of them are not passed on.
+        call(client, if number < 6 { "PING" } else { "GET key" });
+    }
+    for node in 0..3 {
+        let listed = call(&mut mirror.cluster.resp(node), "CLIENT LIST NAME listed").text();
+        let has =
+            |client: &Client| listed.contains(&format!(" addr={} ", client.stream.local_addr().unwrap()));
+        assert!(listed.lines().count() == 12 && clients.iter().all(has), "{listed}");
+    }
+    mirror.cluster.nodes[mirror.other].signal(Signal::STOP);
+    let listed = call(&mut mirror.direct(), "CLIENT LIST NAME listed").text();
+    assert_eq!(listed.lines().count(), 10, "a silent member lists nothing: {listed}");
+}
+
+#[test]
 fn the_primarys_limit_of_connections_counts_the_clients_of_followers() {
     let mirror = Mirror::start(&[]);
     let mut direct = mirror.direct();

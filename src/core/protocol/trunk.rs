@@ -80,6 +80,10 @@ pub enum TrunkFrame<'a> {
         /// The number of workers of its node.
         workers: u16,
     },
+    /// The primary asks for the connections that match this filter of CLIENT LIST, in postcard.
+    List(&'a [u8]),
+    /// A line of the answer to the oldest such question. An empty one ends that answer.
+    Listed(&'a [u8]),
 }
 
 fn head(kind: u8, number: u64, length: usize) -> [u8; HEAD_BYTES] {
@@ -125,6 +129,8 @@ pub fn encode_trunk_frame(frame: &TrunkFrame<'_>, out: &mut Vec<u8>) {
         TrunkFrame::Gathered { term, worker, workers } => {
             put(15, term, &[&worker.to_le_bytes(), &workers.to_le_bytes()]);
         }
+        TrunkFrame::List(filter) => put(16, 0, &[filter]),
+        TrunkFrame::Listed(line) => put(17, 0, &[line]),
     }
 }
 
@@ -166,6 +172,8 @@ pub fn decode_trunk_frame(input: &[u8]) -> Result<Option<(TrunkFrame<'_>, usize)
             let (worker, workers) = (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]));
             TrunkFrame::Gathered { term: number, worker, workers }
         }
+        (16, _) => TrunkFrame::List(payload),
+        (17, _) => TrunkFrame::Listed(payload),
         _ => return Err(broken(Field::Opcode, Fault::Undefined)),
     };
     Ok(Some((frame, HEAD_BYTES + length)))
@@ -198,6 +206,12 @@ fn frames_have_the_documented_bytes_and_others_are_refused() {
         assert_eq!(bytes, [&[kind, 2, 1, 0, 0, 0, 0, 0, 0, payload.len() as u8, 0, 0, 0], payload].concat());
         assert_eq!(decode_trunk_frame(&bytes), Ok(Some((frame, bytes.len()))));
         assert!((0..bytes.len()).all(|end| decode_trunk_frame(&bytes[..end]) == Ok(None)));
+    }
+    for (kind, frame) in [(16, TrunkFrame::List(b"f")), (17, TrunkFrame::Listed(b"f"))] {
+        let mut bytes = Vec::new();
+        encode_trunk_frame(&frame, &mut bytes);
+        assert_eq!(bytes, [kind, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, b'f']);
+        assert_eq!(decode_trunk_frame(&bytes), Ok(Some((frame, bytes.len()))));
     }
     for (kind, length) in [(99, 0), (15, 0), (2, 0), (9, 0), (1, 2)] {
         assert!(decode_trunk_frame(&[kind, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, length, 0]).is_err(), "{kind}");

@@ -13,6 +13,7 @@ use crate::session::ConnectionId;
 use crate::session::moved::MovedSession;
 use crate::session::passed::Credentials;
 use crate::shared::kills::Kill;
+use crate::shared::listing::Listing;
 use crate::shared::mirror::{PrimaryAddress, WorkerRole};
 use crate::shared::trunk_places::TrunkPlace;
 use annulus_cluster::link::{GrantedLease, HeldLease};
@@ -163,6 +164,8 @@ pub(super) struct Inbound {
     /// The last term for whose sessions the follower was asked, and its answer until all of them have arrived.
     pub(super) gathers: u64,
     pub(super) gathered: Option<(u64, (u16, u16))>,
+    /// The questions for CLIENT LIST that the follower has not answered.
+    pub(super) listings: VecDeque<Arc<Listing>>,
     /// Until when replies for its clients may be on their way.
     pub(super) used_until: Timestamp,
     pub(super) _place: TrunkPlace,

@@ -109,6 +109,7 @@ impl Layout {
         match (message, self) {
             (ToLayout::ServePassed(stream), _) => connections.serve_passed(engine, registry, *stream),
             (ToLayout::ServeTrunk(trunk, place), _) => connections.serve_trunk(registry, *trunk, place),
+            (ToLayout::List(listing), _) => connections.ask_for_lines(engine, listing),
             (ToLayout::Forwarded(forwarded), Self::Ring(ring)) => {
                 ring.handle_forwarded(engine.now, &forwarded, &engine.shared.store);
             }

@@ -9,6 +9,7 @@ use crate::machine::sockets::TcpStream;
 use crate::net::stream::Stream;
 use crate::session::ConnectionId;
 use crate::shared::census::{Census, ClusterSearch};
+use crate::shared::listing::Listing;
 use crate::shared::published_view::PublishedView;
 use crate::shared::trunk_places::TrunkPlace;
 use crate::users::password::Account;
@@ -72,6 +73,8 @@ pub(crate) enum ToLayout {
     ServePassed(Box<Stream>),
     /// Serve the trunk of the follower with this handshake.
     ServeTrunk(Box<(Stream, Handshake)>, TrunkPlace),
+    /// Ask the followers on your trunks for their connections.
+    List(Arc<Listing>),
     /// A proposal of another worker, or the outcome of one of yours.
     Forwarded(Forwarded),
 }

@@ -16,6 +16,7 @@ pub(crate) mod holds;
 pub(crate) mod kept_settings;
 pub(crate) mod key_samples;
 pub(crate) mod kills;
+pub(crate) mod listing;
 pub(crate) mod messages;
 pub(crate) mod mirror;
 pub(crate) mod moves;

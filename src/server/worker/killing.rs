@@ -1,8 +1,9 @@
-//! Closes the connections of a worker that CLIENT KILL names.
+//! Lists or closes the connections of a worker that a filter of CLIENT LIST or CLIENT KILL names.
 //!
 //! Invariant: a connection that waits for a command is closed after its reply, and runs nothing further. A client that
 //! is passed on counts only on the node that has its present session.
 
+use crate::execute::client_line;
 use crate::execute::engine::Engine;
 use crate::session::Session;
 use crate::session::client_filter::{Candidate, ClientFilter};
@@ -22,9 +23,20 @@ impl Connection {
             && !matches!(session.readiness, Readiness::PassedOn | Readiness::AwaitsSession)
             && filter.matches(&Candidate { session, age_s, idle_s, is_unix: self.peer.is_none(), ends })
     }
+
+    /// Its line in CLIENT LIST.
+    pub(super) fn line(&self, engine: &Engine) -> String {
+        client_line::describe(&self.session, &self.traffic(engine.now, &engine.shared))
+    }
 }
 
 impl Connections {
+    /// The ids and lines of the matching connections.
+    pub(crate) fn list(&self, engine: &Engine, filter: &ClientFilter) -> Vec<(u64, String)> {
+        let matching = self.slab.iter().filter(|(_, it)| it.matches(engine, filter));
+        matching.map(|(_, connection)| (connection.session.id, connection.line(engine))).collect()
+    }
+
     /// Closes the matching connections that the kill `concerns`, and returns their number.
     pub(crate) fn kill(
         &mut self,

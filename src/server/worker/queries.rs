@@ -13,7 +13,6 @@ use bytes::Bytes;
 
 use crate::admin::info;
 use crate::capture::worker::RdbCopies;
-use crate::execute::client_line;
 use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::execute::query::Query;
@@ -22,9 +21,9 @@ use crate::layout::changes::Changes;
 use crate::machine::sockets::Registry;
 use crate::net::output::Output;
 use crate::session::ConnectionId;
-use crate::session::client_filter::ClientFilter;
 use crate::shared::census::{Census, Collected, Forget, Wanted};
 use crate::shared::kills::Kill;
+use crate::shared::listing::AwaitedListing;
 use crate::shared::messages::{Requester, ToWorker};
 use crate::shared::moves::Survey;
 use crate::shared::slow_log;
@@ -51,6 +50,8 @@ struct PendingQuery {
     place: usize,
     /// Its kill, if other nodes carry that out too.
     spread: Option<Arc<Kill>>,
+    /// The connections of other nodes, if its list has those too.
+    others: Option<AwaitedListing>,
 }
 
 impl PendingQuery {
@@ -124,6 +125,8 @@ pub(super) struct Queries {
     served: VecDeque<PendingQuery>,
     /// Queries that wait for the next census.
     waiting: VecDeque<PendingQuery>,
+    /// Those that wait for other nodes before that.
+    listing: Vec<PendingQuery>,
     /// Changes of the cluster, and surveys of its nodes.
     pub(super) changes: Changes,
     pub(super) snapshots: SnapshotWaits,
@@ -138,6 +141,7 @@ impl Queries {
             merged: None,
             served: VecDeque::new(),
             waiting: VecDeque::new(),
+            listing: Vec::new(),
             changes: Changes::default(),
             snapshots: SnapshotWaits::default(),
             rdb_copies: RdbCopies::default(),
@@ -207,15 +211,27 @@ impl Queries {
             Pause::Errand(errand) => {
                 self.changes.errands.begin(engine, connections, (requester, actor(connections)), *errand);
             }
-            Pause::Query(query) => {
-                self.waiting.push_back(PendingQuery { client, query, place: 0, spread: None });
-            }
+            Pause::Query(query) => self.add(engine, connections, client, query),
         }
+    }
+
+    fn add(&mut self, engine: &Engine, connections: &Connections, client: ConnectionId, query: Query) {
+        let others = if let Query::Clients(filter) = &query {
+            connections.list_others(engine, client, filter)
+        } else {
+            None
+        };
+        let pending = PendingQuery { client, query, place: 0, spread: None, others };
+        if pending.others.is_some() { self.listing.push(pending) } else { self.waiting.push_back(pending) }
     }
 
     /// Answers queries with the collected data, and starts the next census.
     #[inline]
     pub(super) fn attend(&mut self, worker: &mut QueryContext<'_>) {
+        if !self.listing.is_empty() {
+            let is_over = |it: &mut PendingQuery| it.others.iter().all(|it| it.is_over(worker.engine.now));
+            self.waiting.extend(self.listing.extract_if(.., is_over));
+        }
         if self.census.is_some() || self.merged.is_some() || !self.waiting.is_empty() {
             self.collect(worker);
         }
@@ -314,7 +330,7 @@ impl QueryContext<'_> {
                 Vec::new()
             },
             heaviest: if wanted.heaviest > 0 { self.heaviest(wanted.heaviest) } else { Vec::new() },
-            lists: wanted.lists.iter().map(|filter| self.list(filter)).collect(),
+            lists: wanted.lists.iter().map(|filter| self.connections.list(self.engine, filter)).collect(),
             killed: wanted
                 .kills
                 .iter()
@@ -328,12 +344,6 @@ impl QueryContext<'_> {
         }
     }
 
-    /// Ids and lines of matching connections.
-    fn list(&self, filter: &ClientFilter) -> Vec<(u64, String)> {
-        let matching = self.connections.slab.iter().filter(|(_, it)| it.matches(self.engine, filter));
-        matching.map(|(_, connection)| (connection.session.id, self.line(connection))).collect()
-    }
-
     /// The `count` connections with the largest buffers, of a bounded number from a random one on.
     fn heaviest(&self, count: usize) -> Vec<(usize, String)> {
         let slab = &self.connections.slab;
@@ -345,13 +355,11 @@ impl QueryContext<'_> {
             .map(|connection| (connection.held_bytes(), connection))
             .collect();
         found.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        found.into_iter().take(count).map(|(bytes, connection)| (bytes, self.line(connection))).collect()
-    }
-
-    /// The line of a connection in CLIENT LIST.
-    fn line(&self, connection: &Connection) -> String {
-        let traffic = connection.traffic(self.engine.now, &self.engine.shared);
-        client_line::describe(&connection.session, &traffic)
+        found
+            .into_iter()
+            .take(count)
+            .map(|(bytes, connection)| (bytes, connection.line(self.engine)))
+            .collect()
     }
 }
 
@@ -385,6 +393,8 @@ fn answer(
         }
         (Query::Clients(_), _) => {
             let list = lists.get(pending.place).cloned().unwrap_or_default();
+            let list =
+                pending.others.as_ref().map_or_else(|| list.clone(), |it| it.merged_with(&list).into());
             reply::verbatim_head(out, version, list.len());
             if list.len() < LONG_VALUE_BYTES_MIN {
                 out.extend_from_slice(&list);

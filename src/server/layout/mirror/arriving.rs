@@ -3,6 +3,7 @@
 //! Invariant: no request runs before the session has arrived, and this node knows every change of users that the
 //! follower knew. The client's address and certificate count, never those of the follower.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -72,6 +73,7 @@ impl Connections {
             lease: HeldLease::default(),
             gathers: 0,
             gathered: None,
+            listings: VecDeque::new(),
             used_until: Timestamp::default(),
             _place: place,
         };

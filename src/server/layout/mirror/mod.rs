@@ -15,6 +15,7 @@ mod forwarding;
 mod gate;
 mod handing_back;
 mod kills;
+mod listing;
 mod opening;
 mod resuming;
 mod roles;

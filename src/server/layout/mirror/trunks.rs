@@ -111,6 +111,8 @@ impl Connections {
             (TrunkFrame::Kill { id, age_ns, filter }, _) => {
                 self.handle_kill(engine, key, id, age_ns, filter)?;
             }
+            (TrunkFrame::List(filter), Side::Follower(_)) => self.handle_list(engine, key, filter)?,
+            (TrunkFrame::Listed(line), _) => self.handle_listed(engine, key, line)?,
             (TrunkFrame::Killed(count), _) => self.handle_killed(key, count)?,
             _ => return Err(LinkError::Misplaced),
         }
