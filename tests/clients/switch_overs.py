@@ -114,7 +114,7 @@ async def connect(number: int) -> Connection:
 
 async def run(mirror: Mirror, clients: int, changes: int) -> tuple[Load, list[float]]:
     """Returns the load, and the longest wait of a probe in each switch-over."""
-    load, pauses, primary = Load(), [], mirror.settle()[0]
+    load, pauses, primary = Load(), list[float](), mirror.settle()[0]
     mix = [load.pipeline] * 8 + [load.transact] * 5 + [load.pop] * 4 + [load.subscribe] * 2 + [load.read_stream]
     kinds: list[Callable[[Connection, int], Awaitable[None]]] = [load.probe] * len(NODES)
     kinds += itertools.islice(itertools.cycle(mix), clients - len(kinds) - 1)
@@ -124,7 +124,7 @@ async def run(mirror: Mirror, clients: int, changes: int) -> tuple[Load, list[fl
     tasks.append(asyncio.ensure_future(load.produce(connections[-1], 0)))
     for _ in range(changes):
         await asyncio.sleep(random.uniform(0.2, 0.4))
-        primary, load.longest_wait = random.choice([node for node in NODES if node != primary]), 0
+        primary, load.longest_wait = random.choice([node for node in NODES if node != primary]), 0.0
         await asyncio.to_thread(mirror.operate, primary, "switch-over", f"n{primary + 1}")
         await asyncio.sleep(0.1)
         pauses.append(load.longest_wait * 1000)
