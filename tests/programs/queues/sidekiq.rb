@@ -3,6 +3,10 @@ ENV["REDIS_URL"] = "redis://127.0.0.1:#{ENV.fetch('PORT')}"
 exec("sidekiq", "--concurrency", "10", "-r", File.expand_path(__FILE__)) if ARGV == ["work"]
 require "sidekiq"
 
+# With any server, Sidekiq logs each job, and redis-rb each call that it deprecates.
+Sidekiq.logger.level = Logger::WARN
+Redis.silence_deprecations = true
+
 class Note
   include Sidekiq::Worker
   def perform(number) = File.write("done", "#{number}\n", mode: "a")
