@@ -95,7 +95,7 @@ impl Row {
 }
 
 /// The commands without a row, each with the reason.
-pub(super) const LEFT_OUT: [(&str, &str); 21] = [
+pub(super) const LEFT_OUT: [(&str, &str); 22] = [
     ("AUTH", "checking a password is slow on purpose"),
     ("BGREWRITEAOF", "it needs a server that saves"),
     ("BGSAVE", "it needs a server that saves"),
@@ -108,6 +108,7 @@ pub(super) const LEFT_OUT: [(&str, &str); 21] = [
     ("FLUSHDB", "a second one finds nothing, and memory is freed after the reply"),
     ("LASTSAVE", "only operators send it"),
     ("LOLWUT", "only people send it"),
+    ("MODULE", "a node has no modules"),
     ("MONITOR", "it takes over its connection"),
     ("QUIT", "it closes its connection"),
     ("REPLCONF", "it only prepares SYNC"),
