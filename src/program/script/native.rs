@@ -80,8 +80,6 @@ pub(super) enum Word<'a> {
 pub(super) enum Kept {
     /// The table behind `_G`.
     Globals = 1,
-    /// Maps each read-only table to the table with its contents.
-    Contents,
     /// The compiled scripts.
     Compiled,
     /// The error handler of a run.

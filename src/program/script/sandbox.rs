@@ -38,10 +38,8 @@ pub(super) fn open() -> State {
 }
 
 fn build(stack: &Stack<'_>) -> Result<(), Raise> {
-    for kept in [Kept::Contents, Kept::Compiled] {
-        stack.push_table(0, 0);
-        stack.keep(kept);
-    }
+    stack.push_table(0, 0);
+    stack.keep(Kept::Compiled);
     stack.push_closure(base::describe_error, 0);
     stack.keep(Kept::Handler);
     let globals = stack.push_environment();
@@ -93,14 +91,12 @@ pub(super) fn protect(stack: &Stack<'_>) -> Result<(), Raise> {
     stack.push_copy(contents);
     stack.set_field(metatable, "__index");
     stack.set_functions(metatable, &[("__newindex", |_| Err(READ_ONLY.into()))]);
+    stack.push_private_key();
+    stack.push_copy(contents);
+    stack.set(metatable)?;
     let view = stack.push_table(0, 0);
     stack.push_copy(metatable);
     stack.set_metatable(view);
-    let all = stack.push_kept(Kept::Contents);
-    stack.push_copy(view);
-    stack.push_copy(contents);
-    stack.set(all)?;
-    stack.pop();
     stack.replace(contents);
     stack.truncate(contents);
     Ok(())
@@ -155,9 +151,8 @@ fn fill_table(stack: &Stack<'_>, table: Slot) {
 /// If the first argument is a read-only table, pushes its contents and returns true.
 fn push_contents(stack: &Stack<'_>) -> bool {
     let Some(slot) = stack.push_metatable(1) else { return false };
-    let all = stack.push_kept(Kept::Contents);
-    stack.push_copy(1);
-    stack.get(all);
+    stack.push_private_key();
+    stack.get(slot);
     stack.replace(slot);
     let is_view = stack.kind(slot) == Kind::Table;
     stack.truncate(if is_view { slot } else { slot - 1 });

@@ -924,6 +924,13 @@ impl<'a> Stack<'a> {
         self.push(|lua| unsafe { ffi::lua_pushlightuserdata(lua, ptr::null_mut()) })
     }
 
+    /// Pushes a key that no script can make. A table or function would be hashed by its address, on which the pace of
+    /// the collector, and so the course of a simulation, would then depend.
+    pub(super) fn push_private_key(&self) -> Slot {
+        // SAFETY: there is room, and Lua never follows the pointer.
+        self.push(|lua| unsafe { ffi::lua_pushlightuserdata(lua, ptr::without_provenance_mut(1)) })
+    }
+
     pub(super) fn push_boolean(&self, value: bool) -> Slot {
         self.push_value(Payload { boolean: value.into() }, ffi::LUA_TBOOLEAN)
     }

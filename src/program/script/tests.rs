@@ -226,6 +226,19 @@ fn errors_name_their_line() {
     ]);
 }
 
+/// Each look advances the time of a simulation, which must not depend on where the objects of a state lie.
+#[test]
+fn every_interpreter_looks_at_the_clock_equally_often() {
+    let mut benches: Vec<Bench> = (0..8).map(|_| Bench::new()).collect();
+    for step in 0..300 {
+        let length = if step % 7 == 0 { 16_000 } else { step };
+        let source = format!("return #string.rep('payload!', {length})");
+        benches.iter_mut().for_each(|bench| _ = bench.run(&source).unwrap());
+        let looks: Vec<usize> = benches.iter().map(|bench| bench.looks - bench.host.looks_left).collect();
+        assert_eq!(looks, [looks[0]; 8], "in step {step}");
+    }
+}
+
 #[test]
 fn nothing_shared_can_be_changed() {
     let mut bench = Bench::new();
