@@ -86,6 +86,7 @@ impl ClientPorts {
 
 /// Runs `load`, which notes its progress in percent. If that takes long, clients are told so.
 pub(crate) fn while_loading<R>(clients: &ClientPorts, percent: &AtomicU64, load: impl FnOnce() -> R) -> R {
+    crate::machine::simulate!(_ => load());
     std::thread::scope(|scope| {
         let (_loads, ended) = mpsc::channel::<()>();
         scope.spawn(move || {

@@ -2,14 +2,15 @@
 //!
 //! Invariant: the parts of a snapshot have no key in common, so each thread loads whole ones. Then one thread reads and
 //! checks the log. Each of the others gets every group, in order, and applies it to its own shards, so the result is
-//! that of a single thread. The bytes in between are bounded.
+//! that of a single thread. The bytes in between are bounded. With one core, the calling thread does everything.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{mem, panic, thread};
 
+use crate::machine::threads::cores;
 use annulus_cluster::mirror::GroupBacklog;
 use annulus_core::config::durability::{LOAD_BATCH_BYTES, LOAD_BATCHES_MAX, LOADERS_MAX};
 use annulus_core::protocol::logged_groups::LoggedGroups;
@@ -56,7 +57,8 @@ impl Tail {
 /// The reader's end.
 struct LoadSender<'t, P> {
     tail: &'t mut Tail,
-    loaders: Vec<SyncSender<Groups>>,
+    /// Each applies the groups, or sends them to the thread that does.
+    loaders: Vec<Box<dyn FnMut(Groups) + 't>>,
     groups: Vec<Vec<u8>>,
     bytes: usize,
     progress: P,
@@ -65,8 +67,7 @@ struct LoadSender<'t, P> {
 impl<P: FnMut(usize)> LoadSender<'_, P> {
     fn hand_over(&mut self) {
         let groups = Arc::new(mem::take(&mut self.groups));
-        // A loader ends early only by a panic, which is passed on when it is joined.
-        self.loaders.iter().for_each(|loader| _ = loader.send(Arc::clone(&groups)));
+        self.loaders.iter_mut().for_each(|loader| loader(Arc::clone(&groups)));
         self.tail.push(groups);
         (self.progress)(mem::take(&mut self.bytes));
     }
@@ -100,6 +101,9 @@ fn load_parts(
         }
         Ok(())
     };
+    if let [only] = loaders {
+        return load(only);
+    }
     thread::scope(|scope| {
         let spawn =
             |loader| thread::Builder::new().name("loader".into()).spawn_scoped(scope, move || load(loader));
@@ -118,8 +122,8 @@ pub(super) fn load_on_all_cores(
     backlog_bytes: u64,
     mut progress: impl FnMut(usize) + Send,
 ) -> Result<(Loaded, GroupBacklog), LoadError> {
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    let mut loaders: Vec<Loader<'_>> = loader.divide(cores.min(LOADERS_MAX)).collect();
+    let count = cores().min(LOADERS_MAX);
+    let mut loaders: Vec<Loader<'_>> = loader.divide(count).collect();
     let mut tail = Tail { bytes_max: backlog_bytes, ..Tail::default() };
     let loaded = thread::scope(|scope| {
         let snapshot = newest_snapshot(disk)?;
@@ -128,13 +132,18 @@ pub(super) fn load_on_all_cores(
         let mut feed =
             LoadSender { tail: &mut tail, loaders: Vec::new(), groups: Vec::new(), bytes: 0, progress };
         for loader in &mut loaders {
-            let (sender, batches) = sync_channel::<Groups>(LOAD_BATCHES_MAX);
-            feed.loaders.push(sender);
-            thread::Builder::new().name("loader".into()).spawn_scoped(scope, move || {
-                for groups in batches {
-                    groups.iter().for_each(|group| loader.apply(group).expect("the reader has checked it"));
-                }
-            })?;
+            let apply = move |groups: Groups| {
+                groups.iter().for_each(|group| loader.apply(group).expect("the reader has checked it"));
+            };
+            if count == 1 {
+                feed.loaders.push(Box::new(apply));
+                continue;
+            }
+            let (sender, batches) = sync_channel(LOAD_BATCHES_MAX);
+            // A loader ends early only by a panic, which is passed on when it is joined.
+            feed.loaders.push(Box::new(move |groups| _ = sender.send(groups)));
+            let thread = thread::Builder::new().name("loader".into());
+            thread.spawn_scoped(scope, move || batches.into_iter().for_each(apply))?;
         }
         load_log(disk, snapshot, &mut feed).inspect(|_| feed.hand_over())
     });

@@ -20,6 +20,13 @@ pub(crate) fn spawn<T: Send + 'static>(
     thread::Builder::new().name(name.into()).spawn(run)
 }
 
+/// The number of threads that can run at once. A simulated machine has one core: real threads would make its course
+/// depend on the rest of the process.
+pub(crate) fn cores() -> usize {
+    simulate!(_ => 1);
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
 /// Waits until the calling thread is unparked, for at most `timeout`.
 pub(crate) fn park_timeout(timeout: Duration) {
     simulate!(kernel => kernel.park(timeout));
