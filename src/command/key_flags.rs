@@ -1,4 +1,4 @@
-//! The flags with which COMMAND GETKEYSANDFLAGS describes what a command does to each of its keys.
+//! The flags with which COMMAND INFO and COMMAND GETKEYSANDFLAGS describe what a command does to each of its keys.
 //!
 //! Invariant: the flags are those of Valkey 9, or of Redis 8 for commands that only it has. They describe, and decide
 //! nothing: the rules of users follow [`KeyAccess`].
@@ -32,37 +32,41 @@ fn of_changed_collection(name: &str, subcommand: &[u8], access: KeyAccess) -> &'
     }
 }
 
+/// The flags of a key to which a command, or its subcommand, has this access.
+pub(crate) fn flags_of(spec: &Spec, subcommand: &[u8], access: KeyAccess) -> &'static [&'static str] {
+    match (spec.name, access) {
+        ("hgetex" | "pfcount", _) => &["RW", "access"],
+        ("xackdel", _) => &["RW", "update", "delete"],
+        ("pfmerge", KeyAccess::BOTH) => &["RW", "access", "insert"],
+        _ if matches!(spec.subject, Subject::Collection(_)) && access.has(KeyAccess::WRITE) => {
+            of_changed_collection(spec.name, subcommand, access)
+        }
+        ("append", _) => &["RW", "insert"],
+        ("del" | "delifeq" | "unlink", _) | ("delex", KeyAccess::WRITE) => &["RM", "delete"],
+        ("delex" | "delv", _) => &["RW", "delete"],
+        ("expire" | "expireat" | "persist" | "pexpire" | "pexpireat" | "setrange", _) => &["RW", "update"],
+        ("getdel" | "rename" | "renamenx", KeyAccess::BOTH) => &["RW", "access", "delete"],
+        ("msetnx" | "renamenx" | "setnx", _) => &["OW", "insert"],
+        (_, KeyAccess::NONE) => &["RO"],
+        (_, KeyAccess::READ) => &["RO", "access"],
+        (_, KeyAccess::WRITE) => &["OW", "update"],
+        _ => &["RW", "access", "update"],
+    }
+}
+
 /// The keys among the `arguments` of a command, each with its flags.
-pub fn flagged_keys<'a>(
-    spec: &Spec,
+pub fn flagged_keys<'s, 'a>(
+    spec: &'s Spec,
     arguments: &Arguments<'a>,
-) -> impl Iterator<Item = (&'a [u8], &'static [&'static str])> + use<'a> {
+) -> impl Iterator<Item = (&'a [u8], &'static [&'static str])> + use<'s, 'a> {
     let has = |option: &[u8]| arguments.iter_from(3, 1).any(|word| word.eq_ignore_ascii_case(option));
-    let (name, is_set) = (spec.name, spec.name == "set");
+    let (is_set, subcommand) = (spec.name == "set", arguments.get(1).unwrap_or_default());
     let (gets, if_equal) = (is_set && has(b"get"), is_set && has(b"ifeq"));
-    let (is_of_collections, subcommand) = (matches!(spec.subject, Subject::Collection(_)), arguments.get(1));
     spec.accessed_keys(arguments).map(move |(access, key)| {
-        let flags: &[&str] = match (name, access) {
-            ("hgetex" | "pfcount", _) => &["RW", "access"],
-            ("xackdel", _) => &["RW", "update", "delete"],
-            ("pfmerge", KeyAccess::BOTH) => &["RW", "access", "insert"],
-            _ if is_of_collections && access.has(KeyAccess::WRITE) => {
-                of_changed_collection(name, subcommand.unwrap_or_default(), access)
-            }
-            ("append", _) => &["RW", "insert"],
-            ("del" | "delifeq" | "unlink", _) | ("delex", KeyAccess::WRITE) => &["RM", "delete"],
-            ("delex" | "delv", _) => &["RW", "delete"],
-            ("expire" | "expireat" | "persist" | "pexpire" | "pexpireat" | "setrange", _) => {
-                &["RW", "update"]
-            }
-            ("getdel" | "rename" | "renamenx", KeyAccess::BOTH) => &["RW", "access", "delete"],
-            ("msetnx" | "renamenx" | "setnx", _) => &["OW", "insert"],
+        let flags: &[&str] = match (spec.name, access) {
             ("set", _) if if_equal && !gets => &["OW", "update"],
             ("set" | "setv", KeyAccess::BOTH) if !gets => &["RW", "update"],
-            (_, KeyAccess::NONE) => &["RO"],
-            (_, KeyAccess::READ) => &["RO", "access"],
-            (_, KeyAccess::WRITE) => &["OW", "update"],
-            _ => &["RW", "access", "update"],
+            _ => flags_of(spec, subcommand, access),
         };
         (key, flags)
     })

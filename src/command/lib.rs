@@ -26,6 +26,7 @@ pub mod functions;
 pub mod hash;
 pub mod hyperloglog;
 pub mod key_flags;
+pub mod key_specifications;
 pub mod keyspace;
 pub mod level;
 pub mod list;

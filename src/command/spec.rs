@@ -124,12 +124,12 @@ pub struct KeyPositions {
     /// The index of an argument that says how many keys follow it. A `first` key stands before these.
     pub(crate) count_at: Option<NonZeroU8>,
     /// The words that say where they are, if any do.
-    marked: Option<Marked>,
+    pub(crate) marked: Option<Marked>,
 }
 
 /// Keys that are found by the words before them.
 #[derive(Clone, Copy, Debug)]
-enum Marked {
+pub(crate) enum Marked {
     /// The first half of what follows the word STREAMS.
     Streams,
     /// The first key, and a destination among the options from this index on.
@@ -356,7 +356,7 @@ pub struct Spec {
     names_one_key: bool,
     /// Whether it has subcommands with permissions of their own.
     pub has_subcommands: bool,
-    accesses: Accesses,
+    pub(crate) accesses: Accesses,
     pub subject: Subject,
     pub role: Role,
     /// The version of the protocol between nodes from which all of them have it, or 0 if all that can meet have.

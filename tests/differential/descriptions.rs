@@ -78,6 +78,24 @@ fn commands_are_described_as_by_valkey() {
 }
 
 #[test]
+fn keys_are_specified_as_by_valkey() {
+    if !Need::Valkey.is_met() {
+        return;
+    }
+    let specifications = |connection: &mut Connection, name: &str| -> Vec<Vec<Tree>> {
+        let described = Tree::of(&connection.ask(&words(&format!("COMMAND INFO {name}")))).items.remove(0);
+        let without_notes = |mut one: Tree| one.items.split_off(one.items.len() - 6);
+        described.items.into_iter().skip(8).take(1).flat_map(|all| all.items).map(without_notes).collect()
+    };
+    let (server, annulus) = (Server::reference(Reference::Valkey9), Server::annulus());
+    let (there, here) = (&mut Connection::open(&server, 3), &mut Connection::open(&annulus, 3));
+    let mut differing = &names(there, "COMMAND LIST") & &names(here, "COMMAND LIST");
+    assert_eq!(specifications(here, "sort").len(), 3);
+    differing.retain(|name| specifications(here, name) != specifications(there, name));
+    assert_eq!(Vec::from_iter(differing), OF_SHARD_CHANNELS);
+}
+
+#[test]
 fn rules_with_any_category_allow_what_they_do_in_valkey() {
     if !Need::Valkey.is_met() {
         return;

@@ -6,6 +6,7 @@ use crate::execute::context::Context;
 use annulus_command::Reply;
 use annulus_command::error::{CommandError, capitals, check_names, name_pattern};
 use annulus_command::key_flags::flagged_keys;
+use annulus_command::key_specifications::key_specifications;
 use annulus_command::spec::{COMMANDS, KeyPositions, Spec, Subject, entry, find};
 use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::users::actions::Action;
@@ -161,6 +162,7 @@ struct Description {
     arity: i8,
     flags: Vec<&'static str>,
     keys: Option<KeyPositions>,
+    key_specifications: Vec<Reply<'static>>,
     categories: Categories,
     subcommands: Vec<Reply<'static>>,
 }
@@ -176,9 +178,9 @@ impl Description {
             Reply::Integer(self.keys.map_or(0, |keys| keys.last.into())),
             Reply::Integer(first.and(self.keys).map_or(0, |keys| keys.step.into())),
             Reply::Set(self.categories.names().map(Reply::Status).collect()),
-            // There are no tips or key specifications.
+            // Tips would have clients send to all nodes what any node answers for the whole cluster.
             Reply::array([]),
-            Reply::array([]),
+            Reply::Set(self.key_specifications.into_iter().collect()),
             Reply::array(self.subcommands),
         ])
     }
@@ -201,6 +203,11 @@ fn describe(command: &Spec) -> Reply<'static> {
         arity: command.arity,
         flags: command.flag_names().chain(implied_flags(command.group)).collect(),
         keys: Some(command.keys),
+        key_specifications: if command.has_subcommands {
+            Vec::new()
+        } else {
+            key_specifications(command, b"")
+        },
         categories: Categories::of(command),
         subcommands: subcommands.collect(),
     }
@@ -210,11 +217,16 @@ fn describe(command: &Spec) -> Reply<'static> {
 /// Describes a subcommand, unless it is one that only the rules of users know.
 fn describe_subcommand(command: &Spec, subcommand: Action) -> Option<Reply<'static>> {
     let (name, categories) = subcommand.described();
-    let arity = arity(command, name.split_once('|')?.1.as_bytes())?;
+    let own_name = name.split_once('|')?.1.as_bytes();
+    let arity = arity(command, own_name)?;
     let accesses = [(Categories::READ, "readonly"), (Categories::WRITE, "write")];
     let access = accesses.into_iter().find(|(it, _)| categories.overlaps(*it)).map(|(_, flag)| flag);
     let inherited = command.flag_names().filter(|flag| accesses.iter().all(|(_, other)| flag != other));
     let flags = access.into_iter().chain(inherited).chain(implied_flags(categories)).collect();
     let keys = access.map(|_| command.keys);
-    Some(Description { name, arity, flags, keys, categories, subcommands: Vec::new() }.reply())
+    let key_specifications = access.map_or(Vec::new(), |_| key_specifications(command, own_name));
+    Some(
+        Description { name, arity, flags, keys, key_specifications, categories, subcommands: Vec::new() }
+            .reply(),
+    )
 }
