@@ -240,3 +240,15 @@ fn the_keys_that_clients_wait_for_are_limited() {
     client.send(&request(&[vec!["BLPOP"], vec!["k"; WAITED_KEYS_MAX + 1], vec!["0"]].concat()));
     assert!(client.reply().error().starts_with("OVERLOADED the clients of a node may wait"));
 }
+
+#[test]
+fn a_read_of_the_last_entry_that_has_waited_gets_only_the_last() {
+    let node = node(|_| {});
+    let site = Site(&|_| Client::connect(node.address()));
+    let mut waiters =
+        ["XREAD BLOCK 0 STREAMS s +", "XREAD BLOCK 0 STREAMS s t + $"].map(|it| site.blocked(0, it));
+    assert_eq!(site.0(0).info("total_blocking_keys"), 2);
+    says(&mut site.0(0), "MULTI;XADD s 1 a 1;XADD s 2 a 2;EXEC", "+OK +QUEUED +QUEUED *2 $3 1-0 $3 2-0");
+    waiters.iter_mut().for_each(|waiter| says(waiter, "", "*1 *2 $1 s *1 *2 $3 2-0 *2 $1 a $1 2"));
+    wait_until("no key has a waiter", || site.0(0).info("total_blocking_keys") == 0);
+}

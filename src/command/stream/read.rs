@@ -154,7 +154,7 @@ fn read(call: &mut Call<'_>, is_of_group: bool) -> Result<(), CommandError> {
     }
     call.out.nil_array();
     if request.blocks {
-        let relative = (ids_at..).zip(streams).filter(|(at, _)| matches!(&arguments[*at], b"$" | b"+"));
+        let relative = (ids_at..).zip(streams).filter(|(at, _)| &arguments[*at] == b"$");
         let replaced = relative.map(|(at, (_, after))| (at, after.text().to_vec())).collect();
         call.blocked = Some(Blocked { timeout: request.timeout, replaced });
     }
