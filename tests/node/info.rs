@@ -102,6 +102,8 @@ fn memory_and_the_log_of_commands_are_described() {
             ("MEMORY DOCTOR", "+QUEUED"),
             ("EXEC", "[\"This node"),
             ("LOLWUT", "\"Annulus ver. "),
+            ("CONFIG SET extended-redis-compatibility yes", "+OK"),
+            ("LOLWUT", "\"Redis ver. 7."),
             ("COMMAND LIST FILTERBY PATTERN memory?us*", "[\"memory|usage\"]"),
             ("CONFIG SET commandlog-execution-slower-than 0", "+OK"),
             ("COMMANDLOG RESET slow", "+OK"),

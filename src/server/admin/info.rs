@@ -212,6 +212,7 @@ fn clients(text: &mut String, node: &Facts<'_>) {
     line(text, "connected_clients", node.shared.clients.count());
     line(text, "maxclients", node.shared.settings.connections_max());
     line(text, "blocked_clients", node.shared.waiters.blocked() + node.shared.clients.pause.waiting());
+    line(text, "total_blocking_keys", node.shared.waiters.awaited_keys());
     lines(text, redis_fields::pause(node));
     line(text, "pubsub_clients", node.shared.channels.counts.subscribers.load(Ordering::Relaxed));
     node.shared.tracking.named()[..1].iter().for_each(|(name, count)| line(text, name, count));

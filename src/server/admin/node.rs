@@ -130,7 +130,10 @@ pub(super) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
 
 /// LOLWUT: the version, without a picture.
 pub(super) fn lolwut(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let text = concat!("Annulus ver. ", env!("CARGO_PKG_VERSION"), "\n");
-    reply::verbatim(context.out.bytes(), context.session.resp, text);
+    let text = match context.engine.shared.settings.is_named_redis() {
+        true => format!("Redis ver. {}\n", annulus_command::REDIS_VERSION),
+        false => concat!("Annulus ver. ", env!("CARGO_PKG_VERSION"), "\n").into(),
+    };
+    reply::verbatim(context.out.bytes(), context.session.resp, &text);
     Ok(())
 }

@@ -68,6 +68,11 @@ impl Waiters {
         self.blocked_clients.load(Ordering::Relaxed)
     }
 
+    /// The number of this node's keys that have waiters.
+    pub(crate) fn awaited_keys(&self) -> usize {
+        self.buckets.iter().map(|bucket| bucket.len.load(Ordering::Relaxed)).sum()
+    }
+
     /// The `count` keys with most waiters, and the numbers of these.
     pub(crate) fn most_awaited(&self, count: usize) -> Vec<(Box<[u8]>, usize)> {
         let (mut most, mut left) = (Vec::<(Box<[u8]>, usize)>::new(), AWAITED_COMPARED_MAX);
