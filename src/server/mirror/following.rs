@@ -59,6 +59,11 @@ impl Following {
     ) -> Self {
         host.heartbeats().follow(term, primary.node);
         let has_link = topology.nodes[&primary.node].protocol.contain(ProtocolVersions::V24);
+        let mut for_heartbeats = Dialing::new(primary, Purpose::Heartbeats, FOR_HEARTBEATS);
+        if topology.mirror.as_ref().is_some_and(|mirror| mirror.succession.avoids.is_some()) {
+            // After a hand-over, clients wait for the other handshakes. The stream carries heartbeats meanwhile.
+            for_heartbeats.due_at = now.after(BEAT_INTERVAL);
+        }
         Self {
             term,
             primary,
@@ -66,8 +71,7 @@ impl Following {
             dialing: Dialing::new(primary, Purpose::Follow, TO_PRIMARY),
             stream: None,
             told_at: now,
-            heartbeats: has_link
-                .then(|| (Dialing::new(primary, Purpose::Heartbeats, FOR_HEARTBEATS), Weak::new())),
+            heartbeats: has_link.then(|| (for_heartbeats, Weak::new())),
             contact: Contact::new(now),
             fit_since: None,
             accepts_resignation: false,

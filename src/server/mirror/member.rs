@@ -185,6 +185,7 @@ impl Member {
         self.set_role(host, role);
         let wish = self.wish(host, mirror, process, now);
         if host.mirror().set_wish(wish) {
+            tracing::debug!(?wish, "this member asks the topology log for something else");
             // If the mailbox is full, the control thread is awake.
             let _ = host.cluster.control.send(ToControl::Wake);
         }
@@ -354,6 +355,7 @@ impl Member {
             if matches!(self.role, WorkerRole::Gathers(_)) {
                 (self.handed_back, *host.mirror().sessions.gathering()) = (None, None);
             }
+            tracing::debug!(?role, "the workers get another role");
             self.role = role;
             host.mirror().set_role(role, &host.shared.mailboxes);
             self.status_at = Timestamp::default();
@@ -396,7 +398,8 @@ impl Member {
             Part::Leading(leading, _) if !leading.is_open() => seal(mirror.changing)
                 .filter(|_| may_undo && !leading.feeds.iter().any(FollowerStream::is_copying)),
             Part::Leading(..) if mirror.primary.is_some_and(|it| !it.is_open) => {
-                Some(MirrorChange::Opened { term })
+                // The clients that wait for a gathering need the cores first.
+                Some(MirrorChange::Opened { term }).filter(|_| !matches!(self.role, WorkerRole::Gathers(_)))
             }
             Part::Leading(leading, Some(abdication)) => {
                 abdication.seal(host, leading, &self.history, mirror, now)

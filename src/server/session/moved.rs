@@ -31,6 +31,7 @@ type OwnedWords = Vec<Word>;
 #[derive(Default, Debug, Serialize, Deserialize)]
 pub(crate) struct MovedSession {
     /// What a follower sends of any session.
+    #[serde(serialize_with = "owned_whole", deserialize_with = "owned_bytes")]
     pub(crate) passed: Vec<u8>,
     /// The term in which it has run its last request; `None` if it has run none on a primary.
     pub(crate) term: Option<u64>,
