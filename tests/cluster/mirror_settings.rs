@@ -1,5 +1,5 @@
-//! CONFIG and ACL LOG in a mirror mean the same through every member, before and after it has passed a client on.
-//! A cache stays one when another member takes over.
+//! CONFIG, ACL LOG and MONITOR in a mirror mean the same through every member, before and after it has passed a client
+//! on. A cache stays one when another member takes over.
 
 use rustix::process::Signal;
 use support::harness::{Client, Reply, call, wait_until};
@@ -156,4 +156,41 @@ fn a_cache_keeps_the_keys_that_were_read_when_another_member_takes_over() {
     assert!(client.info("evicted_keys") > 900, "the cache is full");
     let kept = client.call(&with_hot("EXISTS")).number();
     assert!(kept >= 95, "{kept} of the 100 keys that were read are left");
+}
+
+#[test]
+fn a_reset_through_a_follower_empties_both_slow_logs_that_its_client_can_read() {
+    let cluster = mirror(3, &[]);
+    let [_, follower, _] = roles(&cluster);
+    let mut client = cluster.resp(follower);
+    converse(&mut client, &[("CONFIG SET slowlog-log-slower-than 0", "+OK"), ("ECHO early", "\"early\"")]);
+    converse(&mut passed_on(&cluster, follower), &[("ECHO early", "\"early\"")]);
+    converse(&mut client, &[("SLOWLOG RESET", "+OK"), ("DEL late", ":0")]);
+    let commands = |client: &mut Client| -> Vec<String> {
+        let entries = call(client, "SLOWLOG GET -1");
+        entries.items().into_iter().map(|entry| entry.items().remove(3).items().remove(0).text()).collect()
+    };
+    assert_eq!(commands(&mut client), ["DEL", "SLOWLOG"]);
+    assert_eq!(commands(&mut cluster.resp(follower)), [""; 0]);
+}
+
+#[test]
+fn a_monitor_sees_what_followers_answer_themselves() {
+    let cluster = mirror(3, &[]);
+    let [_, follower, other] = roles(&cluster);
+    let mut monitor = cluster.resp(follower);
+    assert_eq!(call(&mut monitor, "MONITOR"), Reply::ok());
+    let mut sees = |words: &str| {
+        let Reply::Simple(line) = monitor.reply() else { panic!("it is no line") };
+        assert!(line.ends_with(words), "{line}");
+    };
+    for mut client in [cluster.resp(follower), cluster.resp(follower)] {
+        client.send(b"PING\r\nAT one EXISTS k\r\nDEL k\r\n");
+        [r#""PING""#, r#""EXISTS" "k""#, r#""DEL" "k""#].into_iter().for_each(&mut sees);
+    }
+    let (mut client, long) = (cluster.resp(follower), "x".repeat(100_000));
+    assert_eq!(client.call(&["ECHO", &long]), Reply::bulk(&long));
+    sees(r#""MONITOR" "DROPPED" "1""#);
+    assert_eq!(cluster.resp(other).info("mirror_is_primary"), 0, "an operator still asks this member");
+    sees(r#""INFO" "everything""#);
 }

@@ -25,6 +25,8 @@ pub enum MemberQuestion {
     Refusals(usize),
     /// Empty its ACL LOG.
     ForgetRefusals,
+    /// Empty its slow log.
+    ForgetSlowLog,
 }
 
 /// An answer. The order of the variants is their encoding.

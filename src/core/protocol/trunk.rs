@@ -84,6 +84,15 @@ pub enum TrunkFrame<'a> {
     List(&'a [u8]),
     /// A line of the answer to the oldest such question. An empty one ends that answer.
     Listed(&'a [u8]),
+    /// Whether the primary has a monitor.
+    Monitored(bool),
+    /// A request that the follower has answered itself meanwhile.
+    Shown {
+        /// How many were left out before it.
+        dropped: u64,
+        /// Its line for monitors, or nothing.
+        line: &'a [u8],
+    },
 }
 
 fn head(kind: u8, number: u64, length: usize) -> [u8; HEAD_BYTES] {
@@ -131,6 +140,8 @@ pub fn encode_trunk_frame(frame: &TrunkFrame<'_>, out: &mut Vec<u8>) {
         }
         TrunkFrame::List(filter) => put(16, 0, &[filter]),
         TrunkFrame::Listed(line) => put(17, 0, &[line]),
+        TrunkFrame::Monitored(is_monitored) => put(18, is_monitored.into(), &[]),
+        TrunkFrame::Shown { dropped, line } => put(19, dropped, &[line]),
     }
 }
 
@@ -174,6 +185,8 @@ pub fn decode_trunk_frame(input: &[u8]) -> Result<Option<(TrunkFrame<'_>, usize)
         }
         (16, _) => TrunkFrame::List(payload),
         (17, _) => TrunkFrame::Listed(payload),
+        (18, []) => TrunkFrame::Monitored(number > 0),
+        (19, _) => TrunkFrame::Shown { dropped: number, line: payload },
         _ => return Err(broken(Field::Opcode, Fault::Undefined)),
     };
     Ok(Some((frame, HEAD_BYTES + length)))
@@ -207,10 +220,19 @@ fn frames_have_the_documented_bytes_and_others_are_refused() {
         assert_eq!(decode_trunk_frame(&bytes), Ok(Some((frame, bytes.len()))));
         assert!((0..bytes.len()).all(|end| decode_trunk_frame(&bytes[..end]) == Ok(None)));
     }
-    for (kind, frame) in [(16, TrunkFrame::List(b"f")), (17, TrunkFrame::Listed(b"f"))] {
+    let with_other_numbers: [(TrunkFrame<'_>, u8, &[u8]); 4] = [
+        (TrunkFrame::List(b"f"), 0, b"f"),
+        (TrunkFrame::Listed(b"f"), 0, b"f"),
+        (TrunkFrame::Monitored(true), 1, b""),
+        (TrunkFrame::Shown { dropped: 2, line: b"f" }, 2, b"f"),
+    ];
+    for (kind, (frame, number, payload)) in (16..).zip(with_other_numbers) {
         let mut bytes = Vec::new();
         encode_trunk_frame(&frame, &mut bytes);
-        assert_eq!(bytes, [kind, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, b'f']);
+        assert_eq!(
+            bytes,
+            [&[kind, number, 0, 0, 0, 0, 0, 0, 0, payload.len() as u8, 0, 0, 0], payload].concat()
+        );
         assert_eq!(decode_trunk_frame(&bytes), Ok(Some((frame, bytes.len()))));
     }
     for (kind, length) in [(99, 0), (15, 0), (2, 0), (9, 0), (1, 2)] {

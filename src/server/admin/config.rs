@@ -17,7 +17,6 @@ use crate::machine::log_level::{log_level, set_log_level};
 use crate::machine::{memory, process};
 use crate::session::addressed::passing_member;
 use crate::shared::Shared;
-use crate::shared::census::Forget;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::description::settings_in_effect;
 use crate::shared::saving::Saving;
@@ -106,7 +105,7 @@ pub(super) fn config(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
             set(context, arguments, true)?;
         }
         Asked::Set => return Err(CommandError::Syntax),
-        Asked::ForgetStatistics => context.ask(Query::Forget(Forget::Statistics)),
+        Asked::ForgetStatistics => context.ask(Query::ForgetStatistics),
         Asked::Help => context.help(&help().lines().collect::<Vec<_>>()),
         Asked::Rewrite => return Err(CommandError::NoConfigFile),
     }

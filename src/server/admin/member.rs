@@ -30,5 +30,9 @@ pub(crate) fn answer_member(shared: &Shared, now: Timestamp, question: &MemberQu
             shared.users.forget_refusals();
             MemberAnswer::Yes
         }
+        MemberQuestion::ForgetSlowLog => {
+            shared.run.forget_slow_entries();
+            MemberAnswer::Yes
+        }
     }
 }

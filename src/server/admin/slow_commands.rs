@@ -1,18 +1,21 @@
 //! SLOWLOG, and COMMANDLOG, which Valkey has for the same log.
 //!
 //! Invariant: a command sees and removes only the entries that were made before it began. So SLOWLOG GET does not
-//! return itself, and a slow SLOWLOG RESET stays in the log.
+//! return itself, and a slow SLOWLOG RESET stays in the log. A client of a follower reads first that member's log, and
+//! then the primary's, so it resets both.
 
 use std::sync::atomic::Ordering;
 
 use crate::execute::context::Context;
+use crate::execute::errand::Errand;
 use crate::execute::query::Query;
-use crate::shared::census::Forget;
+use crate::session::addressed::passing_member;
 use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, capitals};
 use annulus_command::subcommand::{Arities, Subcommands};
 use annulus_command::{Reply, string};
 use annulus_core::config::work::SLOW_ENTRIES_TOLD;
+use annulus_core::message::member::MemberQuestion;
 use annulus_core::protocol::resp::request::Arguments;
 
 const SLOWLOG_HELP: &[&str] = &[
@@ -87,12 +90,23 @@ pub(super) fn commandlog(context: &mut Context<'_>, arguments: &Arguments<'_>) -
     Ok(())
 }
 
+/// Whether these are the arguments of SLOWLOG RESET or COMMANDLOG RESET.
+pub(crate) fn resets_slow_log(arguments: &Arguments<'_>) -> bool {
+    matches!(SLOWLOG.choose(arguments).or_else(|_| COMMANDLOG.choose(arguments)), Ok(Asked::Forget))
+}
+
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>, asked: Asked) -> Result<(), CommandError> {
     let before = context.engine.shared.run.next_slow_entry.load(Ordering::Relaxed);
     match asked {
         Asked::Get => context.ask(Query::SlowLog { count: Some(count(arguments)?), before }),
         Asked::Length => context.ask(Query::SlowLog { count: None, before }),
-        Asked::Forget => context.ask(Query::Forget(Forget::SlowLog { before })),
+        Asked::Forget => {
+            context.engine.shared.run.forget_slow_entries();
+            match passing_member(&context.engine.shared, context.session.id) {
+                Some(member) => context.ask(Errand::asking(vec![member], MemberQuestion::ForgetSlowLog)),
+                None => context.reply(&Reply::Done),
+            }
+        }
         Asked::Help => context.help(SLOWLOG_HELP),
     }
     Ok(())

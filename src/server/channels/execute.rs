@@ -71,6 +71,8 @@ pub(crate) struct Publishing {
     /// The workers that have got messages, and were not woken yet.
     pub(crate) unwoken: Vec<u16>,
     pub(crate) monitored: MonitoredScript,
+    /// On a follower, the lines of this turn for the monitors of the primary.
+    pub(crate) relayed_lines: Vec<Vec<u8>>,
     /// The workers that the messages of the last program, and the last keyspace notifications, have gone to.
     pub(crate) reached: BTreeSet<u16>,
     /// Buffers for keyspace notifications.

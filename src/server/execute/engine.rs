@@ -15,7 +15,6 @@ use crate::execute::workbench::Workbench;
 use crate::machine::clock::Clock;
 use crate::session::transaction::QueueLimit;
 use crate::shared::Shared;
-use crate::shared::census::Forget;
 use crate::shared::key_samples::KeySamples;
 use crate::shared::mirror::MirrorHandle;
 use crate::shared::slow_log::SlowLog;
@@ -276,18 +275,13 @@ impl Engine {
         Bounds { now: WallTime(0), key_bytes_max, value_bytes_max: 0, space }.check_key(key)
     }
 
-    /// Resets the counters or the slow log.
-    pub(crate) fn forget(&mut self, what: Forget) {
-        match what {
-            Forget::Statistics => {
-                self.recorder = Recorder::new(OPERATIONS);
-                self.shared.store.evictor().forget();
-                self.shared.store.expired_fields().store(0, Ordering::Relaxed);
-                self.shared.channels.forget_counts();
-                self.shared.monitors.forget_counts();
-                self.shared.users.forget_counts();
-            }
-            Forget::SlowLog { before } => self.slow_log.forget(before),
-        }
+    /// Resets the counters and latencies.
+    pub(crate) fn forget_statistics(&mut self) {
+        self.recorder = Recorder::new(OPERATIONS);
+        self.shared.store.evictor().forget();
+        self.shared.store.expired_fields().store(0, Ordering::Relaxed);
+        self.shared.channels.forget_counts();
+        self.shared.monitors.forget_counts();
+        self.shared.users.forget_counts();
     }
 }

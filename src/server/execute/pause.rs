@@ -90,7 +90,7 @@ impl Pause {
         match self {
             Self::Query(query) => matches!(
                 query,
-                Query::Kill { .. } | Query::Forget(_) | Query::Unblock(..) | Query::PauseKnown
+                Query::Kill { .. } | Query::ForgetStatistics | Query::Unblock(..) | Query::PauseKnown
             ),
             Self::Survey | Self::RdbCopy(_) | Self::Relay(_) => false,
             _ => true,

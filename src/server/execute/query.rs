@@ -1,7 +1,6 @@
 //! Queries: requests that need data of all workers, or act on all of them.
 
 use crate::session::client_filter::ClientFilter;
-use crate::shared::census::Forget;
 use annulus_core::message::RequestId;
 use annulus_program::wait::Unblocking;
 
@@ -20,8 +19,8 @@ pub(crate) enum Query {
     Clients(ClientFilter),
     /// Close the connections that match; `counted` selects the form of the reply.
     Kill { filter: ClientFilter, counted: bool },
-    /// Reset the counters or the slow log of all workers.
-    Forget(Forget),
+    /// Reset the counters of all workers.
+    ForgetStatistics,
     /// End the blocking command of the client with this id.
     Unblock(u64, Unblocking),
     /// Wait until all workers have finished the requests that they were running without knowing of CLIENT PAUSE.

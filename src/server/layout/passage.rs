@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use slab::Slab;
 
+use crate::layout::mirror::monitoring::MonitorRelay;
 use crate::net::link::Wire;
 use crate::net::transport::Transport;
 use crate::net::trunk::TrunkEnd;
@@ -152,6 +153,8 @@ pub(super) struct Outbound {
     pub(super) lease: GrantedLease,
     /// The term for whose sessions the primary waits, until it is answered.
     pub(super) gathers: Option<u64>,
+    /// It is there while the primary has a monitor.
+    pub(super) monitor_relay: Option<MonitorRelay>,
 }
 
 pub(super) struct Inbound {
@@ -166,6 +169,8 @@ pub(super) struct Inbound {
     pub(super) gathered: Option<(u64, (u16, u16))>,
     /// The questions for CLIENT LIST that the follower has not answered.
     pub(super) listings: VecDeque<Arc<Listing>>,
+    /// Whether the follower was told that this node has a monitor.
+    pub(super) is_monitored: bool,
     /// Until when replies for its clients may be on their way.
     pub(super) used_until: Timestamp,
     pub(super) _place: TrunkPlace,

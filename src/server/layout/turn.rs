@@ -23,8 +23,8 @@ impl Layout {
 
     /// Sends the bytes of the clients that are passed on. Returns whether more can be read without an event.
     #[inline]
-    pub(crate) fn flush_passed(&self, connections: &mut Connections) -> bool {
-        matches!(self, Self::Mirror(_)) && connections.flush_trunks()
+    pub(crate) fn flush_passed(&self, engine: &mut Engine, connections: &mut Connections) -> bool {
+        matches!(self, Self::Mirror(_)) && connections.end_turn_of_trunks(engine)
     }
 
     /// How long a worker may sleep whose own work is due at this time.

@@ -6,7 +6,7 @@
 pub(crate) mod commands;
 mod delivery;
 pub(crate) mod execute;
-mod requests;
+pub(crate) mod requests;
 pub(crate) mod session;
 pub(crate) mod shared;
 pub(crate) mod worker;

@@ -162,7 +162,18 @@ fn show_command(
 /// Gives the line of the running request to the monitors whose samples have `lot`.
 fn show(engine: &mut Engine, lot: u32, database: Space, write: impl Fn(&mut Vec<u8>, Origin)) {
     let client = Some(engine.shared.clients.origin_of(engine.peer));
-    let write = |out: &mut Vec<u8>| write(out, Origin { at_us: engine.time.wall_us(), database, client });
+    let origin = Origin { at_us: engine.time.wall_us(), database, client };
+    if engine.shared.monitors.are_relayed() {
+        let mut line = Vec::new();
+        write(&mut line, origin);
+        engine.charge_value(line.len());
+        engine.publishing.relayed_lines.push(line);
+    }
+    show_line(engine, lot, |out| write(out, origin));
+}
+
+/// Gives a line to those monitors of this node whose samples have `lot`.
+pub(crate) fn show_line(engine: &mut Engine, lot: u32, write: impl Fn(&mut Vec<u8>)) {
     let wake = |worker| {
         engine.wake_for_messages([worker]);
         engine.publishing.set_due(true);

@@ -5,7 +5,7 @@
 
 use std::mem;
 use std::num::NonZeroU32;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use annulus_core::config::monitor::{ALL_BACKLOGS_BYTES_MAX, BACKLOG_BYTES_MAX, MONITORS_MAX};
@@ -45,6 +45,10 @@ impl Monitor {
 #[derive(Default)]
 pub(crate) struct Monitors {
     all: RwLock<Vec<Arc<Monitor>>>,
+    /// Their number, for a look in each turn.
+    count: AtomicUsize,
+    /// On a follower, the number of trunks on which the primary has said that it has a monitor.
+    pub(crate) relays: AtomicUsize,
     dropped: AtomicU64,
 }
 
@@ -53,8 +57,18 @@ impl Monitors {
         self.all.read().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether the node has a monitor, or its primary has.
     pub(crate) fn are_present(&self) -> bool {
-        !self.all().is_empty()
+        self.has_own() || self.are_relayed()
+    }
+
+    #[inline]
+    pub(crate) fn has_own(&self) -> bool {
+        self.count.load(Ordering::Relaxed) > 0
+    }
+
+    pub(crate) fn are_relayed(&self) -> bool {
+        self.relays.load(Ordering::Relaxed) > 0
     }
 
     /// Whether the sample of any monitor has the random number `lot`.
@@ -67,11 +81,14 @@ impl Monitors {
         let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
         let monitor = Arc::new(Monitor { worker, sample, backlog: Mutex::default() });
         (all.len() < MONITORS_MAX).then(|| all.push(Arc::clone(&monitor)))?;
+        self.count.store(all.len(), Ordering::Relaxed);
         Some(monitor)
     }
 
     pub(crate) fn remove(&self, monitor: &Arc<Monitor>) {
-        self.all.write().unwrap_or_else(PoisonError::into_inner).retain(|other| !Arc::ptr_eq(other, monitor));
+        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|other| !Arc::ptr_eq(other, monitor));
+        self.count.store(all.len(), Ordering::Relaxed);
     }
 
     /// Gives a line to each monitor whose sample has the random number `lot`, and calls `wake` with the workers that

@@ -31,6 +31,10 @@ impl WorkerMonitors {
         }
         session.monitoring.is_monitor = true;
         engine.shared.users.review_sessions();
+        if engine.shared.mirror.is_some() {
+            // Each of them tells the followers on its trunks.
+            engine.wake_for_messages(0..engine.shared.mailboxes.len() as u16);
+        }
         Ok(())
     }
 

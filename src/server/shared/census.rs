@@ -21,15 +21,6 @@ use annulus_core::types::{KeyHash, NodeNumber, ValueType};
 use annulus_program::wait::Unblocking;
 use annulus_store::Store;
 
-/// What to reset.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Forget {
-    /// Counters and latencies.
-    Statistics,
-    /// The entries of the slow log with lower ids than this.
-    SlowLog { before: u64 },
-}
-
 /// The data that is requested from every worker, for all queries of one round.
 #[derive(Default)]
 pub(crate) struct Wanted {
@@ -46,8 +37,8 @@ pub(crate) struct Wanted {
     pub(crate) kills: Vec<ClientFilter>,
     /// Clients to unblock, by their ids.
     pub(crate) unblocks: Vec<(u64, Unblocking)>,
-    /// What to reset, before any data is collected.
-    pub(crate) forgets: Vec<Forget>,
+    /// Whether to reset the counters, before any data is collected.
+    pub(crate) forgets_statistics: bool,
 }
 
 /// The data of one or several workers. Lists are in the order of the filters.

@@ -24,6 +24,8 @@ pub(crate) struct Run {
     pub(crate) http_stop: Notify,
     /// The id of the next slow command.
     pub(crate) next_slow_entry: AtomicU64,
+    /// The entries with lower ids were reset.
+    pub(crate) first_slow_entry: AtomicU64,
 }
 
 impl Run {
@@ -32,6 +34,11 @@ impl Run {
         let random = RandomState::new();
         let id = (0..5).map(|part: u8| format!("{:08x}", random.hash_one(part) as u32)).collect();
         Self { id, ..Self::default() }
+    }
+
+    /// Resets the slow logs of all workers, which drop their entries when they are next read.
+    pub(crate) fn forget_slow_entries(&self) {
+        self.first_slow_entry.fetch_max(self.next_slow_entry.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// When the node has started, by the machine's clock.

@@ -62,14 +62,11 @@ impl SlowLog {
         self.taken = self.added;
     }
 
-    pub(crate) fn entries(&self) -> Vec<SlowEntry> {
-        self.entries.iter().cloned().collect()
-    }
-
-    /// Removes the entries with ids below `before`.
-    pub(crate) fn forget(&mut self, before: u64) {
-        self.entries = self.entries.split_off(self.entries.partition_point(|entry| entry.id < before));
+    /// Removes the entries with ids below `first`, and returns the others.
+    pub(crate) fn entries_from(&mut self, first: u64) -> Vec<SlowEntry> {
+        self.entries.drain(..self.entries.partition_point(|entry| entry.id < first));
         self.held_bytes = self.entries.iter().map(SlowEntry::held_bytes).sum();
+        self.entries.iter().cloned().collect()
     }
 }
 
@@ -147,8 +144,7 @@ mod tests {
         assert_eq!(log.entries.back().map(|entry| entry.id), Some(99_999));
         log.add(entry(1, 1, 1), 1);
         assert_eq!(log.entries.len(), 1);
-        log.forget(2);
-        assert_eq!((log.entries.len(), log.held_bytes), (0, 0));
+        assert_eq!((log.entries_from(2).len(), log.held_bytes), (0, 0));
     }
 
     #[test]

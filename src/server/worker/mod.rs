@@ -147,7 +147,8 @@ impl Worker {
         if !self.connections.congested.is_empty() {
             accept::watch_congested(&self.engine, &mut self.connections, self.poll.registry());
         }
-        let awake = self.layout.flush_passed(&mut self.connections) || self.engine.now < self.awake_until;
+        let awake = self.layout.flush_passed(&mut self.engine, &mut self.connections)
+            || self.engine.now < self.awake_until;
         let mut timeout = if awake { Duration::ZERO } else { self.idle_for() };
         if self.connections.tracer.is_some() {
             timeout = self.connections.end_traced_turn(&self.engine, timeout);

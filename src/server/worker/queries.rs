@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -21,7 +22,7 @@ use crate::layout::changes::Changes;
 use crate::machine::sockets::Registry;
 use crate::net::output::Output;
 use crate::session::ConnectionId;
-use crate::shared::census::{Census, Collected, Forget, Wanted};
+use crate::shared::census::{Census, Collected, Wanted};
 use crate::shared::kills::Kill;
 use crate::shared::listing::AwaitedListing;
 use crate::shared::messages::{Requester, ToWorker};
@@ -89,7 +90,7 @@ impl PendingQuery {
                 self.place = wanted.unblocks.len();
                 wanted.unblocks.push((*id, *unblocking));
             }
-            Query::Forget(what) => wanted.forgets.push(*what),
+            Query::ForgetStatistics => wanted.forgets_statistics = true,
             Query::PauseKnown => {}
         }
         true
@@ -309,12 +310,11 @@ impl QueryContext<'_> {
     fn look_up(&mut self, wanted: &Wanted) -> Collected {
         self.connections.take_arrivals(self.engine);
         info::sample(self.engine);
-        for &what in &wanted.forgets {
-            self.engine.forget(what);
-            if what == Forget::Statistics {
-                self.layout.forget_counts();
-            }
+        if wanted.forgets_statistics {
+            self.engine.forget_statistics();
+            self.layout.forget_counts();
         }
+        let first_slow_entry = self.engine.shared.run.first_slow_entry.load(Ordering::Relaxed);
         let recorder = &mut self.engine.recorder;
         recorder.totals.buffered_bytes = self.connections.buffered_bytes as u64;
         recorder.totals.requests_per_second = recorder.requests_per_second(self.engine.now);
@@ -323,7 +323,11 @@ impl QueryContext<'_> {
         self.layout.add_counts(recorder);
         Collected {
             counters: wanted.counters.as_ref().map(|histograms| recorder.copy(histograms)),
-            slow: if wanted.slow_log { self.engine.slow_log.entries() } else { Vec::new() },
+            slow: if wanted.slow_log {
+                self.engine.slow_log.entries_from(first_slow_entry)
+            } else {
+                Vec::new()
+            },
             key_samples: if wanted.key_samples {
                 self.engine.key_samples.hashes().to_vec()
             } else {
@@ -407,7 +411,7 @@ fn answer(
         (Query::Unblock(..), _) => {
             reply::integer(out, (known.unblocked.get(pending.place) == Some(&true)).into());
         }
-        (Query::Forget(_) | Query::PauseKnown, _) => reply::ok(out),
+        (Query::ForgetStatistics | Query::PauseKnown, _) => reply::ok(out),
         (Query::Info { .. } | Query::Stats { .. } | Query::Latencies { .. }, None) => {}
     }
 }

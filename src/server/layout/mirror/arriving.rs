@@ -74,6 +74,7 @@ impl Connections {
             gathers: 0,
             gathered: None,
             listings: VecDeque::new(),
+            is_monitored: false,
             used_until: Timestamp::default(),
             _place: place,
         };

@@ -21,6 +21,7 @@ use annulus_core::config::passing::{
     ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX, TRUNK_SILENCE,
 };
 use annulus_core::config::turn::WRITTEN_BYTES;
+use annulus_core::message::trace::ConnectionStep;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 
@@ -218,7 +219,11 @@ impl Connections {
             } else {
                 output.give(bytes);
             }
-            self.slab[slot].active_at = engine.now;
+            let time = mem::replace(&mut self.slab[slot].active_at, engine.now)..engine.now;
+            if let Some(tap) = self.slab[slot].stream.tap() {
+                // A follower knows no requests, so it counts from the last reply.
+                tap.add(ConnectionStep::Waited { time, disk_ns: 0, replica: Some(upstream.primary.node) });
+            }
             self.send_unless_held(engine, slot, output);
         }
         true

@@ -94,6 +94,11 @@ fn need_of_command(id: CommandId, arguments: &Arguments<'_>, level: Level) -> Ne
             Err(_) => Need::Nothing,
         },
         Subject::Node(NodeCommand::Client) if admin::concerns_all_clients(arguments) => Need::Primary,
+        Subject::Node(NodeCommand::Slowlog | NodeCommand::CommandLog)
+            if admin::resets_slow_log(arguments) =>
+        {
+            Need::Primary
+        }
         Subject::Node(NodeCommand::Capture) if capture_needs_primary(arguments) => Need::Primary,
         Subject::Node(
             NodeCommand::Messages
@@ -154,7 +159,7 @@ fn only_commands_about_the_connection_or_the_node_need_no_primary() {
     let reads = "GET k,HGETALL k,MGET a b,DBSIZE,SCAN 0,XREAD STREAMS s 0";
     let others = "SET k v,GETEX k,MULTI,WATCH k,EVAL_RO s 0,SCRIPT FLUSH,PUBLISH c m,PUBSUB NUMPAT,MONITOR,TIME,\
                   WAIT 0 0,CLIENT ID,CLIENT LIST,CLIENT TRACKING ON,CLIENT UNBLOCK 1,XREAD BLOCK 0 STREAMS s 0,\
-                  AT quorum GET k,AT one DURABLE GET k,FLUSHALL";
+                  AT quorum GET k,AT one DURABLE GET k,FLUSHALL,SLOWLOG RESET,COMMANDLOG RESET slow";
     for (lines, at_one, at_quorum) in [
         (local, Need::Nothing, Need::Nothing),
         (reads, Need::AnyStore, Need::Primary),

@@ -16,6 +16,7 @@ mod gate;
 mod handing_back;
 mod kills;
 mod listing;
+pub(super) mod monitoring;
 mod opening;
 mod resuming;
 mod roles;

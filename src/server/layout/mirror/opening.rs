@@ -133,8 +133,14 @@ impl Connections {
         let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, engine.now);
         registry.deregister(stream.socket())?;
         registry.register(stream.socket(), self.next_trunk_token(), BOTH_WAYS)?;
-        let outbound =
-            Outbound { primary, knocked: now, admitted: None, lease: GrantedLease::default(), gathers: None };
+        let outbound = Outbound {
+            primary,
+            knocked: now,
+            admitted: None,
+            lease: GrantedLease::default(),
+            gathers: None,
+            monitor_relay: None,
+        };
         let key = self.add_trunk(stream, Side::Follower(outbound));
         self.passing.trunks[key].end.send(&TrunkFrame::Knock(now));
         self.send_kept_kills(engine, key);

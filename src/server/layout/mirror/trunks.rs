@@ -8,6 +8,7 @@ use std::mem;
 use mio::Token;
 
 use super::TRUNKS;
+use super::monitoring::{MonitorRelay, show_relayed};
 use crate::execute::engine::Engine;
 use crate::layout::passage::{Passage, SentKill, Side, Trunk};
 use crate::net::link::LinkError;
@@ -113,6 +114,10 @@ impl Connections {
             }
             (TrunkFrame::List(filter), Side::Follower(_)) => self.handle_list(engine, key, filter)?,
             (TrunkFrame::Listed(line), _) => self.handle_listed(engine, key, line)?,
+            (TrunkFrame::Monitored(is_monitored), Side::Follower(outbound)) => {
+                outbound.monitor_relay = is_monitored.then(|| MonitorRelay::new(&engine.shared));
+            }
+            (TrunkFrame::Shown { dropped, line }, Side::Primary(_)) => show_relayed(engine, dropped, line),
             (TrunkFrame::Killed(count), _) => self.handle_killed(key, count)?,
             _ => return Err(LinkError::Misplaced),
         }
@@ -155,7 +160,12 @@ impl Connections {
 
     /// Sends what a turn has queued. Returns whether a trunk has more to read.
     #[inline(never)]
-    pub(in crate::layout) fn flush_trunks(&mut self) -> bool {
+    pub(in crate::layout) fn end_turn_of_trunks(&mut self, engine: &mut Engine) -> bool {
+        self.relay_monitoring(engine);
+        self.flush_trunks()
+    }
+
+    fn flush_trunks(&mut self) -> bool {
         let (Self { passing, slab, queued, .. }, mut has_more) = (self, false);
         for (_, Trunk { end, .. }) in &mut passing.trunks {
             end.flush();
