@@ -27,8 +27,8 @@ const UNSENT_AGES_MAX: u64 = 1000;
 pub(crate) struct Replies {
     /// Counters by [`Outcome`], in its order.
     outcomes: [u64; 4],
-    /// Replies that came too long after the measurement to count toward its rate.
-    pub(crate) overdue: u64,
+    /// Replies, or shares of them, that came too late to count toward the rate of the measurement.
+    pub(crate) overdue: f64,
     /// Requests without a reply.
     pub(crate) unanswered: u64,
     /// Latencies of successful replies, and ages of unanswered requests.
@@ -39,7 +39,13 @@ pub(crate) struct Replies {
 
 impl Replies {
     fn none() -> Self {
-        Self { outcomes: [0; 4], overdue: 0, unanswered: 0, latency_ns: histogram(), error_latency_ns: None }
+        Self {
+            outcomes: [0; 4],
+            overdue: 0.0,
+            unanswered: 0,
+            latency_ns: histogram(),
+            error_latency_ns: None,
+        }
     }
 
     fn add(&mut self, other: &Self) {
@@ -56,7 +62,7 @@ impl Replies {
 
     fn clear(&mut self) {
         if self.count() + self.unanswered > 0 {
-            (self.outcomes, self.overdue, self.unanswered, self.error_latency_ns) = ([0; 4], 0, 0, None);
+            (self.outcomes, self.overdue, self.unanswered, self.error_latency_ns) = ([0; 4], 0.0, 0, None);
             self.latency_ns.reset();
         }
     }
@@ -70,13 +76,13 @@ impl Replies {
     }
 
     /// Number of replies that count toward the rate.
-    pub(crate) fn in_time(&self) -> u64 {
-        self.count() - self.overdue
+    pub(crate) fn in_time(&self) -> f64 {
+        self.count() as f64 - self.overdue
     }
 
     /// The rate of the replies that came in time.
     pub(crate) fn per_second(&self, duration: Duration) -> f64 {
-        self.in_time() as f64 / duration.as_secs_f64().max(1e-9)
+        self.in_time() / duration.as_secs_f64().max(1e-9)
     }
 
     /// Converts the counters to a part of a phase with this duration.
@@ -151,11 +157,11 @@ impl Counters {
         request: &UnderWay,
         outcome: Outcome,
         now: Instant,
-        is_overdue: bool,
+        overdue: f64,
     ) {
         let replies = &mut self.replies[target * self.shape.operations + request.place];
         replies.outcomes[outcome as usize] += 1;
-        replies.overdue += u64::from(is_overdue);
+        replies.overdue += overdue;
         if outcome == Outcome::Error {
             replies
                 .error_latency_ns
@@ -324,9 +330,9 @@ mod tests {
         let at = |us| due + Duration::from_micros(us);
         let times = Times { due, sent: at(1) };
         let request = |place| UnderWay::new(times, 0, place);
-        one.record(0, &request(0), Outcome::Hit, at(100), false);
-        one.record(1, &request(2), Outcome::Stored, at(200), false);
-        other.record(1, &request(0), Outcome::Miss, at(300), false);
+        one.record(0, &request(0), Outcome::Hit, at(100), 0.0);
+        one.record(1, &request(2), Outcome::Stored, at(200), 0.0);
+        other.record(1, &request(0), Outcome::Miss, at(300), 0.0);
         other.first_error = Some((1, "no".to_owned()));
         one.add(&other);
         assert_eq!((one.answered(), one.all().count()), (3, 3));

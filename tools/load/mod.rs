@@ -12,9 +12,9 @@
 //! `against` compares two servers in one run, and `comparison` compares several results,
 //! which `sides` has grouped.
 //!
-//! `run_file` adds the options of a TOML file, `rates` describes ramps and bursts, `replay` supplies recorded requests
-//! instead of generated ones, and `objective` judges a result. `primary` and `shards` find the servers of a mirror or a
-//! Redis Cluster, and `consumers` receive what the load produces.
+//! `run_file` adds the options of a TOML file, and `ignored` names those without an effect. `rates` describes ramps and
+//! bursts, `replay` supplies recorded requests instead of generated ones, and `objective` judges a result. `primary`
+//! and `shards` find the servers of a mirror or a Redis Cluster, and `consumers` receive what the load produces.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
@@ -36,6 +36,7 @@ mod distribution;
 mod environment;
 mod explain;
 mod greeting;
+mod ignored;
 mod inserts;
 mod keys;
 mod marks;
@@ -80,7 +81,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::report::{Against, Report};
 use crate::targets::without_logins;
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches, Parser};
 
 pub use crate::load::background::Background;
 use crate::load::options::{Options, OutputOptions, RunOptions, Subcommand};
@@ -101,11 +102,14 @@ const INTERRUPTED: u8 = 128 + 2;
 /// Runs `annulus-load` with the arguments of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    let arguments = match run_file::with_file(Options::command, std::env::args_os().collect()) {
+    let mut notices = Vec::new();
+    let arguments = match run_file::with_file(Options::command, std::env::args_os().collect(), &mut notices) {
         Ok(arguments) => arguments,
         Err(reason) => return fail(&reason, WRONG_OPTIONS),
     };
-    let Options { command, run: options } = Options::parse_from(&arguments);
+    let matches = Options::command().get_matches_from(&arguments);
+    let Options { command, run: options } =
+        Options::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if let Some(Subcommand::Compare { results, html, baseline, force }) = command {
         return match comparison::compare(&results, baseline.as_deref(), html.as_deref(), force) {
             Ok(()) => ExitCode::SUCCESS,
@@ -113,7 +117,11 @@ pub fn main() -> ExitCode {
         };
     }
     match options.settings() {
-        Ok(settings) => run(&options, &Settings { arguments: shown(&arguments), ..settings }),
+        Ok(settings) => {
+            notices.extend(ignored::notices(&Options::command(), &matches, &options));
+            notices.iter().for_each(|notice| eprintln!("annulus-load: {notice}"));
+            run(&options, &Settings { arguments: shown(&arguments), ..settings })
+        }
         Err(refused) => fail(&refused, WRONG_OPTIONS),
     }
 }
@@ -147,7 +155,8 @@ pub fn measure(arguments: &[&str]) -> Result<Report, Error> {
 fn measure_until(arguments: &[&str], stop: &Stop) -> Result<Report, Error> {
     let invalid = |cause: &dyn Display| Error::Arguments(cause.to_string());
     let arguments = ["annulus-load"].iter().chain(arguments).map(OsString::from).collect();
-    let arguments = run_file::with_file(Options::command, arguments).map_err(Error::Arguments)?;
+    let arguments =
+        run_file::with_file(Options::command, arguments, &mut Vec::new()).map_err(Error::Arguments)?;
     let parsed = Options::try_parse_from(&arguments);
     let Options { command: None, run: options } = parsed.map_err(|error| invalid(&error))? else {
         return Err(invalid(&"only a load can be measured: give no subcommand"));

@@ -1,7 +1,8 @@
 //! Reads a run from the TOML file of `--config`, whose keys are the names of options.
 //!
 //! Invariant: the file only adds arguments to the command line, so every option can be in it and is checked as it is
-//! there. An option of the command line replaces the same option of the file, and those that it excludes.
+//! there. An option of the command line replaces the same option of the file. Those that it excludes are left out with
+//! a notice, except the consumers, without which the load would be another one.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -29,11 +30,16 @@ struct CommandTable {
     name: Option<String>,
 }
 
-/// Returns `arguments`, which begin with the program's name, with those of the file that their `--config` names.
+/// Returns `arguments`, which begin with the program's name, with those of the file that their `--config` names. Adds
+/// a line to `notices` for each option that is left out.
 ///
 /// # Errors
 /// A line that says what is wrong with the file, and where.
-pub(crate) fn with_file(command: fn() -> Command, arguments: Vec<OsString>) -> Result<Vec<OsString>, String> {
+pub(crate) fn with_file(
+    command: fn() -> Command,
+    arguments: Vec<OsString>,
+    notices: &mut Vec<String>,
+) -> Result<Vec<OsString>, String> {
     if !arguments.iter().any(|argument| argument.as_encoded_bytes().starts_with(b"--config")) {
         return Ok(arguments);
     }
@@ -47,9 +53,9 @@ pub(crate) fn with_file(command: fn() -> Command, arguments: Vec<OsString>) -> R
     let is_given =
         |option: &Arg| given.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine);
     let excludes = |one: &Arg, other: &Arg| command.get_arg_conflicts_with(one).contains(&other);
-    let is_replaced = |option: &Arg| {
+    let excluding = |option: &Arg| {
         let mut given = command.get_arguments().filter(|other| is_given(other));
-        given.any(|other| other == option || excludes(option, other) || excludes(other, option))
+        given.find(|other| excludes(option, other) || excludes(other, option)).and_then(Arg::get_long)
     };
     let text = read(path).map_err(|reason| format!("cannot read {}: {reason}", path.display()))?;
     let at = |offset: usize, reason: &str| {
@@ -72,7 +78,14 @@ pub(crate) fn with_file(command: fn() -> Command, arguments: Vec<OsString>) -> R
             let option = option(&command, &name).map_err(at)?;
             let own = converted(option, value, path).map_err(|reason| at(format!("{name}: {reason}")))?;
             check(&command, &own).map_err(at)?;
-            added.extend(own.into_iter().filter(|_| !is_replaced(option)).map(OsString::from));
+            match excluding(option).map(|other| at(format!("{name} cannot be used with --{other}"))) {
+                _ if is_given(option) || own.is_empty() => {}
+                Some(conflict) if option.get_id() == "consume" => {
+                    return Err(conflict + "; remove one of them");
+                }
+                Some(conflict) => notices.push(conflict + ", and is left out"),
+                None => added.extend(own.into_iter().map(OsString::from)),
+            }
         }
     }
     Ok([arguments, added].concat())

@@ -61,6 +61,7 @@ pub(crate) struct Loss {
 /// The measurement of a stage, as one worker sees it.
 pub(crate) struct Measurement {
     from: Instant,
+    is_open: bool,
     /// Its end, once that has come.
     until: Option<Instant>,
     /// The shortest latency before the end.
@@ -68,8 +69,8 @@ pub(crate) struct Measurement {
 }
 
 impl Measurement {
-    pub(crate) const fn from(from: Instant) -> Self {
-        Self { from, until: None, least_latency: None }
+    pub(crate) const fn new(from: Instant, is_open: bool) -> Self {
+        Self { from, is_open, until: None, least_latency: None }
     }
 
     pub(crate) const fn end(&mut self, at: Instant) {
@@ -87,16 +88,21 @@ impl Measurement {
         due >= self.from
     }
 
-    /// Notes a reply at `now`, and returns whether it is too late to count toward the rate.
+    /// Notes a reply at `now`, and returns the share of it that is too late to count toward the rate.
     ///
-    /// A server that keeps up, but is 100 ms away, answers the last requests 100 ms after the end. Only replies that
-    /// come later than its shortest latency explains are a backlog.
+    /// In an open loop, a server that keeps up, but is 100 ms away, answers the last requests 100 ms after the end.
+    /// Only replies that come later than its shortest latency explains are a backlog. In a closed loop, a request has
+    /// kept its connection from sending others, so only its time before the end counts.
     #[inline]
-    pub(crate) fn is_overdue(&mut self, due: Instant, now: Instant) -> bool {
-        if let Some(until) = self.until {
-            return now > until + self.least_latency.unwrap_or_default();
+    pub(crate) fn overdue_share(&mut self, due: Instant, now: Instant) -> f64 {
+        match self.until {
+            Some(until) if self.is_open => {
+                return (now > until + self.least_latency.unwrap_or_default()).into();
+            }
+            Some(until) => return (now - until).div_duration_f64(now - due).min(1.0),
+            None => {}
         }
         self.least_latency = Some(self.least_latency.map_or(now - due, |least| least.min(now - due)));
-        false
+        0.0
     }
 }

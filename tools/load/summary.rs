@@ -81,7 +81,7 @@ pub(crate) fn counted(
             sent_late: sum.sent_late,
             late_us_max: sum.late_max.as_secs_f64() * 1e6,
             service_us: latency_us(service_ns),
-            short_of_rate: (all.in_time() as f64) < ANSWERED_MIN * sum.due as f64,
+            short_of_rate: all.in_time() < ANSWERED_MIN * sum.due as f64,
         }),
         percentiles_us: percentiles_us(&all.latency_ns),
         generator_latency_us: sum.unread.as_secs_f64() * 1e6 / all.latency_ns.len().max(1) as f64,

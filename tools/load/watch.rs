@@ -143,7 +143,9 @@ impl<'w> Watch<'w> {
             self.log_interval(length, counters);
         }
         // The last interval has the requests that were outstanding at the end, however short it is.
-        if length >= stage.interval.mul_f64(WHOLE) || !length.is_zero() && all.overdue + all.unanswered > 0 {
+        if length >= stage.interval.mul_f64(WHOLE)
+            || !length.is_zero() && (all.overdue > 0.0 || all.unanswered > 0)
+        {
             self.series.push(slice);
         }
         (self.seen_until, self.servers) = (end, servers);

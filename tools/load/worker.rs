@@ -131,7 +131,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             touched: Vec::new(),
             outstanding: 0,
             counters: Counters::new(Shape { targets: 0, operations: 0, open: false }),
-            measurement: Measurement::from(Instant::now()),
+            measurement: Measurement::new(Instant::now(), false),
             counting: false,
             cut_at: None,
             interval: 0,
@@ -173,7 +173,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.requests.plan = stage.plan;
         self.schedule = schedule;
         self.counters = Counters::new(stage.shape);
-        self.measurement = Measurement::from(stage.count_from);
+        self.measurement = Measurement::new(stage.count_from, stage.shape.open);
         (self.counting, self.interval, self.cut_at) = (false, 0, Some(stage.count_from));
         let (mut driven, mut until) = (self.drive(stage, tell), stage.until);
         if driven.is_ok() && self.outstanding > 0 && !stage.overrun.is_zero() {
@@ -485,8 +485,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 continue;
             }
             counted += 1;
-            let is_overdue = self.measurement.is_overdue(answered.times.due, now);
-            self.counters.record(connection.target, &answered, reply.outcome, now, is_overdue);
+            let overdue = self.measurement.overdue_share(answered.times.due, now);
+            self.counters.record(connection.target, &answered, reply.outcome, now, overdue);
             if self.counters.first_error.is_none()
                 && let Some(error) = &connection.error
             {

@@ -59,7 +59,7 @@ impl Total {
             // Each slice ends with requests in flight, even if the server keeps up.
             let slice_us = phase.duration_ms * 1e3 / self.series.len() as f64;
             let in_flight = (phase.latency_us.mean / slice_us).min(IN_FLIGHT_MAX);
-            let answered = sum.all().in_time() as f64 / open.due.max(1) as f64;
+            let answered = sum.all().in_time() / open.due.max(1) as f64;
             open.short_of_rate &= answered + in_flight < summary::ANSWERED_MIN;
         }
         let operations = phase.operations.max(1) as f64;

@@ -152,7 +152,8 @@ impl Track {
         {
             let end = span.end.min(write.start);
             let waits_until = (span.stage != Stage::Execution).then_some(span.end);
-            self.fill(start, Stage::Socket, None, None, absences);
+            // The earlier requests are answered, so nothing was waited for before this one was read.
+            self.fill(start.max(read.at), Stage::Socket, None, None, absences);
             self.fill(span.disk_end.min(end), Stage::Disk, None, waits_until, absences);
             self.fill(end, span.stage, span.cause, waits_until, absences);
             if span.end > write.end {

@@ -100,6 +100,10 @@ impl Monitor {
         Ok(None)
     }
 
+    fn take_open(&mut self, client: u64) -> Option<Recorded> {
+        self.open.remove(&client).inspect(|open| self.open_bytes -= open.bytes.len())
+    }
+
     /// The request that `line` completes, if any.
     fn take(&mut self, line: Line, notes: &mut Notes) -> Option<Entry> {
         let Line { at, database, client, mut words } = line;
@@ -123,13 +127,16 @@ impl Monitor {
             _ if is(0, "client") && SKIPPED_OF_CLIENT.iter().any(|name| is(1, name)) => Some("client"),
             _ => SKIPPED.into_iter().find(|name| is(0, name)),
         };
+        // Both end a transaction without running it.
+        if let Some(client) = client.filter(|_| is(0, "reset") || is(0, "quit")) {
+            self.take_open(client).into_iter().for_each(|open| notes.skip("incomplete", open.replies));
+        }
         if let Some(kind) = skipped {
             notes.skip(kind, 1);
             return None;
         }
         let client = client?;
-        let mut open = self.open.remove(&client);
-        self.open_bytes -= open.as_ref().map_or(0, |open| open.bytes.len());
+        let mut open = self.take_open(client);
         if let Some(unfinished) = open.take_if(|_| is(0, "multi")) {
             notes.skip("incomplete", unfinished.replies);
         }

@@ -195,3 +195,15 @@ fn how_often_a_difference_is_found() {
     );
     assert!(mocks.max(nodes) <= runs.div_ceil(20) && found.min(stalls) >= runs * 9 / 10);
 }
+
+#[test]
+fn a_closed_loop_reports_no_more_than_its_latency_allows_however_short_a_slice_is() {
+    let server = mock('A', Duration::from_millis(7), None);
+    for more in
+        [&["--duration", "120ms", "--against", &server, "--slices", "12"][..], &["--duration", "10ms"]]
+    {
+        let report = report(&load(&server, &[&GETS[..], &["--connections", "2"], more].concat()));
+        let rate = report["measured"]["operations_per_second"].as_f64().unwrap();
+        assert!(rate <= 2.0 / 0.007, "{rate} with {more:?}");
+    }
+}

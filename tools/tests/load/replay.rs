@@ -274,3 +274,13 @@ fn a_wrong_recording_is_refused_before_anything_is_sent() {
     let output = load(&recorder.address, &["--replay", file.path(), "--warm-up", "1h"]);
     assert!(complaint(&output).contains("ended within --warm-up"), "{output:?}");
 }
+
+#[test]
+fn commands_behind_an_abandoned_transaction_are_replayed() {
+    for end in ["RESET", "QUIT"] {
+        let lines = [r#""MULTI""#, &format!("{end:?}"), r#""GET" "k""#];
+        let (recorder, report) = replay(&lines.map(|words| format!("1.0 [0 a:1] {words}\n")).concat(), &[]);
+        assert_eq!(recorder.by_connection(), [["GET k"]]);
+        assert_eq!(report["replay"]["skipped"]["incomplete"], 1);
+    }
+}

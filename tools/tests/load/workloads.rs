@@ -135,3 +135,19 @@ fn the_library_measures_many_times_and_tells_failures_apart() {
     assert!(matches!(run("0"), Err(Error::Arguments(_))));
     assert_eq!(recorder.received().len(), 1004);
 }
+
+#[test]
+fn no_option_is_ignored_in_silence() {
+    let recorder = Recorder::start();
+    let file = Input::of("duration = '1h'\ncommand = 'GET a'\nkeys = 5\nprecision = 0.1");
+    let output = load(&recorder.address, &["--config", file.path(), "--requests", "9"]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && said.lines().count() == 3, "{said}");
+    for notice in ["line 1: duration cannot be used with --requests", "--keys has no", "--precision has no"] {
+        assert!(said.contains(notice), "{said}");
+    }
+    let queue = Input::of("command = 'LPUSH a {time}'\nconsume = 'BRPOP a 0'");
+    let output = load(&recorder.address, &["--config", queue.path(), "--against", &recorder.address]);
+    assert!(complaint(&output).contains("line 2: consume cannot be used with --against"), "{output:?}");
+    assert_eq!(output.status.code(), Some(2));
+}

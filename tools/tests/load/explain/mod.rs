@@ -5,9 +5,10 @@ mod causes;
 use std::time::Duration;
 
 use annulus_client::local::Proxy;
+use annulus_core::message::topology::ClusterLayout;
 use annulus_tools::report::{Explanation, Report};
-use annulus_tools::servers::Scratch;
-use support::harness::{Client, Reply};
+use annulus_tools::servers::{Scratch, Setup};
+use support::harness::{Client, Reply, program};
 use support::programs::command_of;
 
 use crate::load::processes::{Baseline, load};
@@ -80,6 +81,17 @@ fn every_request_is_explained_however_it_is_sent() {
     ] {
         assert_is_explained(&format!("{},{}", nodes[0].address, nodes[1].address), arguments);
     }
+}
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn through_a_follower_the_wait_for_the_primary_is_blamed_on_it() {
+    let nodes =
+        Setup { layout: ClusterLayout::Mirror, ..Setup::annulus(program("annulus"), 3) }.start().unwrap();
+    let Explanation { groups, slowest, .. } =
+        explained(&nodes.address(1).to_string(), &["--command", "BLPOP absent 0.01"]);
+    assert!(groups[0].stages_us.replicas > 5_000.0, "{:?}", groups[0]);
+    assert!(slowest.iter().all(|request| request.replica == Some(nodes.name(0))), "{slowest:?}");
 }
 
 #[test]
