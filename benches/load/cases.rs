@@ -33,12 +33,45 @@ pub(crate) struct Case {
     pub(crate) iteration: Throughput,
 }
 
-const KINDS: [(&str, usize); 2] = [("node", 1), ("cluster", 3)];
+/// The name of servers, their number and their layout.
+type Kind<'a> = (&'a str, usize, ClusterLayout);
 
-const COMMANDS: [(&str, &str); 3] = [
+const KINDS: [Kind<'_>; 3] = [
+    ("node", 1, ClusterLayout::Ring),
+    ("cluster", 3, ClusterLayout::Ring),
+    ("mirror", 3, ClusterLayout::Mirror),
+];
+
+/// The rules of the restricted user, and the word that stands for the file with its password.
+pub(crate) const USER: &str = "app on >bench-password ~key:* +@all -@dangerous";
+pub(crate) const PASSWORD_FILE: &str = "PASSWORD_FILE";
+
+/// The scripts of a job queue, each with the word that stands for its SHA-1. As in real queues, a job is a hash whose
+/// name only the script knows.
+pub(crate) const SCRIPTS: [(&str, &str); 2] = [
+    (
+        "ADD_JOB",
+        "local id = redis.call('INCR', KEYS[1])
+         redis.call('HSET', 'job:' .. id, 'data', ARGV[1], 'options', cmsgpack.pack({tries = 3}))
+         redis.call('LPUSH', KEYS[2], id)
+         redis.call('XADD', KEYS[3], 'MAXLEN', '~', 1000, '*', 'added', id)
+         return id",
+    ),
+    (
+        "TAKE_JOB",
+        "local id = redis.call('RPOP', KEYS[1])
+         local job = redis.call('HGETALL', 'job:' .. id)
+         redis.call('DEL', 'job:' .. id)
+         redis.call('XADD', KEYS[2], 'MAXLEN', '~', 1000, '*', 'taken', id)
+         return job",
+    ),
+];
+
+const COMMANDS: [(&str, &str); 4] = [
     ("script", r#"EVAL "return redis.call('SET', KEYS[1], ARGV[1])" 1 {key} {value}"#),
     ("transaction", "MULTI ; GET {key} ; SET {key} {value} ; EXEC"),
     ("collection", "HSET hash {key} {value}"),
+    ("job_queue", "EVALSHA ADD_JOB 3 last waiting events {value} ; EVALSHA TAKE_JOB 2 waiting events"),
 ];
 
 const ON_A_NETWORK: [(&str, &str); 3] = [
@@ -49,18 +82,11 @@ const ON_A_NETWORK: [(&str, &str); 3] = [
 
 impl Case {
     /// Nine gets to one set of 64 bytes over RESP, on 50 connections with pipelines of 16.
-    fn usual((line, nodes): (&str, usize), parameter: &dyn ToString) -> Self {
+    fn usual((line, nodes, layout): Kind<'_>, parameter: &dyn ToString) -> Self {
         Self {
             line: line.to_owned(),
             parameter: parameter.to_string(),
-            shape: Shape {
-                nodes,
-                durability: None,
-                tls: false,
-                layout: ClusterLayout::Ring,
-                workers: 1,
-                delay: Duration::ZERO,
-            },
+            shape: Shape { nodes, durability: None, tls: false, layout, workers: 1, delay: Duration::ZERO },
             connections: 50,
             pipeline: 16,
             value_bytes: 64,
@@ -83,20 +109,16 @@ impl Case {
     }
 }
 
-/// The case of each parameter for a standalone node, and then those for a cluster.
-fn on_both<T: Copy>(parameters: &[T], case: impl Fn((&str, usize), T) -> Case) -> Vec<Case> {
+/// The case of each parameter for a standalone node, and then those for a ring and for a mirror.
+fn on_each<T: Copy>(parameters: &[T], case: impl Fn(Kind<'_>, T) -> Case) -> Vec<Case> {
     let each = KINDS.into_iter().flat_map(|kind| parameters.iter().map(move |parameter| (kind, *parameter)));
     each.map(|(kind, parameter)| case(kind, parameter)).collect()
 }
 
 /// Three nodes of this layout with two workers each, a millisecond apart.
 fn on_a_network(layout: ClusterLayout, parameter: &str) -> Case {
-    let case = Case::usual((&layout.to_string(), 3), &parameter);
-    Case {
-        shape: Shape { layout, workers: 2, delay: Duration::from_millis(1), ..case.shape },
-        pipeline: 1,
-        ..case
-    }
+    let case = Case::usual((&layout.to_string(), 3, layout), &parameter);
+    Case { shape: Shape { workers: 2, delay: Duration::from_millis(1), ..case.shape }, pipeline: 1, ..case }
 }
 
 const LAYOUTS: [ClusterLayout; 2] = [ClusterLayout::Mirror, ClusterLayout::Ring];
@@ -108,46 +130,59 @@ pub(crate) fn open_loops() -> Vec<(Case, u64)> {
 }
 
 /// All groups, with their names.
-pub(crate) fn groups() -> [(&'static str, Vec<Case>); 8] {
+pub(crate) fn groups() -> [(&'static str, Vec<Case>); 10] {
     let network = LAYOUTS.into_iter().flat_map(|layout| {
         ON_A_NETWORK.map(|(name, command)| on_a_network(layout, name).with("command", command))
     });
-    let pipelines = on_both(&[1, 16, 64], |kind, pipeline| Case {
+    let pipelines = on_each(&[1, 16, 64], |kind, pipeline| Case {
         pipeline,
         iteration: Throughput::Elements(pipeline),
         ..Case::usual(kind, &pipeline)
     });
-    let connections = on_both(&[1, 16, 256], |kind, connections| Case {
+    let connections = on_each(&[1, 16, 256], |kind, connections| Case {
         connections,
         pipeline: 1,
         iteration: Throughput::Elements(connections),
         ..Case::usual(kind, &connections)
     });
-    let values = on_both(&[64, 1024, 16_384], |kind, value_bytes| Case {
+    let values = on_each(&[64, 1024, 16_384], |kind, value_bytes| Case {
         value_bytes,
         pipeline: 4,
         iteration: Throughput::Bytes(value_bytes),
         ..Case::usual(kind, &value_bytes)
     });
-    let levels = ["get", "set"].into_iter().flat_map(|operation| {
+    let levels = KINDS[1..].iter().flat_map(|kind| ["get", "set"].map(|operation| (*kind, operation)));
+    let levels = levels.flat_map(|((name, nodes, layout), operation)| {
         ["one", "quorum", "all", "linearizable"].map(|level| {
-            let case = Case::usual((&format!("cluster_{operation}"), 3), &level);
+            let case = Case::usual((&format!("{name}_{operation}"), nodes, layout), &level);
             case.with("level", level).with("mix", &format!("{operation}=1"))
         })
     });
-    let commands = on_both(&COMMANDS, |kind, (name, command)| {
+    let commands = on_each(&COMMANDS, |kind, (name, command)| {
         Case { pipeline: 1, ..Case::usual(kind, &name) }.with("command", command)
     });
     let protocols = [("resp", "resp", false), ("native", "native", false), ("resp_tls", "resp", true)];
-    let protocols = on_both(&protocols, |kind, (name, protocol, tls)| {
+    let protocols = on_each(&protocols, |kind, (name, protocol, tls)| {
         let case = Case::usual(kind, &name).with("protocol", protocol);
         Case { shape: Shape { tls, ..case.shape }, ..case }
     });
     let durabilities =
-        on_both(&[Durability::None, Durability::Interval, Durability::Always], |kind, saved| {
+        on_each(&[Durability::None, Durability::Interval, Durability::Always], |kind, saved| {
             let case = Case::usual(kind, &saved.name()).with("mix", "set=1");
             Case { shape: Shape { durability: Some(saved), ..case.shape }, ..case }
         });
+    let users = on_each(&["default", "restricted"], |kind, user| match (Case::usual(kind, &user), user) {
+        (case, "default") => case,
+        (case, _) => case.with("user", "app").with("password-file", PASSWORD_FILE),
+    });
+    let workers = on_each(&[1, 2, 4], |kind, workers| {
+        let case = Case::usual(kind, &workers);
+        Case {
+            shape: Shape { workers, ..case.shape },
+            iteration: Throughput::Elements(workers as u64),
+            ..case
+        }
+    });
     [
         ("pipeline", pipelines),
         ("connections", connections),
@@ -156,6 +191,8 @@ pub(crate) fn groups() -> [(&'static str, Vec<Case>); 8] {
         ("command", commands),
         ("protocol", protocols),
         ("durability", durabilities),
+        ("user", users),
+        ("workers", workers),
         ("network", network.collect()),
     ]
 }

@@ -4,13 +4,13 @@
 //! several cores, the generator has the last one, and the servers share the others.
 
 use std::time::Duration;
-use std::{env, process};
+use std::{env, fs, io, process};
 
 use annulus_tools::servers::{Servers, Setup};
 use annulus_tools::{interrupt, load};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-use super::cases::{Case, Shape};
+use super::cases::{Case, PASSWORD_FILE, SCRIPTS, Shape, USER};
 use crate::arguments;
 
 /// The number of keys, unless their values would take more than [`VALUES_BYTES_MAX`].
@@ -31,6 +31,8 @@ pub(crate) struct Cost {
 pub(crate) struct Testbed {
     /// The servers, with their shape and the length of their values.
     running: Option<(Servers, (Shape, u64))>,
+    /// The words in the options of cases, and what they stand for on these servers.
+    words: Vec<(&'static str, String)>,
     server_cores: CpuSet,
     generator_core: CpuSet,
 }
@@ -44,7 +46,7 @@ impl Testbed {
         if server_cores.count() > 1 {
             server_cores.unset(last);
         }
-        Self { running: None, server_cores, generator_core }
+        Self { running: None, words: Vec::new(), server_cores, generator_core }
     }
 
     /// Makes the servers of a case run, with a value for each key.
@@ -71,7 +73,9 @@ impl Testbed {
         sched_setaffinity(None, &self.server_cores).expect("this process may use these cores");
         let servers = setup.start().unwrap_or_else(|error| self.fail(case, &error));
         sched_setaffinity(None, &self.generator_core).expect("this process may use this core");
+        let words = equip(&servers);
         self.running = Some((servers, wanted));
+        self.words = words.unwrap_or_else(|error| self.fail(case, &error));
         let level = if nodes > 1 { "--level=all" } else { "--protocol=resp" };
         self.measure(case, &["--preload-only".to_owned(), level.to_owned()]);
     }
@@ -111,8 +115,12 @@ impl Testbed {
              --reply-timeout=30s"
         );
         let targets = servers.load_arguments(0);
+        let filled = |option: &String| {
+            self.words.iter().fold(option.clone(), |it, (word, meant)| it.replace(word, meant))
+        };
+        let options: Vec<String> = options.iter().map(filled).collect();
         let all: Vec<&str> =
-            targets.iter().chain(options).map(String::as_str).chain(usual.split(' ')).collect();
+            targets.iter().chain(&options).map(String::as_str).chain(usual.split(' ')).collect();
         let report = load::measure(&all).unwrap_or_else(|error| self.fail(case, &error));
         interrupt::check().unwrap_or_else(|error| self.fail(case, &error));
         report
@@ -127,4 +135,13 @@ impl Testbed {
         eprintln!("\nthe case {}/{} has failed: {error}\n{logs}", case.line, case.parameter);
         process::exit(1);
     }
+}
+
+/// Gives new servers the user and the scripts of the cases, and returns what the words for them stand for.
+fn equip(servers: &Servers) -> io::Result<Vec<(&'static str, String)>> {
+    servers.ask(0, &["ACL", "SETUSER"].into_iter().chain(USER.split(' ')).collect::<Vec<_>>())?;
+    let path = servers.directory().join("password");
+    fs::write(&path, USER.split(' ').find_map(|rule| rule.strip_prefix('>')).unwrap_or_default())?;
+    let scripts = SCRIPTS.map(|(word, source)| Ok((word, servers.ask(0, &["SCRIPT", "LOAD", source])?)));
+    scripts.into_iter().chain([Ok((PASSWORD_FILE, path.display().to_string()))]).collect()
 }
