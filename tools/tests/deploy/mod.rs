@@ -8,6 +8,7 @@ use std::process::Command;
 
 use annulus_core::message::endpoint::Endpoint;
 use serde_json::Value;
+use support::harness::program;
 use support::scratch::Scratch;
 
 fn path(name: &str) -> PathBuf {
@@ -43,6 +44,25 @@ fn every_runtime_finds_the_name_of_the_image() {
     for annotation in ["io.containerd.image.name", "org.opencontainers.image.ref.name"] {
         assert_eq!(index["manifests"][0]["annotations"][annotation], format!("docker.io/library/{name}"));
     }
+}
+
+#[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn the_archive_installs_the_node_and_the_load_generator() {
+    let (target, programs) = (Scratch::unused(), ["annulus", "annulus-load"]);
+    std::fs::create_dir_all(target.join("release")).unwrap();
+    for name in programs {
+        std::os::unix::fs::symlink(program(name), target.join("release").join(name)).unwrap();
+    }
+    let archive = printed(
+        Command::new(path("package")).args(["--no-build", "--no-deb"]).env("CARGO_TARGET_DIR", &*target),
+    );
+    printed(Command::new("tar").args(["-xf", &archive, "--strip-components", "1", "-C"]).arg(&*target));
+    for name in programs {
+        let version = printed(Command::new(target.join("bin").join(name)).arg("--version"));
+        assert_eq!(version, format!("{name} {}", env!("CARGO_PKG_VERSION")));
+    }
+    assert!(target.join("share/man/man1/annulus.1").is_file());
 }
 
 #[test]

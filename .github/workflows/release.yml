@@ -1,0 +1,47 @@
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  packages:
+    strategy:
+      matrix:
+        # The programs need the C library of the system that has built them, or a newer one.
+        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: deploy/package
+      - name: Check that the tag names this version
+        run: test "$(target/release/annulus --version)" = "annulus ${GITHUB_REF_NAME#v}"
+      - name: Collect the archive, the Debian package and the image
+        run: |
+          mkdir files
+          mv target/archive/*.tar.gz target/debian/*.deb files
+          deploy/image target/release/annulus "files/annulus-${GITHUB_REF_NAME#v}-$(uname -m)-image.tar"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: files
+
+  draft:
+    needs: packages
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          merge-multiple: true
+      - run: sha256sum annulus* >SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes 'See CHANGELOG.md.' annulus* SHA256SUMS
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
