@@ -213,8 +213,8 @@ pub enum CommandError {
     Timeout,
     #[error("ERR timeout is negative")]
     NegativeTimeout,
-    #[error("ERR latency events are not recorded: see LATENCY HISTOGRAM, INFO latencystats and SLOWLOG")]
-    NoLatencyEvents,
+    #[error("ERR No samples available for event '{0}'")]
+    NoStalls(String),
     #[error("ERR {0} clients read the trace of this node already: try again when one has ended")]
     TraceReaders(usize),
     #[error("ERR count should be greater than or equal to -1")]

@@ -50,8 +50,10 @@ pub enum Read {
     References,
     /// Seconds since the key was written.
     IdleTime,
-    /// The access frequency, which is not recorded.
+    /// The access frequency, which only the node of a cache knows.
     Frequency,
+    /// That frequency, once the node has found it.
+    KnownFrequency(u8),
     /// The memory that the key takes, in bytes.
     MemoryUsage { key_bytes: u32 },
     /// The digest of the value.
@@ -68,7 +70,12 @@ impl Read {
             Self::BitCount { .. } | Self::BitPosition { .. } | Self::Digest => true,
             Self::Value | Self::Range { .. } | Self::Length | Self::Bit { .. } | Self::Encoding => false,
             Self::Exists | Self::Type | Self::Expiry { .. } | Self::MemoryUsage { .. } => false,
-            Self::References | Self::IdleTime | Self::Frequency | Self::Versioned | Self::ValueOrNil => false,
+            Self::References
+            | Self::IdleTime
+            | Self::Frequency
+            | Self::KnownFrequency(_)
+            | Self::Versioned
+            | Self::ValueOrNil => false,
         }
     }
 
@@ -87,7 +94,7 @@ impl Read {
             }
             Self::Length | Self::Bit { .. } | Self::Encoding | Self::Exists | Self::Type => 0,
             Self::Expiry { .. } | Self::MemoryUsage { .. } => 0,
-            Self::References | Self::IdleTime | Self::Frequency => 0,
+            Self::References | Self::IdleTime | Self::Frequency | Self::KnownFrequency(_) => 0,
         }
     }
 
@@ -102,7 +109,11 @@ impl Read {
             Self::Value | Self::Range { .. } | Self::Length | Self::Digest | Self::Versioned => true,
             Self::Bit { .. } | Self::BitCount { .. } | Self::BitPosition { .. } => true,
             Self::ValueOrNil | Self::Exists | Self::Type | Self::Expiry { .. } | Self::Encoding => false,
-            Self::References | Self::IdleTime | Self::Frequency | Self::MemoryUsage { .. } => false,
+            Self::References
+            | Self::IdleTime
+            | Self::Frequency
+            | Self::KnownFrequency(_)
+            | Self::MemoryUsage { .. } => false,
         }
     }
 
@@ -161,6 +172,7 @@ impl Read {
                 Reply::Nil
             }
             (Self::IdleTime | Self::MemoryUsage { .. } | Self::Digest | Self::Versioned, None) => Reply::Nil,
+            (Self::KnownFrequency(count), _) => current.map_or(Reply::Nil, |_| Reply::Integer(count.into())),
             (Self::Digest, _) => Reply::text(comparison::digest(&value.whole())),
             (Self::Versioned, Some(current)) => {
                 Reply::array([Reply::text(value.whole()), Reply::text(versions::text(current.version))])

@@ -434,6 +434,8 @@ fn share(
         waiters: blocking::shared::Waiters::default(),
         time: Default::default(),
         traces: trace::shared::Traces::default(),
+        stalls: Default::default(),
+        frequent_keys: Default::default(),
         tracking: tracking::shared::SharedTracking::new(count),
         monitors: monitor::shared::Monitors::default(),
         users,

@@ -183,4 +183,17 @@ impl Store {
     ) -> Result<R, ShardTaken> {
         self.table.try_read(key, patience, |cell| read(live(cell.map(Cell::lend), now)))
     }
+
+    /// The count of uses of a live key in a cache, which this does not raise.
+    ///
+    /// # Errors
+    /// [`ShardTaken`].
+    pub fn try_uses(
+        &self,
+        key: (KeyHash, &[u8]),
+        now: WallTime,
+        patience: Patience,
+    ) -> Result<Option<u8>, ShardTaken> {
+        self.table.try_read(key, patience, |cell| live(cell.map(Cell::lend), now).and(cell).map(Cell::uses))
+    }
 }

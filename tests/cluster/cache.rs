@@ -5,6 +5,7 @@ use support::harness::{Client, Reply, request, wait_until};
 
 use crate::cluster::nodes::Cluster;
 use crate::node::notifications::{listening, next_event};
+use crate::node::stalls::assert_hot_keys_stand_out;
 
 const LIMIT_BYTES: u64 = 16 << 20;
 
@@ -159,4 +160,9 @@ fn an_evicted_key_is_announced_once() {
         assert_eq!(client.call(&["EXISTS", &key]), Reply::Integer(0), "{key}");
         assert!(evicted.insert(key), "{event} is told twice");
     }
+}
+
+#[test]
+fn any_node_of_a_ring_tells_how_often_its_clients_use_a_key() {
+    assert_hot_keys_stand_out(start(3, "allkeys").nodes[0].address);
 }

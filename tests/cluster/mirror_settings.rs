@@ -8,6 +8,7 @@ use crate::cluster::mirror_operations::{mirror, primary, roles, settle};
 use crate::cluster::nodes::{Cluster, name};
 use crate::cluster::operating::exits;
 use crate::node::programs::{converse, transaction};
+use crate::node::stalls::{assert_hot_keys_stand_out, assert_stalls_name_their_culprit};
 
 #[track_caller]
 fn setting(client: &mut Client, name: &str) -> String {
@@ -193,4 +194,13 @@ fn a_monitor_sees_what_followers_answer_themselves() {
     sees(r#""MONITOR" "DROPPED" "1""#);
     assert_eq!(cluster.resp(other).info("mirror_is_primary"), 0, "an operator still asks this member");
     sees(r#""INFO" "everything""#);
+}
+
+#[test]
+fn stalls_and_hot_keys_are_those_of_the_primary_through_a_follower() {
+    let cluster = mirror(3, &[]);
+    let [_, follower, _] = roles(&cluster);
+    assert_stalls_name_their_culprit(cluster.nodes[follower].address);
+    converse(&mut cluster.resp(follower), &[("CONFIG SET maxmemory-policy allkeys-lfu", "+OK")]);
+    assert_hot_keys_stand_out(cluster.nodes[follower].address);
 }

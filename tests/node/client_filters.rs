@@ -60,7 +60,6 @@ fn connections_are_chosen_by_what_they_are_and_are_not() {
             ("CLIENT KILL NOT-IDLE 1", "-ERR syntax error"),
             ("CLIENT KILL NAME b DB", "-ERR syntax error"),
             ("CLIENT KILL MAXAGE 1 NOT-NAME b", ":1"),
-            ("LATENCY DOCTOR", "\"This node records no latency events"),
         ],
     );
     assert_eq!((c.rest(), listed(a, "TYPE normal")), (Vec::new(), "ab".into()));

@@ -42,6 +42,7 @@ mod saving;
 mod serving;
 mod slow;
 pub(crate) mod small_replies;
+pub(crate) mod stalls;
 mod stop;
 pub(crate) mod strings;
 mod taken_shards;

@@ -18,6 +18,41 @@ pub struct Explanation {
     pub events: Vec<NodeEvent>,
     /// Number of further events; the shortest ones are left out.
     pub events_left_out: u64,
+    /// The keys of most requests of all clients, as far as the user may read them.
+    #[serde(default)]
+    pub hottest_keys: Vec<HotKey>,
+}
+
+/// A key that is used often.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HotKey {
+    /// Its name, which is cut if it is long.
+    pub key: String,
+    /// Its database.
+    pub database: u8,
+    /// Its share of the sampled requests.
+    pub share: f64,
+}
+
+/// What has held a request for much of its time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HeldBy {
+    /// The name of its event in `LATENCY LATEST`, such as `command` or `not-running`.
+    pub kind: String,
+    /// All of this in words.
+    pub text: String,
+    /// Whether it was on the primary to which the target has passed the request on.
+    pub on_primary: bool,
+    /// The name of the command.
+    pub command: Option<String>,
+    /// Its first key, if the user may read it.
+    pub key: Option<String>,
+    /// The database of that key.
+    pub database: Option<u8>,
+    /// The address of the client that has sent it.
+    pub client: Option<String>,
+    /// The name of that client.
+    pub client_name: Option<String>,
 }
 
 /// The time in each stage, in microseconds.
@@ -105,6 +140,9 @@ pub struct SlowRequest {
     /// The key that it waited for longest in the stage `contention`.
     #[serde(default)]
     pub key: Option<String>,
+    /// What has held it, if that is known.
+    #[serde(default)]
+    pub held_by: Option<HeldBy>,
 }
 
 /// Something that happened on a node.
@@ -116,7 +154,7 @@ pub struct NodeEvent {
     pub duration_ms: Option<f64>,
     /// The server that has reported it.
     pub target: String,
-    /// `election`, `recovery`, `cluster`, `snapshot`, `slow_sync`, `stall` or `long_command`.
+    /// `election`, `recovery`, `cluster`, `snapshot`, `slow_sync`, `stall`, `pause` or `long_command`.
     pub kind: String,
     /// A sentence.
     pub text: String,

@@ -128,6 +128,14 @@ impl User {
         self.selectors.iter().any(|selector| selector.has_channel(kind, name, &mut Budget::unlimited()))
     }
 
+    /// Whether it may read a key, and so learn its name. Without one, this must hold for every key.
+    pub fn may_read(&self, key: Option<(Space, &[u8])>, budget: &mut Budget) -> bool {
+        self.selectors.iter().any(|selector| {
+            selector.covers_all_keys()
+                || key.is_some_and(|(space, name)| selector.covers_key(space, name, budget))
+        })
+    }
+
     /// Whether it may GET every key.
     pub fn reads_all_keys(&self) -> bool {
         self.selectors.iter().any(Selector::reads_all_keys)

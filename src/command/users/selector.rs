@@ -115,6 +115,11 @@ impl Selector {
         self.allowed.has(Action::of(GET)) && self.covers_all_keys()
     }
 
+    /// Whether its commands may read a key.
+    pub(super) fn covers_key(&self, space: Space, name: &[u8], budget: &mut Budget) -> bool {
+        self.databases.has(space) && self.has_key(KeyAccess::READ, name, budget) && !budget.is_spent()
+    }
+
     /// Whether its commands may read every key of every database.
     pub(super) fn covers_all_keys(&self) -> bool {
         self.databases.are_all() && self.has_all_keys_to_read()

@@ -220,6 +220,11 @@ node_settings! {
         name: "extended-redis-compatibility", unit: Unit::Names(&["no", "yes"]), bounds: 0..=1, default: 0,
         flag_before: Some("buffered-max"), redis: Some(("extended-redis-compatibility", Nodes::All)),
     }
+    /// Milliseconds from which a stall is kept for LATENCY LATEST, HISTORY and DOCTOR; with 0, none is kept.
+    stall_threshold: Duration {
+        name: "latency-monitor-threshold", unit: MILLISECONDS, bounds: 0..=U32_MAX, default: 10,
+        flag_before: None, redis: Some(("latency-monitor-threshold", Nodes::All)),
+    }
     /// Seconds between two checks of all saved files.
     scrub_interval: Duration {
         name: "scrub-interval", unit: SECONDS, bounds: 1..=U32_MAX, default: 7 * 24 * 60 * 60,

@@ -1,4 +1,4 @@
-//! Limits of the trace that `LATENCY TRACE` returns.
+//! Limits of the trace that `LATENCY TRACE` returns, and of the stalls that a node keeps.
 
 use std::time::Duration;
 
@@ -14,11 +14,19 @@ pub const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
 /// The time from which a stall or one piece of work is recorded as an absence of the worker.
 pub const ABSENCE_MIN: Duration = Duration::from_millis(1);
 
-/// How often a worker reads its CPU time, which takes a system call.
-pub const CPU_TIME_INTERVAL: Duration = Duration::from_micros(250);
+/// A worker reads its CPU time, which takes a system call, so many times within the shortest stall that it records.
+pub const CPU_READINGS_PER_STALL: u64 = 4;
 
 /// An absence is work if the thread ran for one part in so many of it: a busy machine slows a long command down.
-pub const WORK_STRETCH_MAX: u32 = 20;
+pub const WORK_STRETCH_MAX: u64 = 20;
 
 /// The time from which a sync of the commit log is an event.
 pub const SLOW_SYNC: Duration = Duration::from_millis(10);
+
+/// A trace has the key of one request in so many.
+pub const REQUESTS_PER_TRACED_KEY: usize = 13;
+
+/// Number of the stalls of each kind that a node keeps, as in Redis, and of the worst ones that it describes.
+pub const STALLS_KEPT: usize = 160;
+/// See [`STALLS_KEPT`].
+pub const STALLS_DESCRIBED: usize = 10;

@@ -27,6 +27,8 @@ pub enum MemberQuestion {
     ForgetRefusals,
     /// Empty its slow log.
     ForgetSlowLog,
+    /// Forget its stalls of these events, or with none all.
+    ForgetStalls(Vec<String>),
 }
 
 /// An answer. The order of the variants is their encoding.

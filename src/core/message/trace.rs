@@ -1,9 +1,10 @@
 //! The trace of a node: when it read, ran and answered the requests of each connection, and what it waited for.
 //!
 //! Invariant: a request is known by where it and its reply end in the bytes of its connection, so a trace is the same
-//! for every protocol. It contains no value, and only the keys that programs have contended for. Times are those of the
-//! node's monotonic clock. `LATENCY TRACE` returns the records, and `annulus-load --explain` joins them with its own.
+//! for every protocol. It contains no value, and only keys that its reader may read. Times are those of the node's
+//! monotonic clock. `LATENCY TRACE` returns the records, and `annulus-load --explain` joins them with its own.
 
+mod culprit;
 mod lookout;
 
 use std::net::SocketAddr;
@@ -13,10 +14,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{NodeNumber, Timestamp};
 
+pub use culprit::{Culprit, UsedKey, Work};
 pub use lookout::Lookout;
 
 /// The first byte of a reply to `LATENCY TRACE`. It changes whenever the records do. Earlier ones only lack some.
-pub const FORMAT: u8 = 3;
+pub const FORMAT: u8 = 4;
 
 /// What precedes the records in a reply.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -40,8 +42,14 @@ pub enum TraceRecord {
     Event(Range<Timestamp>, EventKind, String),
     /// Records were dropped here, because the client did not take them in time.
     Lost,
-    /// A helper worked on the command with this name, whose keys other requests may have waited for.
+    /// Up to format 3, a helper worked on the command with this name.
     Helper(Range<Timestamp>, String),
+    /// Requests of any worker may have waited for this: a command on a helper, a pause or a sync.
+    Hold(Range<Timestamp>, Culprit),
+    /// The key of a sampled request.
+    Used(UsedKey),
+    /// This node follows a primary, whose trace `LATENCY TRACE PRIMARY` returns.
+    Follows,
 }
 
 /// What happened on a connection.
@@ -95,8 +103,21 @@ pub enum ConnectionStep {
 pub enum WorkerAbsence {
     /// Its thread did not run: it was stopped, preempted or blocked.
     Stalled,
-    /// It worked on one thing: the command with this name, if that is known.
+    /// Up to format 3, it worked on one thing: the command with this name, if that is known.
     Worked(Option<String>),
+    /// It worked on this.
+    Held(Culprit),
+}
+
+impl From<WorkerAbsence> for Culprit {
+    fn from(absence: WorkerAbsence) -> Self {
+        match absence {
+            WorkerAbsence::Stalled => Work::NotRunning.into(),
+            WorkerAbsence::Worked(None) => Work::Other.into(),
+            WorkerAbsence::Worked(command) => Self { command, ..Work::Command.into() },
+            WorkerAbsence::Held(culprit) => culprit,
+        }
+    }
 }
 
 /// The subject of an event.
@@ -110,7 +131,7 @@ pub enum EventKind {
     Cluster,
     /// A snapshot began or ended.
     Snapshot,
-    /// A sync of the commit log took long.
+    /// Up to format 3, a sync of the commit log took long.
     SlowSync,
 }
 
@@ -145,18 +166,21 @@ impl TraceRecord {
 /// # Errors
 /// It has another format, or is no trace.
 pub fn decode(reply: &[u8]) -> Result<(Head, Vec<TraceRecord>), Unreadable> {
-    let (head, mut rest) = match reply.split_first() {
+    let (head, rest) = match reply.split_first() {
         Some((1..=FORMAT, rest)) => postcard::take_from_bytes(rest).map_err(|_| Unreadable::Malformed)?,
         Some((&other, _)) => return Err(Unreadable::Format(other)),
         None => return Err(Unreadable::Malformed),
     };
-    let mut records = Vec::new();
-    while !rest.is_empty() {
-        let record;
-        (record, rest) = postcard::take_from_bytes(rest).map_err(|_| Unreadable::Malformed)?;
-        records.push(record);
-    }
-    Ok((head, records))
+    Ok((head, records(rest).collect::<Result<_, _>>()?))
+}
+
+/// Decodes records, up to the first malformed one.
+pub fn records(mut bytes: &[u8]) -> impl Iterator<Item = Result<TraceRecord, Unreadable>> {
+    std::iter::from_fn(move || {
+        let taken = postcard::take_from_bytes(Some(std::mem::take(&mut bytes)).filter(|it| !it.is_empty())?);
+        bytes = taken.as_ref().map_or(&[], |(_, rest)| rest);
+        Some(taken.map(|(record, _)| record).map_err(|_| Unreadable::Malformed))
+    })
 }
 
 #[cfg(test)]

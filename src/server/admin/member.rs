@@ -30,6 +30,10 @@ pub(crate) fn answer_member(shared: &Shared, now: Timestamp, question: &MemberQu
             shared.users.forget_refusals();
             MemberAnswer::Yes
         }
+        MemberQuestion::ForgetStalls(events) => {
+            shared.stalls.forget(events);
+            MemberAnswer::Yes
+        }
         MemberQuestion::ForgetSlowLog => {
             shared.run.forget_slow_entries();
             MemberAnswer::Yes

@@ -57,7 +57,7 @@ pub(crate) fn run(
         NodeCommand::Hello => clients::hello(context, arguments),
         NodeCommand::Info => info::ask(context, arguments),
         NodeCommand::LastSave => saving::lastsave(context),
-        NodeCommand::Latency => node::latency(context, arguments),
+        NodeCommand::Latency => crate::trace::commands::latency(context, arguments),
         NodeCommand::Lolwut => node::lolwut(context),
         NodeCommand::Messages => channels::commands::run(context, arguments),
         NodeCommand::Module => module::module(context, arguments),

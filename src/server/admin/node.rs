@@ -1,36 +1,14 @@
-//! Commands about the node: TIME, WAIT, ROLE, LATENCY and LOLWUT.
+//! Commands about the node: TIME, WAIT, ROLE and LOLWUT.
 
 use crate::admin::role::Role;
 use crate::execute::context::Context;
-use crate::execute::query::Query;
 use crate::shared::mirror::MirrorHandle;
-use crate::trace::commands::trace;
-use annulus_command::error::{CommandError, check_names};
+use annulus_command::error::CommandError;
 use annulus_command::parse::integer;
-use annulus_command::spec::find;
-use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::{Reply, string};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::Level;
-
-const LATENCY_HELP: &[&str] = &[
-    "LATENCY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "DOCTOR",
-    "    Say where to find the latencies.",
-    "HISTOGRAM [<command> ...]",
-    "    Return how many calls took at most so many microseconds.",
-    "RESET, LATEST, HISTORY <event>",
-    "    Answered as if no event had been recorded: events are not, histograms are.",
-    "TRACE",
-    "    Trace new connections until this one ends, and return the records since the last call, in binary.",
-    "    `annulus-load --explain` reads them.",
-    "HELP",
-    "    Prints this help.",
-];
-
-const LATENCY_ADVICE: &str = "This node records no latency events, so there is nothing to analyse. LATENCY HISTOGRAM \
-    and INFO latencystats show how long commands take, and SLOWLOG GET shows the slow ones.\n";
 
 pub(super) fn time(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let engine = &mut *context.engine;
@@ -75,56 +53,6 @@ pub(super) fn wait(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 
 pub(super) fn role(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
     context.reply(&Role::of(&context.engine.shared, Some(context.session.id)).reply());
-    Ok(())
-}
-
-#[derive(Clone, Copy)]
-enum Latency {
-    Help,
-    Histogram,
-    /// Subcommands about latency events, which are not recorded.
-    Events,
-    ForgetEvents,
-    Advice,
-    Graph,
-    Trace,
-}
-
-const LATENCY: Subcommands<Latency> = Subcommands::new(
-    "latency",
-    &[
-        ("doctor", 2..=2, Latency::Advice),
-        ("graph", ANY, Latency::Graph),
-        ("help", 2..=2, Latency::Help),
-        ("histogram", ANY, Latency::Histogram),
-        ("history", 3..=3, Latency::Events),
-        ("latest", 2..=2, Latency::Events),
-        ("reset", ANY, Latency::ForgetEvents),
-        ("trace", 2..=2, Latency::Trace),
-    ],
-);
-
-pub(super) const LATENCY_ARITIES: &dyn Arities = &LATENCY;
-
-pub(super) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    match LATENCY.choose(arguments)? {
-        Latency::Help => context.help(LATENCY_HELP),
-        Latency::Histogram => {
-            check_names(arguments.len() - 2)?;
-            let known = arguments.iter_from(2, 1).filter_map(find).map(|id| usize::from(id.0));
-            let operations: Vec<usize> = known.collect();
-            if arguments.len() > 2 && operations.is_empty() {
-                context.reply(&Reply::fields([]));
-            } else {
-                context.ask(Query::Latencies { operations });
-            }
-        }
-        Latency::Events => context.reply(&Reply::array([])),
-        Latency::ForgetEvents => reply::integer(context.out.bytes(), 0),
-        Latency::Advice => reply::verbatim(context.out.bytes(), context.session.resp, LATENCY_ADVICE),
-        Latency::Graph => return Err(CommandError::NoLatencyEvents),
-        Latency::Trace => return trace(context),
-    }
     Ok(())
 }
 

@@ -141,11 +141,6 @@ const FIXED: &[Fixed] = &[
         reason: "a node keeps files of its own format in --data-dir",
     },
     Fixed {
-        names: &["latency-monitor-threshold"],
-        value: |_| Some("0".into()),
-        reason: "latency events are not recorded: see LATENCY HISTOGRAM, INFO latencystats and SLOWLOG",
-    },
-    Fixed {
         names: &["latency-tracking-info-percentiles"],
         value: |_| Some("50 99 99.9".into()),
         reason: "the percentiles of INFO are fixed: LATENCY HISTOGRAM has the whole distribution",

@@ -1,6 +1,6 @@
 //! Finds the table of a command's subcommands, for code that must know their arities without running them.
 
-use crate::admin::{clients, cluster, command_docs, config, module, node, slow_commands};
+use crate::admin::{clients, cluster, command_docs, config, module, slow_commands};
 use crate::{channels, users};
 use annulus_command::arities::arities_of;
 use annulus_command::spec::Spec;
@@ -16,7 +16,7 @@ pub(super) fn arity(command: &Spec, subcommand: &[u8]) -> Option<i8> {
         "command" => command_docs::COMMAND_ARITIES,
         "commandlog" => slow_commands::COMMANDLOG_ARITIES,
         "config" => config::CONFIG_ARITIES,
-        "latency" => node::LATENCY_ARITIES,
+        "latency" => crate::trace::commands::LATENCY_ARITIES,
         "module" => module::MODULE_ARITIES,
         "pubsub" => channels::commands::PUBSUB_ARITIES,
         "script" => &SCRIPT,

@@ -91,7 +91,7 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         Verb::Hold => hold(context),
         Verb::Release => {
             let until = context.session.capture.current.as_mut().and_then(|it| it.holds_until.take());
-            until.into_iter().for_each(|until| shared.end_client_pause(until));
+            until.into_iter().for_each(|until| shared.end_client_pause(context.engine.time, until));
             reply::ok(context.out.bytes());
             Ok(())
         }
@@ -159,7 +159,7 @@ fn hold(context: &mut Context<'_>) -> Result<(), CommandError> {
     let capturing = capturing.ok_or(SavingError::NoCapture)?;
     shared.clients.pause.may_hold(now).then_some(()).ok_or(SavingError::HeldLately)?;
     capturing.holds_until = Some(now.after(HOLD));
-    shared.pause_clients(now, Paused::Writes, now.after(HOLD));
+    context.pause_clients(now, Paused::Writes, now.after(HOLD), "capture hold");
     context.ask(Query::PauseKnown);
     Ok(())
 }

@@ -7,13 +7,15 @@ use crate::execute::long_running::{LongCommand, Unfinished};
 use crate::execute::pause::Pause;
 use crate::net::output::Output;
 use crate::session::Session;
+use crate::shared::client_pause::Paused;
 use crate::shared::slow_log::excerpt;
 use annulus_command::counted::operation_name;
 use annulus_command::spec::CommandId;
 use annulus_command::{CommandError, Dialect, Reply, refuse, write_resp};
+use annulus_core::message::trace::{Culprit, Work};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::types::KeyHash;
+use annulus_core::types::{KeyHash, Timestamp};
 use annulus_value::budget::Progress;
 
 /// The state of one RESP command. It writes exactly one reply, or begins a pause that ends with the reply.
@@ -58,6 +60,13 @@ impl Context<'_> {
         let hindrance = Hindrance::of(&error).ok_or(error)?;
         self.local().defer(hindrance, excerpt(arguments), held_bytes, Box::new(run));
         Ok(())
+    }
+
+    /// Begins or extends a pause of clients, for which this command is to blame.
+    pub(crate) fn pause_clients(&self, now: Timestamp, paused: Paused, until: Timestamp, command: &str) {
+        let culprit = self.engine.shared.culprit(self.id.0, &[], Some((self.session, self.engine.peer)));
+        let culprit = Culprit { work: Work::Pause, command: Some(command.into()), ..culprit };
+        self.engine.shared.pause_clients(now, paused, until, culprit);
     }
 
     /// Writes the reply.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::blocking::shared::notices::Notices;
 use crate::channels::execute::Publishing;
 use crate::execute::client_waits::ClientWaits;
+use crate::execute::hindrance::taken;
 use crate::execute::workbench::Workbench;
 use crate::machine::clock::Clock;
 use crate::session::transaction::QueueLimit;
@@ -18,6 +19,7 @@ use crate::shared::Shared;
 use crate::shared::key_samples::KeySamples;
 use crate::shared::mirror::MirrorHandle;
 use crate::shared::slow_log::SlowLog;
+use crate::trace::laps::Laps;
 use crate::tracking::execute::Tracker;
 use annulus_command::CommandError;
 use annulus_command::counted::OPERATIONS;
@@ -64,6 +66,7 @@ pub(crate) struct Engine {
     /// Whether every command is timed, because the threshold of the slow log is low.
     pub(crate) times_all: bool,
     pub(crate) slow_log: SlowLog,
+    pub(crate) laps: Laps,
     pub(crate) workbench: Box<Workbench>,
     pub(crate) key_samples: KeySamples,
     pub(crate) publishing: Publishing,
@@ -103,6 +106,7 @@ impl Engine {
             time,
             times_all: false,
             slow_log: SlowLog::default(),
+            laps: Laps::default(),
             workbench: Box::default(),
             key_samples: KeySamples::default(),
             publishing: Publishing::default(),
@@ -273,6 +277,17 @@ impl Engine {
     pub(crate) fn check_key(&self, space: Space, key: &[u8]) -> Result<(), CommandError> {
         let key_bytes_max = self.shared.limits.key_bytes_max;
         Bounds { now: WallTime(0), key_bytes_max, value_bytes_max: 0, space }.check_key(key)
+    }
+
+    /// The frequency of a stored key in a cache, and whether this node has the key.
+    ///
+    /// # Errors
+    /// Its shard is taken.
+    #[cold]
+    pub(crate) fn frequency(&self, hash: KeyHash, key: &[u8]) -> Result<(u8, bool), CommandError> {
+        let now = self.clock.wall();
+        let uses = self.shared.store.try_uses((hash, key), now, self.patience).map_err(taken)?;
+        Ok((self.shared.frequent_keys.frequency(hash, uses.unwrap_or(0), now), uses.is_some()))
     }
 
     /// Resets the counters and latencies.

@@ -16,6 +16,8 @@ pub(crate) struct Errand {
     pub(crate) steps: VecDeque<ErrandStep>,
     /// The patterns of a CONFIG GET.
     pub(crate) patterns: Vec<Pattern>,
+    /// The number that is the reply in the place of `OK`.
+    pub(crate) number: Option<i64>,
     /// What the audit lines say of a CONFIG SET: its words, and if it is refused only its names.
     pub(crate) audited: Option<(String, String)>,
 }

@@ -3,8 +3,9 @@
 use crate::execute::context::LocalContext;
 use crate::execute::hindrance::taken;
 use crate::execute::{memory_tasks, per_key, reads, updates, walk};
-use annulus_command::{Command, CommandError, Read};
+use annulus_command::{Command, CommandError, Read, Reply, write};
 use annulus_core::protocol::resp::reply;
+use annulus_core::types::Version;
 
 impl LocalContext<'_> {
     /// Runs a command whose sizes were checked, or starts it. After an error nothing was changed, unless it says so.
@@ -12,6 +13,12 @@ impl LocalContext<'_> {
     #[inline(always)]
     pub(crate) fn run(&mut self, command: Command<'_>) -> Result<(), CommandError> {
         match command {
+            Command::Read { key, read: Read::Frequency } if self.engine.shared.store.evictor().evicts() => {
+                let (frequency, is_here) = self.engine.frequency(self.hash, key)?;
+                let reply = if is_here { Reply::Integer(frequency.into()) } else { Reply::Nil };
+                write(self.dialect, &reply, Version::default(), self.out.bytes());
+                Ok(())
+            }
             Command::Read { key, read } => {
                 if read.looks_at_all() || matches!(read, Read::Range { .. }) {
                     reads::leave_if_large(self.engine, self.hash, key, read)?;

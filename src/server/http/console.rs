@@ -21,6 +21,7 @@ use crate::shared::census::{Collected, Sought, Wanted, collect, copy_of, search}
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::description::culprits::own_culprits;
 use crate::shared::description::survey::{health_of, own_report, survey};
+use crate::trace::stalls::Stall;
 use annulus_command::counted::operation_name;
 use annulus_core::config::metrics::{
     KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX,
@@ -191,6 +192,7 @@ fn state(
                 (json!(own_report(shared, now)), json!(own_culprits(shared)));
         }
     }
+    state["stalls"] = shared.stalls.worst().into_iter().map(stall).collect();
     let Some(mut collected) = collected else { return state };
     let Some(merged) = collected.counters else { return state };
     let counters = stats_counters(shared, now, &merged);
@@ -214,6 +216,10 @@ fn state(
     collected.slow.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.id));
     state["slow_log"] = collected.slow.iter().take(KEYS_SHOWN).map(slow).collect();
     state
+}
+
+fn stall(Stall { ended_at, took, culprit }: Stall) -> Value {
+    json!({ "at_ms": ended_at.0, "duration_us": took.as_micros() as u64, "cause": culprit.to_string() })
 }
 
 /// Adds the cluster as this node and the others report it, and what has happened to it.

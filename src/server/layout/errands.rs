@@ -22,7 +22,7 @@ use annulus_core::config::metrics::COLLECTION_TIMEOUT;
 use annulus_core::message::control::ControlMessage;
 use annulus_core::message::member::{MemberAnswer, MemberQuestion};
 use annulus_core::message::topology::TopologyChange;
-use annulus_core::protocol::resp::RespVersion;
+use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::types::{NodeNumber, Timestamp};
 
 /// An errand with its client.
@@ -207,6 +207,11 @@ impl Running {
     fn end(self, engine: &mut Engine, connections: &mut Connections, outcome: Result<(), CommandError>) {
         self.audited(outcome.is_ok()).iter().for_each(|change| change.ended(outcome.as_ref().copied()));
         let (client, dialect) = (self.requester.client, Dialect::Resp(RespVersion::Two));
-        connections.answer(engine, client, dialect, &outcome.map(|()| None));
+        match (&outcome, self.errand.number) {
+            (Ok(()), Some(number)) => {
+                connections.end_pause(engine, client, |_, _, output| reply::integer(output.bytes(), number));
+            }
+            _ => connections.answer(engine, client, dialect, &outcome.map(|()| None)),
+        }
     }
 }

@@ -27,6 +27,13 @@ impl Clock {
         Timestamp(u64::try_from(instant().duration_since(self.origin).as_nanos()).unwrap_or(u64::MAX))
     }
 
+    /// The same for a measurement that decides nothing. In the simulator each reading takes time, so this reads none.
+    #[inline]
+    pub(crate) fn glance(&self) -> Timestamp {
+        simulate!(_ => Timestamp::default());
+        self.now()
+    }
+
     /// Monotonic time that goes on while the machine is suspended, as that of a lease must. It has another origin
     /// than [`now`](Self::now).
     #[inline]

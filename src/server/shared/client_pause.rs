@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use annulus_core::config::capture::HOLD_INTERVAL;
+use annulus_core::message::trace::Culprit;
 use annulus_core::types::Timestamp;
 
 /// The requests that wait. The later variant includes the earlier one.
@@ -21,6 +22,8 @@ pub(crate) enum Paused {
 pub(crate) struct ClientPause {
     /// What waits, and until when.
     state: Mutex<Option<(Paused, Timestamp)>>,
+    /// Since when, and who has begun it. It is locked after `state`.
+    cause: Mutex<Option<(Timestamp, Culprit)>>,
     /// Number of the connections that wait.
     pub(crate) waiting: AtomicU64,
     /// The time from which a backup may hold writes again, in nanoseconds since the start.
@@ -53,14 +56,17 @@ impl ClientPause {
     }
 
     /// Begins a pause. As in Valkey, one that is on becomes neither shorter nor weaker.
-    pub(super) fn begin(&self, now: Timestamp, paused: Paused, until: Timestamp) {
+    pub(super) fn begin(&self, now: Timestamp, paused: Paused, until: Timestamp, culprit: Culprit) {
         let mut state = self.state();
+        self.cause.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert((now, culprit));
         let (earlier, earlier_until) = state.filter(|(_, until)| now < *until).unwrap_or((paused, until));
         *state = Some((paused.max(earlier), until.max(earlier_until)));
     }
 
-    /// Ends the pause if it lasts no longer than until `time`; returns whether it has.
-    pub(super) fn end_by(&self, time: Timestamp) -> bool {
-        self.state().take_if(|(_, until)| *until <= time).is_some()
+    /// Ends the pause if it lasts no longer than until `time`, and then returns its beginning and its culprit.
+    pub(super) fn end_by(&self, time: Timestamp) -> Option<(Timestamp, Culprit)> {
+        let mut state = self.state();
+        state.take_if(|(_, until)| *until <= time)?;
+        self.cause.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }

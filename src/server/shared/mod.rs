@@ -12,6 +12,7 @@ pub(crate) mod description;
 pub(crate) mod events;
 pub(crate) mod found_store;
 pub(crate) mod freeing;
+mod frequent_keys;
 pub(crate) mod holds;
 pub(crate) mod kept_settings;
 pub(crate) mod key_samples;
@@ -45,6 +46,7 @@ use crate::monitor::shared::Monitors;
 use crate::net::link::LinkBuffers;
 use crate::net::mailbox::Mailbox;
 use crate::trace::shared::Traces;
+use crate::trace::stalls::Stalls;
 use crate::tracking::shared::SharedTracking;
 use crate::users::shared::UserRegistry;
 use annulus_cluster::mirror::BacklogSizes;
@@ -56,6 +58,7 @@ use annulus_core::message::address::Address;
 use annulus_core::message::description::Cluster;
 use annulus_core::message::notification::EventClasses;
 use annulus_core::message::topology::{RedisMode, UserTable};
+use annulus_core::message::trace::Culprit;
 use annulus_core::tls::CurrentIdentity;
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_program::evaluate::Question;
@@ -123,6 +126,8 @@ pub(crate) struct Shared {
     pub(crate) waiters: Waiters,
     pub(crate) monitors: Monitors,
     pub(crate) traces: Traces,
+    pub(crate) stalls: Stalls,
+    pub(crate) frequent_keys: frequent_keys::FrequentKeys,
     pub(crate) freeing: Freeing,
     pub(crate) helpers: aside::Helpers,
     pub(crate) holds: holds::Holds,
@@ -243,14 +248,21 @@ impl Shared {
     }
 
     /// Begins or extends a pause of clients, and tells the workers.
-    pub(crate) fn pause_clients(&self, now: Timestamp, paused: client_pause::Paused, until: Timestamp) {
-        self.clients.pause.begin(now, paused, until);
+    pub(crate) fn pause_clients(
+        &self,
+        now: Timestamp,
+        paused: client_pause::Paused,
+        until: Timestamp,
+        culprit: Culprit,
+    ) {
+        self.clients.pause.begin(now, paused, until, culprit);
         self.announce_pause();
     }
 
     /// Ends the pause of clients if it lasts no longer than until `time`, and tells the workers.
-    pub(crate) fn end_client_pause(&self, time: Timestamp) {
-        if self.clients.pause.end_by(time) {
+    pub(crate) fn end_client_pause(&self, clock: Clock, time: Timestamp) {
+        if let Some((since, culprit)) = self.clients.pause.end_by(time) {
+            self.record_hold(clock, since..clock.glance(), culprit);
             self.announce_pause();
         }
     }

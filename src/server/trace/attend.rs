@@ -1,4 +1,4 @@
-//! A worker's part of the trace: when it ran the requests of each connection, and when it was absent.
+//! A worker's part of the trace: when it ran the requests of each connection, and which keys they used.
 //!
 //! Invariant: the connections are traced that were accepted while a client reads the trace. A worker without such a
 //! connection has no tracer, which costs two tests a turn and nothing a request. Records are published between turns.
@@ -13,16 +13,14 @@ use crate::net::tap::Tap;
 use crate::ring::Finished;
 use crate::session::ConnectionId;
 use crate::session::readiness::Readiness;
+use crate::shared::slow_log::cut;
 use crate::trace::worker::Tracer;
-use crate::worker::batch::{Batch, Kind};
 use crate::worker::connection::{BySession, Connection};
 use crate::worker::connections::Connections;
 use crate::worker::intake::Intake;
-use annulus_command::counted::operation_name;
-use annulus_command::spec::entry;
-use annulus_core::config::trace::{ABSENCE_MIN, PUBLISH_INTERVAL};
+use annulus_core::config::trace::{PUBLISH_INTERVAL, REQUESTS_PER_TRACED_KEY};
 use annulus_core::config::turn;
-use annulus_core::message::trace::{ConnectionStep, TraceRecord, WorkerAbsence};
+use annulus_core::message::trace::{ConnectionStep, TraceRecord, UsedKey, Work};
 
 /// Whether a connection waits for a command on this node: one that takes several turns, a query, or a blocking one.
 fn has_unfinished(connection: &Connection) -> bool {
@@ -30,21 +28,26 @@ fn has_unfinished(connection: &Connection) -> bool {
         && connection.pending_replies.as_ref().is_none_or(|pending| pending.is_empty())
 }
 
-/// The command that stands for a batch: the first one that may take long, or else the first.
-fn command_of(batch: &Batch) -> Option<&'static str> {
-    let mut commands = batch.requests.iter().filter_map(|request| match request.kind {
-        Kind::Command(id) => Some(id),
-        _ => None,
-    });
-    let first = commands.clone().next();
-    commands.find(|id| entry(*id).may_take_long()).or(first).map(|id| operation_name(id.0.into()))
+impl Tracer {
+    /// Records the keys of some of the requests that were read from one connection.
+    fn sample_keys(&mut self, intake: &Intake, connection: &Connection) {
+        let ran = intake.unexecuted(connection);
+        while let Some(request) = intake.batch.requests.get(self.unsampled) {
+            self.unsampled += REQUESTS_PER_TRACED_KEY;
+            let key = ran
+                .first_key(request)
+                .map(|name| UsedKey { database: request.space.number(), name: cut(name) });
+            key.into_iter().for_each(|key| self.recording.add(&TraceRecord::Used(key)));
+        }
+        self.unsampled -= intake.batch.requests.len();
+    }
 }
 
 impl Connections {
     /// Traces a connection that was just accepted.
     #[cold]
     pub(crate) fn trace(&mut self, engine: &Engine, slot: usize) {
-        let tracer = self.tracer.get_or_insert_with(|| Box::new(Tracer::new(self.index, engine.time.now())));
+        let tracer = self.tracer.get_or_insert_with(|| Box::new(Tracer::new(engine.time.now())));
         let Connection { stream, session, peer, .. } = &mut self.slab[slot];
         let tap = Tap::new(session.id, engine.time, tracer.recording.clone());
         tap.add(ConnectionStep::Opened { worker: self.index, peer: *peer });
@@ -77,7 +80,7 @@ impl Connections {
     #[cold]
     pub(crate) fn end_traced_turn(&mut self, engine: &Engine, wanted: Duration) -> Duration {
         let Some(mut tracer) = self.tracer.take() else { return wanted };
-        let now = tracer.lap(engine.time.now(), None).end;
+        let now = engine.time.now();
         tracer.unfinished.retain(|_, &mut (client, since)| {
             let goes_on = self.slab.client(client).is_some_and(has_unfinished);
             if !goes_on {
@@ -106,11 +109,7 @@ impl Connections {
         events: &Events,
     ) {
         let Some(mut tracer) = self.tracer.take() else { return };
-        let overslept = tracer.lookout.end_poll(engine.now, events.into_iter().count() >= turn::EVENTS);
-        if overslept.end >= overslept.start.after(ABSENCE_MIN) {
-            tracer.recording.add(&TraceRecord::Worker(tracer.worker, overslept, WorkerAbsence::Stalled));
-        }
-        tracer.lap_at = engine.now;
+        tracer.lookout.end_poll(engine.now, events.into_iter().count() >= turn::EVENTS);
         let mut active = mem::take(&mut self.active);
         for slot in active.drain(..) {
             let readable = self.slab.get_mut(slot).filter(|connection| connection.readable);
@@ -121,10 +120,10 @@ impl Connections {
             if intake.batch.spans.is_empty() {
                 continue;
             }
-            let (command, client) = (command_of(&intake.batch), self.slab[slot].id(slot));
-            tracer.lap(engine.time.now(), None);
+            tracer.sample_keys(intake, &self.slab[slot]);
+            let (client, begun) = (self.slab[slot].id(slot), engine.lap(Work::Other));
             intake.execute(engine, layout, self);
-            let time = tracer.lap(engine.worked_until, command);
+            let time = begun..engine.worked_until;
             if let Some((earlier, since)) = tracer.unfinished.remove(&slot) {
                 self.trace_step(earlier, ConnectionStep::Ran(since..time.start));
             }

@@ -129,7 +129,7 @@ impl Connections {
 
     /// Ends a pause whose time is over. A request whose client has left, or whose node stops, is dropped.
     pub(super) fn attend_client_pause(&mut self, engine: &Engine) {
-        engine.shared.end_client_pause(engine.now);
+        engine.shared.end_client_pause(engine.time, engine.now);
         let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
         self.release_if(engine, |connection| {
             let owes_replies = connection.pending_replies.as_ref().is_some_and(|it| !it.is_empty());

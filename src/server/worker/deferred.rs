@@ -19,9 +19,8 @@ use crate::worker::connections::Connections;
 use crate::worker::dispatch::log_if_slow;
 use crate::worker::transactions::prepare_reply;
 use annulus_command::CommandError;
-use annulus_command::counted::operation_name;
 use annulus_core::config::work;
-use annulus_core::message::trace::TraceRecord;
+use annulus_core::message::trace::Work;
 use annulus_program::Outcome;
 use annulus_store::Store;
 use annulus_value::budget::Budget;
@@ -72,11 +71,11 @@ impl Connections {
         Store::set_author(connection.and_then(|it| it.session.tracking()).map(|_| pending.client.session));
         let result = pending.deferred.resume(engine);
         Store::set_author(None);
-        if let Some(tracer) = &mut self.tracer {
-            let command =
-                pending.request.as_ref().map(|(_, operation, _)| operation_name((*operation).into()));
-            tracer.lap(engine.time.now(), command);
-        }
+        let sender = connection.map(|it| (&it.session, it.peer));
+        engine.lap_at(engine.time.glance(), |engine| match &pending.request {
+            Some((_, operation, words)) => engine.shared.culprit(*operation, words, sender),
+            None => Work::Command.into(),
+        });
         result
     }
 
@@ -90,9 +89,10 @@ impl Connections {
         let WaitingProgram { client, mut deferred, request } = pending;
         let (spent_us, arrived, written) =
             (deferred.spent_ns / 1000, deferred.arrived, deferred.take_output());
-        if let Some((_, operation, _)) = request.as_ref().filter(|_| deferred.is_large) {
-            let name = operation_name((*operation).into());
-            engine.shared.traces.add(|| TraceRecord::Helper(arrived..engine.time.now(), name.into()));
+        if let Some((_, operation, words)) = request.as_ref().filter(|_| deferred.is_large) {
+            let sender = self.slab.client(client).map(|it| (&it.session, it.peer));
+            let culprit = engine.shared.culprit(*operation, words, sender);
+            engine.shared.record_hold(engine.time, arrived..engine.time.glance(), culprit);
         }
         if let (Ok(outcome), Some(actor)) = (&result, deferred.actor.take()) {
             flushes::audit(outcome, || actor);

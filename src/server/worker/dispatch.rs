@@ -249,9 +249,9 @@ fn note_time(
     pause: &mut Option<Box<Pause>>,
     operation: u16,
     started: Timestamp,
-    excerpt: impl FnOnce() -> Vec<Vec<u8>>,
+    excerpt: impl Fn() -> Vec<Vec<u8>>,
 ) {
-    let spent_ns = engine.time.now().nanos_since(started);
+    let spent_ns = time_request(engine, session, operation, started, &excerpt);
     match pause.as_deref_mut() {
         Some(Pause::Rest(rest)) => {
             rest.spent_ns += spent_ns;
@@ -261,6 +261,20 @@ fn note_time(
         Some(Pause::Blocked(_)) => {}
         _ => log_if_slow(engine, session, operation, spent_ns / 1000, excerpt),
     }
+}
+
+/// Returns for how many nanoseconds a request has run on this worker, and blames it if that was long.
+#[inline]
+pub(super) fn time_request(
+    engine: &mut Engine,
+    session: &Session,
+    operation: u16,
+    started: Timestamp,
+    excerpt: impl FnOnce() -> Vec<Vec<u8>>,
+) -> u64 {
+    let now = engine.time.now();
+    engine.lap_if_long(started..now, |it| it.shared.culprit(operation, &excerpt(), Some((session, it.peer))));
+    now.nanos_since(started)
 }
 
 /// Logs a request of this duration if that counts as slow.

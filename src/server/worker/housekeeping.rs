@@ -13,6 +13,7 @@ use crate::worker::connections::Connections;
 use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::config::turn;
 use annulus_core::message::notification::KeyEvent;
+use annulus_core::message::trace::Work;
 use annulus_core::types::Timestamp;
 use annulus_store::expired_fields::Expiring;
 use annulus_store::{Store, Sweeper};
@@ -66,15 +67,19 @@ impl Housekeeping {
         let freeing = &engine.shared.freeing;
         let looks = self.purge.look(engine.now, unused_bytes, freeing.last(), engine.time);
         freeing.follow(self.index, self.purge.followed());
-        let sweeps = (frees != Frees::Nothing && self.keys.run(engine, layout, self.job))
+        engine.lap(Work::Other);
+        let mut sweeps = (frees != Frees::Nothing && self.keys.run(engine, layout, self.job))
             | self.sweep(engine, frees)
-            | (frees != Frees::Nothing && self.fields.run(engine, layout, self.job))
-            | (frees == Frees::Cells && evict_excess(engine));
+            | (frees != Frees::Nothing && self.fields.run(engine, layout, self.job));
+        engine.lap(Work::Expiry);
+        sweeps |= frees == Frees::Cells && evict_excess(engine);
+        engine.lap(Work::Eviction);
         if sweeps {
             engine.shared.freeing.step();
         }
         engine.shared.store.attend_readers();
         let defragments = self.defragment(engine);
+        engine.lap(Work::Defragmentation);
         let idle_until = engine.now.after(turn::HOUSEKEEPING_INTERVAL);
         self.next_at = if sweeps || looks || defragments {
             // Writes wait for a crowded store, whatever the budget says.

@@ -15,12 +15,14 @@ use crate::layout::Layout;
 use crate::net::input::Input;
 use crate::session::readiness::{PauseEnd, Readiness};
 use crate::session::{ConnectionId, Protocol};
+use crate::shared::Shared;
 use crate::worker::batch::{Batch, Behind, Failure, Kind, Ran, Source, Span};
 use crate::worker::connection::{Connection, Received, output_bytes_max};
 use crate::worker::connections::Connections;
 use crate::worker::execute::fail;
 use annulus_core::config::Limits;
 use annulus_core::config::turn::{self, SPARES_MAX};
+use annulus_core::message::trace::{Culprit, Work};
 use annulus_core::protocol::resp::request::ParseProgress;
 use annulus_core::types::Timestamp;
 
@@ -157,15 +159,49 @@ impl Intake {
         // Whatever was read after a change of users was answered is subject to it.
         connections.adopt_users(engine);
         layout.begin_batch(engine);
-        engine.key_samples.count(self.batch.requests.len(), |index| self.batch.requests[index].hash);
+        let Engine { key_samples, shared, clock, .. } = engine;
+        key_samples.count(self.batch.requests.len(), |index| {
+            let hash = self.batch.requests[index].hash?;
+            if shared.store.evictor().evicts() {
+                shared.frequent_keys.count(hash, clock.wall());
+            }
+            Some(hash)
+        });
         for index in 0..self.batch.spans.len() {
             self.execute_span(engine, layout, connections, index);
         }
+        engine.worked_until = engine.time.now();
+        engine.lap_at(engine.worked_until, |engine| self.culprit(&engine.shared, connections));
         self.batch.clear();
         self.used = 0;
-        engine.worked_until = engine.time.now();
         let elapsed_ns = engine.worked_until.nanos_since(engine.now);
         engine.recorder.finish_turn(elapsed_ns);
+    }
+
+    fn ran<'b>(&'b self, span: &Span, input: &'b [u8]) -> Ran<'b> {
+        let (requests, slot) = (span.first..span.end, span.connection);
+        Ran { batch: &self.batch, input, requests, slot, alone_until: 0.into() }
+    }
+
+    /// The requests that were read from the only connection of a batch.
+    pub(crate) fn unexecuted<'b>(&'b self, connection: &'b Connection) -> Ran<'b> {
+        let span = &self.batch.spans[0];
+        match span.source {
+            Source::Arena(start) => self.ran(span, &self.input[start..]),
+            Source::Own | Source::Held => self.ran(span, connection.input.bytes()),
+        }
+    }
+
+    /// What has made a batch slow. Requests in a connection's own buffer have had their own lap.
+    #[cold]
+    fn culprit(&self, shared: &Shared, connections: &Connections) -> Culprit {
+        let has_most = |span: &&Span| matches!(span.source, Source::Arena(_)) && 2 * span.length > self.used;
+        match self.batch.spans.iter().find(has_most).map(|it| (it, connections.slab.get(it.connection))) {
+            Some((span @ &Span { source: Source::Arena(start), .. }, Some(connection))) => {
+                self.ran(span, &self.input[start..]).culprit(shared, connection, span.consumed)
+            }
+            _ => Work::Requests.into(),
+        }
     }
 
     /// Runs the requests of one span.
@@ -203,8 +239,12 @@ impl Intake {
         }
         let (stopped_at, pause) = ran.run(engine, layout, connections, &mut output, high);
         let (stopped_at, connection) = (stopped_at.or(waits), &mut connections.slab[slot]);
-        if let Some(Own::Held(_)) = own {
-            layout.share_input(engine, None);
+        if let Some(own) = &own {
+            if let Own::Held(_) = own {
+                layout.share_input(engine, None);
+            }
+            let end = waits.unwrap_or(consumed);
+            engine.lap_at(engine.time.glance(), |engine| ran.culprit(&engine.shared, connection, end));
         }
         if let Some(Kind::Command(id)) = batch.requests[span.first..span.end].last().map(|last| last.kind) {
             connection.session.details.command = Some(id);

@@ -45,6 +45,7 @@ use crate::layout::Layout;
 use crate::machine::sockets::{Event, Events, Poll};
 use crate::shared::messages::ToWorker;
 use annulus_core::config::turn;
+use annulus_core::message::trace::Work;
 use annulus_core::types::Timestamp;
 
 pub(crate) use accept::Listener;
@@ -153,6 +154,7 @@ impl Worker {
         if self.connections.tracer.is_some() {
             timeout = self.connections.end_traced_turn(&self.engine, timeout);
         }
+        self.engine.end_laps(timeout);
         match self.poll.poll(events, Some(timeout)) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
             result => result,
@@ -163,6 +165,7 @@ impl Worker {
     fn begin_turn(&mut self, events: &Events) {
         let Self { engine, layout, connections, .. } = self;
         engine.begin_turn();
+        engine.begin_laps(connections.tracer.is_some());
         if !events.is_empty() {
             self.awake_until = engine.now.after(self.spin);
         }
@@ -200,11 +203,15 @@ impl Worker {
         self.balancing.count_turn(engine, connections);
         layout.ask_to_commit(engine, connections, self.poll.registry());
         connections.bound_buffers(engine);
-        for acceptor in &mut self.acceptors {
-            acceptor.accept(engine, connections, self.poll.registry());
-        }
-        if !connections.handshakes.is_empty() {
-            connections.step_handshakes(engine);
+        if self.acceptors.iter().any(|acceptor| acceptor.accepting) || !connections.handshakes.is_empty() {
+            engine.lap(Work::Other);
+            for acceptor in &mut self.acceptors {
+                acceptor.accept(engine, connections, self.poll.registry());
+            }
+            if !connections.handshakes.is_empty() {
+                connections.step_handshakes(engine);
+            }
+            engine.lap(Work::Connections);
         }
         if engine.now >= self.housekeeping.next_at {
             self.run_housekeeping();
@@ -212,7 +219,9 @@ impl Worker {
         let (queries, mut context) = self.queries_with_context();
         queries.attend(&mut context);
         if self.engine.publishing.is_due() {
+            self.engine.lap(Work::Other);
             self.connections.attend_features(&mut self.engine, &mut self.layout);
+            self.engine.lap(Work::Delivery);
             self.due_at = self.housekeeping.next_at.min(self.connections.blocked.next_at);
         }
     }

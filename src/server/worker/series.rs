@@ -15,7 +15,7 @@ use crate::session::Session;
 use crate::shared::Shared;
 use crate::shared::slow_log::excerpt;
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::dispatch::log_if_slow;
+use crate::worker::dispatch::{log_if_slow, time_request};
 use annulus_command::spec::{CommandId, entry};
 use annulus_core::config::program::TRIES_ON_WORKER_MAX;
 use annulus_core::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
@@ -107,8 +107,9 @@ impl Ran<'_> {
         }
         series.iter().for_each(|request| engine.recorder.count(operation(request)));
         // A series is small work, so a slow one has waited, as its first request would have.
-        let spent_us = engine.time.now().nanos_since(started) / 1000;
-        log_if_slow(engine, session, operation(first), spent_us, || excerpt(&self.arguments(first)));
+        let words = || excerpt(&self.arguments(first));
+        let spent_us = time_request(engine, session, operation(first), started, words) / 1000;
+        log_if_slow(engine, session, operation(first), spent_us, words);
         Some(Series::Ran(
             series.len(),
             engine.room_after_program().map(|query| Box::new(Pause::Channels(query))),

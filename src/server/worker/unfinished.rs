@@ -114,7 +114,11 @@ fn resume_one(
     let begun = engine.time.now();
     let result = pending.unfinished.work.resume(engine);
     connections.hold(engine, slot);
-    pending.unfinished.spent_ns += engine.time.now().nanos_since(begun);
+    let (now, Unfinished { operation, excerpt, spent_ns, .. }) =
+        (engine.time.now(), &mut *pending.unfinished);
+    *spent_ns += now.nanos_since(begun);
+    let sender = Some((&connections.slab[slot].session, connections.slab[slot].peer));
+    engine.lap_if_long(begun..now, |engine| engine.shared.culprit(*operation, excerpt, sender));
     let held_bytes =
         if result == Ok(Progress::Unfinished) { pending.unfinished.work.held_bytes() } else { 0 };
     let connection = &mut connections.slab[slot];

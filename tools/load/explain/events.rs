@@ -4,8 +4,9 @@
 //! last.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use annulus_core::message::trace::{EventKind, WorkerAbsence};
+use annulus_core::message::trace::{Culprit, EventKind, Work};
 
 use crate::report::{Explanation, NodeEvent};
 
@@ -20,8 +21,7 @@ struct Event {
     time: Range<i64>,
     kind: &'static str,
     text: String,
-    /// The command on which a helper has worked.
-    helped: Option<String>,
+    culprit: Option<Arc<Culprit>>,
 }
 
 #[derive(Default)]
@@ -39,37 +39,29 @@ impl Events {
             EventKind::Snapshot => "snapshot",
             EventKind::SlowSync => "slow_sync",
         };
-        self.keep(Event { time, kind, text, helped: None });
+        self.keep(Event { time, kind, text, culprit: None });
     }
 
-    pub(super) fn add_absence(&mut self, time: Range<i64>, worker: usize, absence: &WorkerAbsence) {
+    /// Adds the absence of a `worker`, or something that any request may have waited for.
+    pub(super) fn add_culprit(&mut self, time: Range<i64>, worker: Option<usize>, culprit: Arc<Culprit>) {
         if time.end - time.start < ABSENCE_NS_MIN {
             return;
         }
-        let (kind, text) = match absence {
-            WorkerAbsence::Stalled => ("stall", format!("Worker {worker} did not run.")),
-            WorkerAbsence::Worked(Some(name)) => {
-                ("long_command", format!("Worker {worker} executed {}.", name.to_uppercase()))
-            }
-            WorkerAbsence::Worked(None) => {
-                ("long_command", format!("Worker {worker} did one long piece of work."))
-            }
+        let who = worker.map_or("A helper".into(), |worker| format!("Worker {worker}"));
+        let (kind, text) = match culprit.work {
+            Work::NotRunning => ("stall", format!("{who} did not run.")),
+            Work::Sync => ("slow_sync", "A sync of the commit log was slow.".into()),
+            Work::Pause => ("pause", format!("Clients waited for {culprit}.")),
+            Work::Command => ("long_command", format!("{who} executed {culprit}.")),
+            _ => ("long_command", format!("{who} was busy with {culprit}.")),
         };
-        self.keep(Event { time, kind, text, helped: None });
+        self.keep(Event { time, kind, text, culprit: Some(culprit) });
     }
 
-    pub(super) fn add_helper(&mut self, time: Range<i64>, command: String) {
-        if time.end - time.start >= ABSENCE_NS_MIN {
-            let text = format!("A helper executed {}.", command.to_uppercase());
-            self.keep(Event { time, kind: "long_command", text, helped: Some(command) });
-        }
-    }
-
-    /// The command on which a helper has worked for most of this time, if any.
-    pub(super) fn helped_during(&self, time: Range<i64>) -> Option<&String> {
-        let overlap = |event: &&Event| event.time.end.min(time.end) - event.time.start.max(time.start);
-        let longest = self.kept.iter().filter(|event| event.helped.is_some()).max_by_key(overlap)?;
-        longest.helped.as_ref().filter(|_| 2 * overlap(&longest) > time.end - time.start)
+    /// The culprits, each with the nanoseconds that it shares with this time.
+    pub(super) fn during(&self, time: Range<i64>) -> impl Iterator<Item = (&Arc<Culprit>, i64)> {
+        let shared = move |it: &Event| it.time.end.min(time.end) - it.time.start.max(time.start);
+        self.kept.iter().filter_map(move |event| Some((event.culprit.as_ref()?, shared(event))))
     }
 
     fn keep(&mut self, event: Event) {

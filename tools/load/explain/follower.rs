@@ -47,8 +47,9 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn start(settings: &Settings, target: usize, slowest: usize) -> Arc<Self> {
-        let (source, mut joiner) = (Source::of(settings, target), Joiner::new(target, slowest));
+    /// Follows the trace of a target, or that `of_primary` behind it.
+    pub(super) fn start(settings: &Settings, target: usize, slowest: usize, of_primary: bool) -> Arc<Self> {
+        let (source, mut joiner) = (Source::of(settings, target, of_primary), Joiner::new(target, slowest));
         let opened =
             if settings.protocol == Protocol::Memcached { Err(NoTrace::Memcached) } else { source.open() };
         let (mut reader, mut is_translated) = (None, false);
@@ -62,7 +63,7 @@ impl Follower {
             Err(error) => joiner.obstacle = Some(error.to_string()),
         }
         let asks_for_ids = is_translated && settings.protocol == Protocol::Resp;
-        if is_translated && !asks_for_ids {
+        if is_translated && !asks_for_ids && !of_primary {
             let why = match settings.targets[target].address.is_unix() {
                 true => "the connections of a Unix socket have no addresses; use --protocol resp, or a port",
                 false => {
@@ -72,8 +73,8 @@ impl Follower {
             (reader, joiner) = (None, Joiner::new(target, slowest));
             joiner.obstacle = Some(why.to_owned());
         }
-        let (name, inbox, has_ended) =
-            (settings.targets[target].name.clone(), Mutex::default(), false.into());
+        let name = if of_primary { "the primary".into() } else { settings.targets[target].name.clone() };
+        let (inbox, has_ended) = Default::default();
         let had_trace = reader.is_some();
         let follower = Arc::new(Self {
             name,
@@ -88,6 +89,11 @@ impl Follower {
         // It is not joined: it may wait for a node that has stopped.
         thread::spawn(move || own.follow(had_trace.then_some(&source), reader));
         follower
+    }
+
+    /// Whether the target passes its clients on to the primary of a mirror.
+    pub(super) fn has_primary(&self) -> bool {
+        locked(&self.joiner).follows
     }
 
     /// Reads the trace until the run ends. It is opened again at `source` if the node restarts.

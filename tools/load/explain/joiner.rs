@@ -6,11 +6,13 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
-use annulus_core::message::trace::{ConnectionStep, TraceRecord};
+use annulus_core::message::trace::{ConnectionStep, Culprit, TraceRecord, WorkerAbsence};
 use annulus_core::types::NodeNumber;
 
 use super::events::Events;
+use super::hot_keys::HotKeys;
 use super::reader::Fetched;
 use super::stages::{Stage, StageTimes};
 use super::tally::{Explained, Tally};
@@ -63,6 +65,9 @@ pub(super) struct Joiner {
     waiting: usize,
     pub(super) tally: Tally,
     pub(super) events: Events,
+    pub(super) hot_keys: HotKeys,
+    /// Whether the node has been a follower of a mirror.
+    pub(super) follows: bool,
     /// The last reason for which records were missing.
     pub(super) obstacle: Option<String>,
 }
@@ -81,6 +86,8 @@ impl Joiner {
             waiting: 0,
             tally: Tally::new(slowest),
             events: Events::default(),
+            hot_keys: HotKeys::default(),
+            follows: false,
             obstacle: None,
         }
     }
@@ -110,13 +117,22 @@ impl Joiner {
             match record {
                 TraceRecord::Connection(id, step) => self.add_step(id, step),
                 TraceRecord::Worker(worker, time, absence) => {
-                    self.events.add_absence(own_time(&range(&time)), worker, &absence);
+                    let absence = Arc::new(Culprit::from(absence));
+                    self.events.add_culprit(own_time(&range(&time)), Some(worker), Arc::clone(&absence));
                     let absences = self.absences.entry(worker).or_default();
                     absences.drain(..absences.len().saturating_sub(ABSENCES_MAX));
                     absences.push_back((range(&time), absence));
                 }
                 TraceRecord::Event(time, kind, text) => self.events.add(own_time(&range(&time)), kind, text),
-                TraceRecord::Helper(time, name) => self.events.add_helper(own_time(&range(&time)), name),
+                TraceRecord::Helper(time, name) => {
+                    let culprit = Culprit::from(WorkerAbsence::Worked(Some(name)));
+                    self.events.add_culprit(own_time(&range(&time)), None, culprit.into());
+                }
+                TraceRecord::Hold(time, it) => {
+                    self.events.add_culprit(own_time(&range(&time)), None, it.into())
+                }
+                TraceRecord::Used(key) => self.hot_keys.add(key, 1),
+                TraceRecord::Follows => self.follows = true,
                 TraceRecord::Lost => {
                     self.tracks.values_mut().for_each(Track::clear);
                     self.obstacle =
@@ -241,7 +257,7 @@ impl Joiner {
         stages.shift(Stage::Socket, Stage::Generator, late_ns.min(sample.unseen_ns));
 
         if self.tally.may_list(request.latency_ns) {
-            for cause in track.causes(&(arrival..written)) {
+            for (cause, ns) in track.causes(&(arrival..written)) {
                 match cause {
                     Cause::Replica(number) => {
                         let name = self
@@ -253,8 +269,9 @@ impl Joiner {
                             .replica
                             .get_or_insert_with(|| name.unwrap_or_else(|| format!("node {}", number.0)));
                     }
+                    Cause::Key(key) if key.is_empty() => {}
                     Cause::Key(key) => _ = request.key.get_or_insert_with(|| key.clone()),
-                    Cause::Command(name) => _ = request.command.get_or_insert_with(|| name.clone()),
+                    Cause::Absence(it) => _ = request.absence.get_or_insert_with(|| (Arc::clone(it), ns)),
                 }
             }
         }

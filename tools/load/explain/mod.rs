@@ -2,13 +2,16 @@
 //!
 //! A `tap` records the generator's times of each request of a connection. For each target a `follower` fetches the
 //! trace through a `reader`, and its `joiner` finds each request in the `track` of its connection, and adds the stages
-//! to a `tally`. `events` keeps what happened on the node.
+//! to a `tally`. `events` keeps what happened on the node, in which `blame` finds what has held a request, and
+//! `hot_keys` counts the node's samples. Behind a member of a mirror, one more follower reads the primary's trace.
 //!
 //! Invariant: the load is the same with and without an explanation, except that event loops sleep for at most a
 //! millisecond. A server without a trace is measured all the same, and the report says why its time is not split.
 
+mod blame;
 mod events;
 mod follower;
+mod hot_keys;
 mod joiner;
 mod reader;
 mod stages;
@@ -16,6 +19,7 @@ mod tally;
 mod tap;
 mod track;
 
+use std::mem;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -27,6 +31,7 @@ use crate::quantities;
 use crate::report::{Explanation, SlowRequest};
 
 pub(crate) use follower::Follower;
+use hot_keys::HotKeys;
 use tally::Tally;
 pub(crate) use tap::{Absences, Tap};
 
@@ -41,7 +46,8 @@ const LAST_RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 #[command(next_help_heading = "Where the time went")]
 pub(crate) struct ExplainOptions {
     /// Split the latency into generator, socket, queue, execution, contention, replicas, disk and reply, and list the
-    /// events of the nodes. The server must be Annulus, and the user needs the permission +latency|trace.
+    /// culprits of slow requests, the hottest keys and the events of the nodes. The server must be Annulus, and the
+    /// user needs the permission +latency|trace.
     #[arg(long)]
     explain: bool,
     /// List the N slowest requests with their stages; implies --explain, which lists 10.
@@ -70,56 +76,76 @@ fn traced_nanos(at: Timestamp) -> i64 {
     at.0.min(1 << 58) as i64
 }
 
-/// The followers of all targets; none if the run is not explained.
-pub(crate) struct Explainer(Vec<Arc<Follower>>);
+/// The followers of the traces; none if the run is not explained.
+#[derive(Default)]
+pub(crate) struct Explainer {
+    targets: Vec<Arc<Follower>>,
+    /// That of a mirror's primary, if a target passes its clients on to it.
+    primary: Option<Arc<Follower>>,
+}
 
 impl Explainer {
     /// Begins the traces. A node traces only the connections that are opened afterwards.
     pub(crate) fn start(settings: &Settings) -> Self {
-        let Some(slowest) = settings.slowest else { return Self(Vec::new()) };
-        Self((0..settings.targets.len()).map(|target| Follower::start(settings, target, slowest)).collect())
+        let Some(slowest) = settings.slowest else { return Self::default() };
+        let start = |target| Follower::start(settings, target, slowest, false);
+        let targets: Vec<_> = (0..settings.targets.len()).map(start).collect();
+        let passing = targets.iter().position(|target| target.has_primary());
+        Self { targets, primary: passing.map(|target| Follower::start(settings, target, 0, true)) }
     }
 
     /// The follower of the target with this index.
     pub(crate) fn of(&self, target: usize) -> Option<&Arc<Follower>> {
-        self.0.get(target)
+        self.targets.get(target)
     }
 
     /// Explains the stage that has just ended, whose measurement began at `count_from`. `operations` are the names of
     /// its mix.
     pub(crate) fn end_stage(&self, count_from: Instant, operations: &[String]) -> Option<Explanation> {
-        let (ended, mut all) = (Instant::now(), Tally::new(self.0.first()?.slowest));
+        let (ended, mut all) = (Instant::now(), Tally::new(self.targets.first()?.slowest));
         let (mut explanation, from_ns) = (Explanation::default(), nanos(count_from));
-        for follower in &self.0 {
+        let (mut events, mut hot_keys) = (Vec::new(), HotKeys::default());
+        // If the primary is a target too, its own trace reports it.
+        let reported = self.targets.len() + usize::from(self.targets.iter().all(|it| it.has_primary()));
+        for (place, follower) in self.targets.iter().chain(&self.primary).enumerate() {
             let mut joiner = follower.settled(ended, ended + LAST_RECORDS_TIMEOUT);
-            let mut tally = std::mem::replace(&mut joiner.tally, Tally::new(follower.slowest));
-            tally.name_commands(|time| joiner.events.helped_during(time).cloned());
+            let tally = mem::replace(&mut joiner.tally, Tally::new(follower.slowest));
             explanation.obstacles.extend(follower.obstacle(&mut joiner, tally.unexplained));
-            joiner.events.report(&follower.name, from_ns, &mut explanation);
+            events.push(mem::take(&mut joiner.events));
+            Some(mem::take(&mut joiner.hot_keys))
+                .filter(|_| place < reported)
+                .into_iter()
+                .for_each(|it| hot_keys.merge(it));
             all.merge(tally);
         }
-        explanation.events.sort_by(|one, other| one.at_ms.total_cmp(&other.at_ms));
-        explanation.groups = all.groups();
+        (explanation.groups, explanation.hottest_keys) = (all.groups(), hot_keys.hottest());
         for slow in all.into_slowest() {
+            let held_by = blame::held_by(&slow, &events[slow.target], events.get(self.targets.len()));
             let stages_us = slow.stages.mean_us(1.0);
+            let own_command = slow.absence.and_then(|(culprit, _)| culprit.command.clone());
             explanation.slowest.push(SlowRequest {
                 at_ms: (slow.due - from_ns) as f64 / 1e6,
                 operation: operations.get(slow.place).cloned().unwrap_or_default(),
-                target: self.0[slow.target].name.clone(),
+                target: self.targets[slow.target].name.clone(),
                 latency_us: slow.latency_ns as f64 / 1e3,
                 stages_us,
                 blamed: stages_us.longest().0.to_owned(),
                 replica: slow.replica,
-                command: slow.command,
+                command: held_by.as_ref().and_then(|it| it.command.clone()).or(own_command),
                 key: slow.key,
+                held_by,
             });
         }
+        for (follower, mut events) in self.targets.iter().chain(&self.primary).zip(events).take(reported) {
+            events.report(&follower.name, from_ns, &mut explanation);
+        }
+        explanation.events.sort_by(|one, other| one.at_ms.total_cmp(&other.at_ms));
         Some(explanation)
     }
 }
 
 impl Drop for Explainer {
     fn drop(&mut self) {
-        self.0.iter().for_each(|follower| follower.end());
+        self.targets.iter().chain(&self.primary).for_each(|follower| follower.end());
     }
 }

@@ -48,6 +48,7 @@ pub(super) struct Source {
     tls: Option<TlsOptions>,
     /// The login, and the number of replies to it.
     greeting: (Vec<u8>, usize),
+    request: &'static [u8],
     reply_timeout: Duration,
 }
 
@@ -59,21 +60,25 @@ pub(super) struct Fetched {
     pub(super) records: Vec<TraceRecord>,
 }
 
-pub(super) struct Reader(BufReader<BlockingSocket>);
+pub(super) struct Reader(BufReader<BlockingSocket>, &'static [u8]);
 
 impl Source {
-    pub(super) fn of(settings: &Settings, target: usize) -> Self {
+    pub(super) fn of(settings: &Settings, target: usize, of_primary: bool) -> Self {
         let mut login = Vec::new();
         let mut dialect = Resp::default().of_user(settings.login.user.as_deref());
         let replies = dialect.greet(settings.login.password.as_deref(), &mut login);
         let (address, tls) = (settings.targets[target].address, settings.login.tls.clone());
-        Self { address, tls, greeting: (login, replies), reply_timeout: settings.reply_timeout }
+        let request: &[u8] =
+            if of_primary { b"LATENCY TRACE PRIMARY\r\n" } else { b"*2\r\n$7\r\nLATENCY\r\n$5\r\nTRACE\r\n" };
+        Self { address, tls, greeting: (login, replies), request, reply_timeout: settings.reply_timeout }
     }
 
     /// Begins a trace, and returns its first part.
     pub(super) fn open(&self) -> Result<(Reader, Fetched), NoTrace> {
-        let mut reader =
-            Reader(BufReader::new(BlockingSocket::open(self.address, OPEN_TIMEOUT, self.tls.as_ref())?));
+        let mut reader = Reader(
+            BufReader::new(BlockingSocket::open(self.address, OPEN_TIMEOUT, self.tls.as_ref())?),
+            self.request,
+        );
         let (login, replies) = &self.greeting;
         reader.0.get_mut().write_all(login)?;
         for _ in 0..*replies {
@@ -96,7 +101,7 @@ impl Reader {
     /// Takes the records since the last call.
     pub(super) fn fetch(&mut self) -> Result<Fetched, NoTrace> {
         let asked = nanos(Instant::now());
-        self.0.get_mut().write_all(b"*2\r\n$7\r\nLATENCY\r\n$5\r\nTRACE\r\n")?;
+        self.0.get_mut().write_all(self.1)?;
         let first = line(&mut self.0)?;
         let time = asked..nanos(Instant::now());
         let bytes = first.strip_prefix('$').and_then(|digits| digits.parse().ok());

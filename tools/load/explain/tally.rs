@@ -4,7 +4,9 @@
 //! and a group that ends inside a bucket takes its share of the bucket's sums.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::sync::Arc;
+
+use annulus_core::message::trace::Culprit;
 
 use super::stages::{Stage, StageTimes};
 use crate::report::RequestGroup;
@@ -23,7 +25,8 @@ pub(super) struct Explained {
     pub(super) target: usize,
     pub(super) stages: StageTimes,
     pub(super) replica: Option<String>,
-    pub(super) command: Option<String>,
+    /// What its own worker was absent for longest, and for how many nanoseconds.
+    pub(super) absence: Option<(Arc<Culprit>, i64)>,
     pub(super) key: Option<String>,
 }
 
@@ -63,15 +66,6 @@ impl Tally {
                 self.shorten();
                 self.slowest_floor_ns = self.slowest.last().map_or(0, |last| last.latency_ns);
             }
-        }
-    }
-
-    /// Asks which command has held up the slow requests that were mostly executed, and know of none. The record of a
-    /// helper may come after those of the requests that have waited for it.
-    pub(super) fn name_commands(&mut self, command_during: impl Fn(Range<i64>) -> Option<String>) {
-        for request in self.slowest.iter_mut().filter(|it| 2 * it.stages[Stage::Execution] > it.latency_ns) {
-            let time = request.due..request.due + request.latency_ns;
-            request.command = request.command.take().or_else(|| command_during(time));
         }
     }
 

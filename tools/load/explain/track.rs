@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
-use annulus_core::message::trace::{ConnectionStep, WorkerAbsence};
+use annulus_core::message::trace::{ConnectionStep, Culprit, Work};
 use annulus_core::types::{NodeNumber, Timestamp};
 
 use super::stages::{Stage, StageTimes};
@@ -22,13 +23,13 @@ const AFTER_ABSENCE_NS: i64 = 2_000_000;
 const CAUSES_MAX: usize = 256;
 
 /// The absences of a worker, in the order of time.
-pub(super) type Absences = VecDeque<(Range<i64>, WorkerAbsence)>;
+pub(super) type Absences = VecDeque<(Range<i64>, Arc<Culprit>)>;
 
 /// What a piece of time was spent on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Cause {
     Replica(NodeNumber),
-    Command(String),
+    Absence(Arc<Culprit>),
     Key(String),
 }
 
@@ -186,12 +187,8 @@ impl Track {
                 continue;
             }
             self.push(time.start, stage, cause.clone());
-            match absence {
-                WorkerAbsence::Stalled => self.push(time.end.min(end), Stage::Queue, None),
-                WorkerAbsence::Worked(name) => {
-                    self.push(time.end.min(end), Stage::Execution, name.clone().map(Cause::Command));
-                }
-            }
+            let stage = if absence.work == Work::NotRunning { Stage::Queue } else { Stage::Execution };
+            self.push(time.end.min(end), stage, Some(Cause::Absence(Arc::clone(absence))));
         }
         self.push(end, stage, cause);
     }
@@ -224,8 +221,8 @@ impl Track {
         stages
     }
 
-    /// The causes within a time, the one that took longest first.
-    pub(super) fn causes(&self, time: &Range<i64>) -> Vec<&Cause> {
+    /// The causes within a time, each with its nanoseconds, the longest first.
+    pub(super) fn causes(&self, time: &Range<i64>) -> Vec<(&Cause, i64)> {
         let first = self.pieces.partition_point(|piece| piece.time.end <= time.start);
         let pieces =
             self.pieces.range(first..).take(CAUSES_MAX).take_while(|piece| piece.time.start < time.end);
@@ -233,8 +230,8 @@ impl Track {
         for (cause, piece) in pieces.filter_map(|piece| Some((piece.cause.as_ref()?, &piece.time))) {
             *totals.entry(cause).or_default() += piece.end.min(time.end) - piece.start.max(time.start);
         }
-        let mut causes: Vec<&Cause> = totals.keys().copied().collect();
-        causes.sort_by_key(|cause| std::cmp::Reverse(totals[cause]));
+        let mut causes: Vec<_> = totals.into_iter().collect();
+        causes.sort_by_key(|(_, ns)| std::cmp::Reverse(*ns));
         causes
     }
 }

@@ -1,9 +1,9 @@
-//! The sections of `--explain`: where the time went, the slowest requests, and the events of the nodes.
+//! The sections of `--explain`: where the time went, the slowest requests, the hottest keys and the events.
 
 use super::or_dash;
 use crate::load::sheet::Sheet;
 use crate::readable::{count, latency, percent};
-use crate::report::{Explanation, NodeEvent, Report, SlowRequest, Stages};
+use crate::report::{Explanation, HotKey, NodeEvent, Report, SlowRequest, Stages};
 use crate::table::Table;
 
 /// Maximum number of events in a terminal.
@@ -44,6 +44,7 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     sheet.note(STAGES);
     crate::load::page::explained::stages(explanation, sheet);
     write_slowest(&explanation.slowest, report.load.target.contains(','), sheet);
+    write_hottest(&explanation.hottest_keys, sheet);
     write_events(explanation, sheet);
 }
 
@@ -61,14 +62,28 @@ fn write_slowest(slowest: &[SlowRequest], has_targets: bool, sheet: &mut Sheet) 
         return;
     }
     sheet.heading("The slowest requests");
-    let mut table = table_with(&["due at", "operation", "target", "latency"], &["waited for", "blamed"]);
+    let mut table =
+        table_with(&["due at", "operation", "target", "latency"], &["waited for", "blamed", "held by"]);
     for request in slowest {
         let target = or_dash(has_targets.then(|| request.target.clone()));
         let first = [seconds(request.at_ms), request.operation.clone(), target, latency(request.latency_us)];
-        let last = [or_dash(request.replica.clone()), blame(request)];
+        let held_by = or_dash(request.held_by.as_ref().map(|it| it.text.clone()));
+        let last = [or_dash(request.replica.clone()), blame(request), held_by];
         table.row(first.into_iter().chain(cells(&request.stages_us)).chain(last));
     }
     sheet.table(&table.without_empty_columns());
+}
+
+fn write_hottest(keys: &[HotKey], sheet: &mut Sheet) {
+    if keys.is_empty() {
+        return;
+    }
+    sheet.heading("The hottest keys");
+    let mut table = Table::new(["key", "database", "share of requests"]);
+    for HotKey { key, database, share } in keys {
+        table.row([format!("{key:?}"), database.to_string(), percent(*share)]);
+    }
+    sheet.table(&table);
 }
 
 fn write_events(explanation: &Explanation, sheet: &mut Sheet) {

@@ -35,16 +35,18 @@ pub enum SharedSetting {
     ProgramMemoryMax,
     SlowThreshold,
     SlowEntriesMax,
+    StallThreshold,
 }
 
 impl SharedSetting {
-    const NAMES: [(Self, &str); 6] = [
+    const NAMES: [(Self, &str); 7] = [
         (Self::MemoryPolicy, "maxmemory-policy"),
         (Self::CollectionMax, "collection-max"),
         (Self::ProgramTimeMax, "program-time-max"),
         (Self::ProgramMemoryMax, "program-memory-max"),
         (Self::SlowThreshold, "slowlog-log-slower-than"),
         (Self::SlowEntriesMax, "slowlog-max-len"),
+        (Self::StallThreshold, "latency-monitor-threshold"),
     ];
 
     /// The setting that has this name in CONFIG.

@@ -10,6 +10,7 @@ use crate::capture::commands::capture_needs_primary;
 use crate::execute::engine::Engine;
 use crate::session::Session;
 use crate::session::binding::Binding;
+use crate::trace::commands::latency_needs_primary;
 use crate::worker::admission::{Admission, Later, Reason};
 use crate::worker::batch::{Kind, Ran, Request};
 use annulus_command::CommandError;
@@ -99,6 +100,7 @@ fn need_of_command(id: CommandId, arguments: &Arguments<'_>, level: Level) -> Ne
         {
             Need::Primary
         }
+        Subject::Node(NodeCommand::Latency) if latency_needs_primary(arguments) => Need::Primary,
         Subject::Node(NodeCommand::Capture) if capture_needs_primary(arguments) => Need::Primary,
         Subject::Node(
             NodeCommand::Messages

@@ -133,6 +133,10 @@ impl Dispatcher<'_, '_> {
         };
         let started = parsed.and_then(|command| match command {
             Command::MultiKey { .. } => Ok(self.begin_in_series(arguments, given)),
+            Command::Read { key, read: Read::Frequency } if self.engine.shared.store.evictor().evicts() => {
+                let read = Read::KnownFrequency(self.engine.frequency(given.hash, key)?.0);
+                self.begin_plain(Command::Read { key, read }, arguments, given)
+            }
             Command::Read { read, .. } if read.looks_into_collections() => {
                 Ok(self.begin_in_series(arguments, given))
             }

@@ -73,7 +73,11 @@ fn explained(samples: Vec<Sample>, records: Vec<TraceRecord>) -> Vec<String> {
         let stages = request.stages.mean_us(1e3).named().map(|(name, ms)| (name, ms.round() as i64));
         assert_eq!(stages.iter().map(|(_, ms)| ms * MS).sum::<i64>(), request.latency_ns);
         let stages = stages.iter().filter(|(_, ms)| *ms != 0).map(|(name, ms)| format!("{name} {ms}"));
-        stages.chain(request.replica).chain(request.command).collect::<Vec<_>>().join(", ")
+        stages
+            .chain(request.replica)
+            .chain(request.absence.and_then(|(culprit, _)| culprit.command.clone()))
+            .collect::<Vec<_>>()
+            .join(", ")
     };
     joiner.tally.into_slowest().into_iter().map(text).collect()
 }

@@ -1,0 +1,163 @@
+//! Divides the turns of a worker into laps, and records each long one with its culprit.
+//!
+//! Invariant: the laps of a turn follow each other without a gap. A short lap costs one comparison, and its culprit is
+//! never computed. The thread's CPU time tells long work from a thread that did not run.
+
+use std::mem;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::execute::engine::Engine;
+use crate::machine::clock::{Clock, thread_time};
+use crate::machine::simulate;
+use crate::session::Session;
+use crate::shared::Shared;
+use crate::trace::stalls::Stall;
+use annulus_command::counted::{operation_name, tells_secrets};
+use annulus_command::spec::COMMANDS;
+use annulus_command::words::Words;
+use annulus_core::config::trace::{ABSENCE_MIN, CPU_READINGS_PER_STALL, WORK_STRETCH_MAX};
+use annulus_core::message::trace::{Culprit, TraceRecord, UsedKey, Work, WorkerAbsence};
+use annulus_core::types::Timestamp;
+
+/// The state of a worker.
+pub(crate) struct Laps {
+    /// The end of the last lap, and of the poll after it at the latest.
+    ended_at: Timestamp,
+    wakes_by: Option<Timestamp>,
+    /// The time from which a lap is recorded.
+    long_ns: u64,
+    /// The thread's CPU time, and when it is read again.
+    cpu_time: Duration,
+    reads_cpu_at: Timestamp,
+}
+
+impl Default for Laps {
+    /// No lap is recorded until a turn begins, and so none on a helper.
+    fn default() -> Self {
+        let (ended_at, cpu_time) = Default::default();
+        Self { ended_at, wakes_by: None, long_ns: u64::MAX, cpu_time, reads_cpu_at: Timestamp(u64::MAX) }
+    }
+}
+
+impl Engine {
+    /// Ends the last lap of a turn, before a poll with this timeout.
+    #[inline]
+    pub(crate) fn end_laps(&mut self, timeout: Duration) {
+        self.laps.wakes_by = Some(self.lap(Work::Other).after(timeout));
+    }
+
+    /// Begins the first lap of a turn. A poll that has outlasted its timeout proves that the thread did not run.
+    #[inline]
+    pub(crate) fn begin_laps(&mut self, is_traced: bool) {
+        simulate!(_ => ());
+        let threshold = self.shared.settings.stall_threshold();
+        let long = if is_traced { ABSENCE_MIN } else { threshold };
+        let long_ns = if long.is_zero() { u64::MAX } else { long.as_nanos() as u64 };
+        if mem::replace(&mut self.laps.long_ns, long_ns) != long_ns {
+            (self.laps.cpu_time, self.laps.reads_cpu_at) = (thread_time(), self.now);
+        }
+        self.laps.ended_at = self.now;
+        if let Some(due) = self.laps.wakes_by.filter(|due| self.now.nanos_since(*due) >= long_ns) {
+            self.record_absence(due..self.now, Work::NotRunning.into());
+        }
+    }
+
+    /// Ends a lap now in which the worker has done this work, and returns the time.
+    #[inline]
+    pub(crate) fn lap(&mut self, work: Work) -> Timestamp {
+        let now = self.time.glance();
+        self.lap_at(now, |_| work.into());
+        now
+    }
+
+    /// Ends a lap at a time that is known.
+    #[inline(always)]
+    pub(crate) fn lap_at(&mut self, now: Timestamp, culprit: impl FnOnce(&Self) -> Culprit) {
+        let time = mem::replace(&mut self.laps.ended_at, now)..now;
+        if now >= self.laps.reads_cpu_at
+            && let Some(has_worked) = self.laps.judge(&time)
+        {
+            self.record_absence(time, if has_worked { culprit(self) } else { Work::NotRunning.into() });
+        }
+    }
+
+    /// Makes a lap of one command, if that has taken long.
+    #[inline(always)]
+    pub(crate) fn lap_if_long(&mut self, time: Range<Timestamp>, culprit: impl FnOnce(&Self) -> Culprit) {
+        if time.end.nanos_since(time.start) >= self.laps.long_ns {
+            self.lap_at(time.start, |_| Work::Requests.into());
+            self.lap_at(time.end, culprit);
+        }
+    }
+
+    #[cold]
+    fn record_absence(&self, time: Range<Timestamp>, culprit: Culprit) {
+        let Self { shared, publishing, .. } = self;
+        let absence = || WorkerAbsence::Held(culprit.clone());
+        shared.traces.add(|| TraceRecord::Worker(publishing.worker, time.clone(), absence()));
+        shared.keep_stall(self.time, &time, culprit);
+    }
+}
+
+impl Laps {
+    /// Reads the CPU time. If the lap was long, returns whether the thread has worked in it.
+    #[cold]
+    fn judge(&mut self, time: &Range<Timestamp>) -> Option<bool> {
+        let (took_ns, interval_ns) =
+            (time.end.nanos_since(time.start), self.long_ns / CPU_READINGS_PER_STALL);
+        let before = mem::replace(&mut self.cpu_time, thread_time());
+        self.reads_cpu_at = Timestamp(time.end.0.saturating_add(interval_ns));
+        // Earlier laps have used at most one interval of it.
+        let used_ns = (self.cpu_time.saturating_sub(before).as_nanos() as u64).saturating_sub(interval_ns);
+        (took_ns >= self.long_ns).then(|| used_ns >= interval_ns.max(took_ns / WORK_STRETCH_MAX))
+    }
+}
+
+impl Shared {
+    /// Keeps a stall that has just ended, if it was long enough.
+    fn keep_stall(&self, clock: Clock, time: &Range<Timestamp>, culprit: Culprit) {
+        let took = Duration::from_nanos(time.end.nanos_since(time.start));
+        let threshold = self.settings.stall_threshold();
+        if took >= threshold && !threshold.is_zero() {
+            self.stalls.add(Stall { ended_at: clock.wall(), took, culprit });
+        }
+    }
+
+    /// Records something that has just ended, and for which the requests of any worker may have waited.
+    pub(crate) fn record_hold(&self, clock: Clock, time: Range<Timestamp>, culprit: Culprit) {
+        self.traces.add(|| TraceRecord::Hold(time.clone(), culprit.clone()));
+        self.keep_stall(clock, &time, culprit);
+    }
+
+    /// A request as a culprit. Its `words` are those of the slow log, and its `sender` may have left.
+    #[cold]
+    pub(crate) fn culprit(
+        &self,
+        operation: u16,
+        words: &[Vec<u8>],
+        sender: Option<(&Session, Option<SocketAddr>)>,
+    ) -> Culprit {
+        let name = sender.map(|(session, _)| &session.details.name).filter(|name| !name.is_empty());
+        let key = first_key(operation, words).filter(|_| !tells_secrets(operation));
+        Culprit {
+            work: Work::Command,
+            command: Some(operation_name(operation.into()).into()),
+            // Without its session, the database of a key is not known.
+            key: key.zip(sender).map(|(name, (it, _))| UsedKey { database: it.database().number(), name }),
+            client: sender.map(|(_, peer)| self.clients.origin_of(peer).to_string()),
+            client_name: name.map(|name| String::from_utf8_lossy(name).into()),
+        }
+    }
+}
+
+fn first_key(operation: u16, words: &[Vec<u8>]) -> Option<Vec<u8>> {
+    let Some(spec) = COMMANDS.get(usize::from(operation)) else { return words.get(1).cloned() };
+    // AT and its level may stand before the command.
+    let words = &words[words.iter().position(|word| word.eq_ignore_ascii_case(spec.name.as_bytes()))?..];
+    let mut own = Words::default();
+    words.iter().for_each(|word| own.push(word));
+    let place = spec.fits(words.len()).then(|| spec.key_places(&own.arguments()).next())??;
+    words.get(place).cloned()
+}
