@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use against::{Against, Finding, Paired, PairedFigure, Pooled};
-pub use explanation::{Explanation, NodeEvent, RequestGroup, SlowRequest, Stages};
+pub use explanation::{Explanation, HeldBy, HotKey, NodeEvent, RequestGroup, SlowRequest, Stages};
 
 /// Time, machine and command line of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -164,6 +164,9 @@ pub struct Phase {
     /// What the consumers of `--consume` have received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delivery: Option<Delivery>,
+    /// What has happened beside the load, with `--disturb`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disturbances: Vec<Disturbed>,
     /// Latency of error replies; absent without any.
     #[serde(default)]
     pub error_latency_us: Option<Latency>,
@@ -252,6 +255,21 @@ pub struct Delivery {
     pub received: u64,
     /// Latency from the scheduled time of the producer's request to the consumer's reply.
     pub latency_us: Latency,
+}
+
+/// A disturbance, and the requests that it has met.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Disturbed {
+    /// Its name.
+    pub name: String,
+    /// When it began, since the start of the measurement; absent if it did not.
+    pub at_ms: Option<f64>,
+    /// How long it took; absent if it did not end.
+    pub duration_ms: Option<f64>,
+    /// Latency of the successful requests that were due or under way meanwhile.
+    pub latency_us: Latency,
+    /// Why it was not carried out in full.
+    pub failure: Option<String>,
 }
 
 /// Lost connections to one server.

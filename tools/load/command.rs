@@ -144,6 +144,13 @@ fn word(text: &str) -> Option<(&str, bool, &str)> {
     Some((word, false, behind))
 }
 
+/// Splits a line into words. Quotes around a whole word keep its spaces.
+#[must_use]
+pub fn words(mut line: &str) -> Vec<String> {
+    let next = || word(line).map(|(word, _, rest)| (word.to_owned(), line = rest).0);
+    std::iter::from_fn(next).collect()
+}
+
 /// Splits an argument at its placeholders. Braces around anything but a lowercase word are text, as in Lua or JSON.
 fn parts(mut word: &str) -> Result<Vec<Part>, NoCommand> {
     let (mut parts, mut text) = (Vec::new(), String::new());

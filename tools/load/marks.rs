@@ -4,7 +4,9 @@
 //! error.
 
 use crate::readable::{count, latency, percent, rate};
-use crate::report::{ErrorObjective, Finding, LatencyObjective, Objectives, Phase, Report, SearchReport};
+use crate::report::{
+    Disturbed, ErrorObjective, Finding, LatencyObjective, Objectives, Phase, Report, SearchReport,
+};
 
 /// The marks of a run. With `--against`, those are the marks of the comparison and of both sides.
 pub(crate) fn all(report: &Report) -> Vec<String> {
@@ -42,6 +44,8 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
         marks
             .push("nothing was measured: no request was both sent after the warm-up and answered".to_owned());
     }
+    let failed = |it: &Disturbed| Some(format!("the disturbance {:?}: {}", it.name, it.failure.as_ref()?));
+    marks.extend(phase.disturbances.iter().filter_map(failed));
     if let Some(delivery) = phase.delivery.as_ref().filter(|it| it.received < it.produced) {
         marks.push(format!(
             "consumers received only {} of {}",

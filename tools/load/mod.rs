@@ -15,6 +15,7 @@
 //! `run_file` adds the options of a TOML file, and `ignored` names those without an effect. `rates` describes ramps and
 //! bursts, `replay` supplies recorded requests instead of generated ones, and `objective` judges a result. `primary`
 //! and `shards` find the servers of a mirror or a Redis Cluster, and `consumers` receive what the load produces.
+//! `disturb` does other things to the servers meanwhile.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
@@ -33,6 +34,7 @@ mod cores;
 mod counters;
 pub(crate) mod dialect;
 mod distribution;
+mod disturb;
 mod environment;
 mod explain;
 mod greeting;
@@ -84,7 +86,9 @@ use crate::targets::without_logins;
 use clap::{CommandFactory, FromArgMatches, Parser};
 
 pub use crate::load::background::Background;
+pub use crate::load::command::words;
 use crate::load::options::{Options, OutputOptions, RunOptions, Subcommand};
+pub use crate::load::page::figures::{FigurePage, Series};
 use crate::load::settings::Settings;
 use crate::load::sides::Side;
 use crate::load::stop::Stop;
@@ -116,7 +120,8 @@ pub fn main() -> ExitCode {
             Err(error) => fail(&error, 1),
         };
     }
-    match options.settings() {
+    let settings = options.settings().map_err(|refused| refused.to_string());
+    match settings.and_then(|settings| disturb::check_harmless(&settings).map(|()| settings)) {
         Ok(settings) => {
             notices.extend(ignored::notices(&Options::command(), &matches, &options));
             notices.iter().for_each(|notice| eprintln!("annulus-load: {notice}"));

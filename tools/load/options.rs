@@ -14,6 +14,7 @@ use clap::{ArgGroup, Args, Parser};
 
 use crate::load::against::AgainstOptions;
 use crate::load::command::Template;
+use crate::load::disturb::Asked;
 use crate::load::explain::ExplainOptions;
 use crate::load::mix::{Mix, Workload};
 use crate::load::objective::ErrorsMax;
@@ -69,6 +70,11 @@ pub(crate) struct RunOptions {
     /// TOML file that describes the run; its keys are the names of options. Options on the command line override it.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+    /// Something that happens beside the load and gets percentiles of its own, as in "{name = 'scan', at = '2s', send =
+    /// 'KEYS *'}". In the place of send, load has the options of a second load, and connections the size of a wave. One
+    /// without a time follows the one before it. Without a length, the run ends after the last one.
+    #[arg(long, value_name = "TABLE", conflicts_with_all = ["find_max", "preload_only", "cluster"])]
+    pub(crate) disturb: Vec<Asked>,
     #[command(flatten)]
     pub(crate) servers: ServerOptions,
     #[command(flatten)]

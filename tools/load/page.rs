@@ -7,6 +7,7 @@ mod axes;
 mod canvas;
 pub(crate) mod changes;
 pub(crate) mod explained;
+pub(super) mod figures;
 mod heat_map;
 mod over_time;
 mod percentiles;
@@ -45,7 +46,11 @@ pub(crate) fn page(sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
     heat_map::draw(&plotted, &mut sheet);
     processor::draw(&plotted, baseline_us, &mut sheet);
     for_each(&plotted, &[SECTIONS, &[sections::circumstances]].concat(), &mut sheet);
-    let title = escaped(&sides.iter().map(|side| &*side.name).collect::<Vec<_>>().join(", "));
+    document(&sides.iter().map(|side| &*side.name).collect::<Vec<_>>().join(", "), sheet)
+}
+
+fn document(title: &str, sheet: Sheet) -> String {
+    let title = escaped(title);
     format!(
         "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
          <title>{title}</title><style>{STYLE}</style><body><h1>{title}</h1>{}</body></html>\n",

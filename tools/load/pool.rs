@@ -5,9 +5,8 @@
 //! elsewhere.
 
 use std::io;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,6 +19,7 @@ use crate::load::consumers::Consumers;
 use crate::load::cores::{Unpinnable, core, pin};
 use crate::load::counters::{Counters, Shape};
 use crate::load::dialect::{Dialect, Outcome};
+use crate::load::disturb::Windows;
 use crate::load::explain::Explainer;
 use crate::load::greeting::{Unwelcome, connect, password_advice, refusal};
 use crate::load::mix::{Mix, Operation};
@@ -120,6 +120,10 @@ impl StagePlan {
     /// A stage without a warm-up that ends by itself.
     pub(crate) const fn new(plan: Plan, rate: Option<f64>) -> Self {
         Self { plan, rate, warm_up: Duration::ZERO, length: None, overrun: Duration::ZERO, objective: None }
+    }
+
+    fn is_measured(&self) -> bool {
+        self.plan != Plan::Preload && self.length != Some(Duration::ZERO)
     }
 
     /// A stage that is only a warm-up.
@@ -296,7 +300,10 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         let interval = usual_interval(stage_plan.length.unwrap_or_default());
         let count_from = begin + stage_plan.warm_up;
         let served = Served::from(count_from);
+        let is_disturbed = !self.settings.disturbances.is_empty() && stage_plan.is_measured();
+        let windows = is_disturbed.then(|| Arc::new(Windows::new(self.settings)));
         let stage = Stage {
+            windows: windows.as_ref(),
             plan: stage_plan.plan,
             shape,
             count_from,
@@ -332,7 +339,11 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             self.losses.append(&mut worker.losses);
             self.replaced.append(&mut worker.replaced);
         }
-        self.summed(stage_plan, &served, count_from, collected, watch)
+        let mut result = self.summed(stage_plan, &served, count_from, collected, watch)?;
+        if let Some((phase, windows)) = result.phase.as_mut().zip(windows) {
+            phase.disturbances = windows.report(self.settings, count_from);
+        }
+        Ok(result)
     }
 
     /// Runs each worker and the probe on a thread of its own, and collects their counters.
@@ -353,6 +364,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             shape: Shape { targets: 1, operations: 1, open: true },
             // The probe runs until the stage ends, and then reports all counters at once.
             interval: Duration::from_hours(1000),
+            windows: None,
             ..*stage
         };
         let probe_rate = settings.load.probes_per_second.filter(|_| stage_plan.plan != Plan::Preload);
@@ -386,7 +398,9 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             if let Some(reconnector) = &mut self.reconnector {
                 scope.spawn(|| reconnector.run(settings, &self.explainer, stage.enough));
             }
+            stage.windows.iter().for_each(|it| it.start(scope, settings, stage.count_from, stage.enough));
             collect(settings, stop, stage_plan, stage, &heard, collected, watch);
+            stage.windows.iter().for_each(|windows| windows.end());
             stage.enough.store(true, Ordering::Relaxed);
             for told in heard_probe {
                 match told {

@@ -67,6 +67,7 @@ impl Run<'_, '_> {
                 self.shared.budget.store(requests, Ordering::Relaxed);
                 StagePlan { plan: Plan::MixOf, ..stage_plan }
             }
+            Until::Disturbed => StagePlan { warm_up, ..stage_plan },
             Until::Replayed(length) => StagePlan { plan: Plan::Replay, warm_up, length, ..stage_plan },
         };
         let staged = pool.run(&stage_plan, self.watch);

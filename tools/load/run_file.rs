@@ -2,7 +2,7 @@
 //!
 //! Invariant: the file only adds arguments to the command line, so every option can be in it and is checked as it is
 //! there. An option of the command line replaces the same option of the file. Those that it excludes are left out with
-//! a notice, except the consumers, without which the load would be another one.
+//! a notice, except the consumers and the disturbances, without which the load would be another one.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -80,7 +80,7 @@ pub(crate) fn with_file(
             check(&command, &own).map_err(at)?;
             match excluding(option).map(|other| at(format!("{name} cannot be used with --{other}"))) {
                 _ if is_given(option) || own.is_empty() => {}
-                Some(conflict) if option.get_id() == "consume" => {
+                Some(conflict) if ["consume", "disturb"].contains(&option.get_id().as_str()) => {
                     return Err(conflict + "; remove one of them");
                 }
                 Some(conflict) => notices.push(conflict + ", and is left out"),
@@ -142,6 +142,7 @@ fn converted(option: &Arg, value: &Value, path: &Path) -> Result<Vec<String>, St
             let weight = weight.as_ref().map_or_else(|| Ok("1".to_owned()), scalar)?;
             Ok(format!("{name}{weight}: {send}"))
         }
+        Value::Table(_) if long == "disturb" => Ok(value.to_string()),
         _ => scalar(value),
     };
     let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);

@@ -15,6 +15,7 @@ use thiserror::Error;
 use crate::load::against::AgainstSettings;
 use crate::load::command::Template;
 use crate::load::distribution::Distribution;
+use crate::load::disturb::Disturbance;
 use crate::load::keys::{KeyText, TooNarrow};
 use crate::load::mix::{Mix, Operation, Workload};
 use crate::load::objective::{ErrorsMax, Objective};
@@ -43,6 +44,8 @@ pub(crate) enum Until {
     Answered(u64),
     /// At the end of the recording, or after this time.
     Replayed(Option<Duration>),
+    /// After the last disturbance.
+    Disturbed,
 }
 
 /// Settings of the search for the highest rate.
@@ -87,6 +90,7 @@ pub(crate) struct Settings {
     /// The command of the consumers, and their number.
     pub(crate) consume: Option<(Template, usize)>,
     pub(crate) preload_command: Option<Template>,
+    pub(crate) disturbances: Vec<Disturbance>,
     /// The rate over time, if it is not steady.
     pub(crate) rates: Option<Rates>,
     pub(crate) replay: Option<Replay>,
@@ -132,6 +136,8 @@ pub(crate) enum Refused {
     SameName(String),
     #[error("{0}")]
     Recording(String),
+    #[error("{0}")]
+    Disturbance(String),
 }
 
 impl RunOptions {
@@ -222,6 +228,7 @@ impl RunOptions {
         let until = match length.requests {
             _ if self.replay.replay.is_some() => Until::Replayed(length.duration),
             Some(requests) => Until::Answered(requests),
+            None if !self.disturb.is_empty() && length.duration.or(own_length).is_none() => Until::Disturbed,
             None => Until::Elapsed(duration),
         };
         let Some(rates) = sending.rate.clone() else {
@@ -274,7 +281,9 @@ impl RunOptions {
     pub(crate) fn settings(&self) -> Result<Settings, Refused> {
         let settings = self.settings_for(&self.servers)?;
         let against = self.against(&settings)?.map(Box::new);
-        Ok(Settings { against, replay_preload: self.replay_preload(&settings)?, ..settings })
+        let disturbances = self.disturb.iter().map(|asked| asked.of(&self.servers)).collect::<Result<_, _>>();
+        let disturbances = disturbances.map_err(Refused::Disturbance)?;
+        Ok(Settings { against, disturbances, replay_preload: self.replay_preload(&settings)?, ..settings })
     }
 
     /// Reads the recording for the keys of `--preload`.
@@ -362,6 +371,7 @@ impl RunOptions {
                 .or_else(|| replay.as_ref()?.interval().filter(|_| length.duration.is_none())),
             replay,
             replay_preload: None,
+            disturbances: Vec::new(),
             reply_timeout: length.reply_timeout,
             preload: work.preload || work.preload_only || work.preload_command.is_some(),
             preload_only: work.preload_only,

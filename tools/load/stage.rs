@@ -3,12 +3,13 @@
 //! Invariant: a request belongs to the measurement if it was due within it, whenever its reply comes.
 
 use std::io;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::load::connection::Broken;
 use crate::load::counters::{Counters, Shape};
+use crate::load::disturb::Windows;
 use crate::load::plan::Plan;
 use crate::load::served::Served;
 
@@ -28,6 +29,8 @@ pub(crate) struct Stage<'a> {
     pub(crate) enough: &'a AtomicBool,
     /// The time of the last successful reply.
     pub(crate) served: &'a Served,
+    /// The disturbances, if this stage has any.
+    pub(crate) windows: Option<&'a Arc<Windows>>,
     /// Unused counters, for reuse.
     pub(crate) spares: &'a Mutex<Vec<Counters>>,
 }
@@ -66,11 +69,12 @@ pub(crate) struct Measurement {
     until: Option<Instant>,
     /// The shortest latency before the end.
     least_latency: Option<Duration>,
+    pub(crate) windows: Option<Arc<Windows>>,
 }
 
 impl Measurement {
     pub(crate) const fn new(from: Instant, is_open: bool) -> Self {
-        Self { from, is_open, until: None, least_latency: None }
+        Self { from, is_open, until: None, least_latency: None, windows: None }
     }
 
     pub(crate) const fn end(&mut self, at: Instant) {

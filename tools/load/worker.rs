@@ -174,6 +174,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.schedule = schedule;
         self.counters = Counters::new(stage.shape);
         self.measurement = Measurement::new(stage.count_from, stage.shape.open);
+        self.measurement.windows = stage.windows.cloned();
         (self.counting, self.interval, self.cut_at) = (false, 0, Some(stage.count_from));
         let (mut driven, mut until) = (self.drive(stage, tell), stage.until);
         if driven.is_ok() && self.outstanding > 0 && !stage.overrun.is_zero() {
@@ -485,6 +486,11 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 continue;
             }
             counted += 1;
+            if let Some(windows) =
+                self.measurement.windows.as_ref().filter(|_| reply.outcome != Outcome::Error)
+            {
+                windows.record(answered.times.due, now);
+            }
             let overdue = self.measurement.overdue_share(answered.times.due, now);
             self.counters.record(connection.target, &answered, reply.outcome, now, overdue);
             if self.counters.first_error.is_none()

@@ -31,6 +31,7 @@ pub(crate) struct AgainstOptions {
         value_name = "HOST:PORT",
         conflicts_with_all = [
             "find_max", "replay", "explain", "slowest", "probe", "hdr_log", "interval", "preload_only", "consume",
+            "disturb",
         ]
     )]
     against: Vec<String>,

@@ -64,11 +64,21 @@ pub(super) struct Canvas<'c, 'a, 'b> {
 
 /// Returns the SVG that `draw` has drawn on, and its legend.
 pub(super) fn plot(x: Axis, y: Axis, draw: impl FnOnce(&mut Canvas<'_, '_, '_>)) -> Option<String> {
+    plot_of((HEIGHT, 88), x, y, draw)
+}
+
+/// The same with a height, and a width of the labels of `y`.
+pub(super) fn plot_of(
+    (height, labels): (u32, u32),
+    x: Axis,
+    y: Axis,
+    draw: impl FnOnce(&mut Canvas<'_, '_, '_>),
+) -> Option<String> {
     let mut html = String::new();
     let legend = {
-        let area = SVGBackend::with_string(&mut html, (WIDTH, HEIGHT)).into_drawing_area();
+        let area = SVGBackend::with_string(&mut html, (WIDTH, height)).into_drawing_area();
         let mut builder = ChartBuilder::on(&area);
-        builder.margin_top(14).margin_right(46).x_label_area_size(32).y_label_area_size(88);
+        builder.margin_top(14).margin_right(46).x_label_area_size(32).y_label_area_size(labels);
         let mut chart = builder.build_cartesian_2d(x, y).ok()?;
         let mut mesh = chart.configure_mesh();
         mesh.light_line_style(TRANSPARENT)
@@ -121,6 +131,13 @@ impl Canvas<'_, '_, '_> {
     pub(super) fn moment(&mut self, colour: RGBColor, x: f64) {
         let up = self.chart.y_range();
         self.dashes(colour, (x, up.start), (x, up.end));
+    }
+
+    /// A number at the top of the plot, where neighbours take turns in two lines.
+    pub(super) fn caption(&mut self, x: f64, number: i32) {
+        let text =
+            Text::new(number.to_string(), (0, 1 + 14 * ((number + 1) % 2)), ("sans-serif", 12).into_font());
+        let _ = self.chart.draw_series([EmptyElement::at((x, self.chart.y_range().end)) + text]);
     }
 
     pub(super) fn dot(&mut self, colour: RGBColor, at: (f64, f64), is_filled: bool) {

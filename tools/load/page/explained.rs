@@ -12,7 +12,8 @@ use crate::report::{Explanation, NodeEvent};
 /// Maximum number of events that are marked; more would hide the plot.
 const MARKS_MAX: usize = 24;
 /// The colours that results do not have come first.
-const KINDS: [(&str, RGBColor); 7] = [
+const KINDS: [(&str, RGBColor); 8] = [
+    ("pause", colour(1)),
     ("election", BLACK),
     ("snapshot", colour(2)),
     ("slow_sync", colour(3)),

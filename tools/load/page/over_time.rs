@@ -145,7 +145,7 @@ fn lines(plotted: &[Plotted<'_>], axis: Axis, curves: &[Curve], due: Option<f64>
     })
 }
 
-/// Shades the outages, and marks the events of the nodes.
+/// Shades the disturbances and the outages, and marks the events of the nodes.
 pub(super) fn annotate(plotted: &[Plotted<'_>], canvas: &mut Canvas<'_, '_, '_>) {
     for (result, phase) in measured(plotted) {
         let (colour, name) = match plotted {
@@ -153,6 +153,12 @@ pub(super) fn annotate(plotted: &[Plotted<'_>], canvas: &mut Canvas<'_, '_, '_>)
             _ => (result.colour, format!("outage of {}", result.side)),
         };
         phase.explanation.iter().for_each(|explanation| super::explained::mark_events(explanation, canvas));
+        for (number, it) in (1..).zip(&phase.disturbances) {
+            let Some(at_ms) = it.at_ms else { continue };
+            canvas.band(result.colour.mix(0.12), at_ms, at_ms + it.duration_ms.unwrap_or_default());
+            canvas.caption(at_ms, number);
+            canvas.name(GREY, "numbered bands: the disturbances");
+        }
         for outage in &phase.outages {
             canvas.band(colour.mix(0.2), outage.from_ms, outage.from_ms + outage.duration_ms);
             let pale = |part: u8| 255 - (255 - part) / 5;

@@ -5,6 +5,7 @@
 
 mod against;
 mod circumstances;
+mod disturbances;
 mod explanation;
 mod losses;
 mod objectives;
@@ -23,6 +24,7 @@ pub(crate) type Section = fn(&Report, &mut Sheet);
 pub(crate) const SECTIONS: &[Section] = &[
     totals::write,
     parts::write,
+    disturbances::write,
     losses::write,
     replay::write,
     explanation::write,

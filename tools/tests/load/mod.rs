@@ -7,6 +7,7 @@
 
 mod against;
 mod delays;
+mod disturbances;
 mod explain;
 mod failures;
 mod objectives;
