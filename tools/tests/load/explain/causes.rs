@@ -22,17 +22,17 @@ const SCRIPT: &str = "for i = 1, 400000 do redis.call('SET', i, 'v') end return 
 
 /// How a cause is put in.
 #[derive(Clone, Copy)]
-struct Trial {
+pub(super) struct Trial {
     /// The options of the load.
-    load: &'static [&'static str],
+    pub(super) load: &'static [&'static str],
     /// The length of a stop or a sync.
-    fault: Duration,
+    pub(super) fault: Duration,
 }
 
-const GATE: Trial = Trial { load: &["--connections", "4"], fault: Duration::from_millis(700) };
+pub(super) const GATE: Trial = Trial { load: &["--connections", "4"], fault: Duration::from_millis(700) };
 
 /// Runs a load until `harm` is done, which gets the id of the generator's process.
-fn explained(trial: Trial, target: SocketAddr, more: &[&str], harm: impl FnOnce(u32)) -> Phase {
+pub(super) fn explained(trial: Trial, target: SocketAddr, more: &[&str], harm: impl FnOnce(u32)) -> Phase {
     let mut command =
         load_command(&target.to_string(), "--explain --keys 1000 --duration 60s --reply-timeout 30s");
     let generator = spawn_piped(command.args(trial.load).args(more));
@@ -55,14 +55,14 @@ fn explained(trial: Trial, target: SocketAddr, more: &[&str], harm: impl FnOnce(
     report.measured.unwrap()
 }
 
-fn stop(process: u32, trial: Trial) {
+pub(super) fn stop(process: u32, trial: Trial) {
     kill(process, Signal::STOP);
     // The fault that is to be measured.
     std::thread::sleep(trial.fault);
     kill(process, Signal::CONT);
 }
 
-const SETS: [&str; 2] = ["--read-ratio", "0"];
+pub(super) const SETS: [&str; 2] = ["--read-ratio", "0"];
 
 fn stopped_generator(trial: Trial) -> Phase {
     let node = Process::start(&[]);

@@ -1,6 +1,7 @@
 //! `--explain`: every request is found in the trace, however it is sent, and a server without a trace is named.
 
 mod causes;
+mod culprits;
 
 use std::time::Duration;
 
@@ -8,10 +9,10 @@ use annulus_client::local::Proxy;
 use annulus_core::message::topology::ClusterLayout;
 use annulus_tools::report::{Explanation, Report};
 use annulus_tools::servers::{Scratch, Setup};
-use support::harness::{Client, Reply, program};
+use support::harness::{Client, Reply, call, program};
 use support::programs::command_of;
 
-use crate::load::processes::{Baseline, load};
+use crate::load::processes::{Baseline, load, report};
 
 fn assert_adds_up(explanation: &Explanation) {
     for request in &explanation.slowest {
@@ -137,4 +138,19 @@ fn the_table_and_the_page_have_the_stages() {
             assert!(text.contains(part), "{part}: {text}");
         }
     }
+}
+
+#[test]
+fn the_hottest_keys_are_those_that_the_user_may_read() {
+    let node = Baseline::node(&[]);
+    let rules = "ACL SETUSER app on >secret ~open %W~secret +@all";
+    assert_eq!(call(&mut Client::connect(node.address.parse().unwrap()), rules), Reply::ok());
+    let hottest = |target: &str| {
+        let commands = ["--command", "4: SET secret 1", "--command", "1: GET open", "--database", "5"];
+        let report = report(&load(target, &[&commands[..], &["--explain", "--requests", "3000"]].concat()));
+        let keys = report["measured"]["explanation"]["hottest_keys"].as_array().unwrap().clone();
+        keys.iter().map(|it| format!("{} {}", it["key"], it["database"])).collect::<Vec<_>>()
+    };
+    assert_eq!(hottest(&node.address), [r#""secret" 5"#, r#""open" 5"#]);
+    assert_eq!(hottest(&format!("redis://app:secret@{}", node.address)), [r#""open" 5"#]);
 }
