@@ -31,7 +31,7 @@ use serde::Serialize;
 use crate::comparison::{Comparison, Settings};
 use crate::instructions::GuardOptions;
 use crate::peer::Peer;
-use crate::scenarios::RunOptions;
+use crate::scenarios::{Asked, RunOptions};
 use crate::server::Kind;
 use crate::summary::{Cell, RowSummary, baseline_line, markdown};
 use crate::targets::{Verdict, verdicts};
@@ -69,8 +69,11 @@ struct Options {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Measures a node and a mirror beside the Valkey, Redis and memcached on PATH in about ten minutes, and writes one
+    /// page.
+    Machine(Box<RunOptions>),
     /// Measures named scenarios, and prints a table for each.
-    Run(Box<RunOptions>),
+    Run(Box<Asked>),
     /// Describes the scenarios.
     List,
     /// Counts the instructions of requests, and exits with code 3 if one takes over 2% more than a file records.
@@ -89,15 +92,16 @@ struct Results<'a> {
 }
 
 fn main() -> ExitCode {
-    let options = Options::parse();
+    let mut options = Options::parse();
     if let Err(error) = interrupt::install() {
         return fail(&format_args!("cannot handle signals: {error}"));
     }
-    let outcome = match &options.command {
+    let outcome = match options.command.take() {
         None => return compare(options),
-        Some(Command::Run(options)) => scenarios::run(options),
+        Some(Command::Machine(options)) => scenarios::run(&Asked::machine(*options)),
+        Some(Command::Run(asked)) => scenarios::run(&asked),
         Some(Command::List) => scenarios::list(),
-        Some(Command::Instructions(options)) => instructions::guard(options),
+        Some(Command::Instructions(options)) => instructions::guard(&options),
     };
     outcome.unwrap_or_else(|error| fail(&error))
 }

@@ -77,6 +77,7 @@ impl FromStr for Peer {
         let software = match &*file {
             _ if line.contains("{port}") => Software::Other,
             "annulus" => Software::Annulus,
+            "memcached" => Software::Memcached,
             "etcd" => Software::Etcd,
             "pogocache" => Software::Other,
             _ => Software::Redis,

@@ -58,7 +58,8 @@ impl Servers {
                 words("-t 1 -m 8192 -s {} -u root", &[socket])
             }
             Software::Memcached => {
-                words(&format!("-t 1 -m 8192 -U 0 -l 127.0.0.1 -p {} -u root", address.port()), &[])
+                let (threads, port) = (self.setup.workers, address.port());
+                words(&format!("-t {threads} -m 8192 -U 0 -l 127.0.0.1 -p {port} -u root"), &[])
             }
             Software::Other => Vec::new(),
         };

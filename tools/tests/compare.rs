@@ -50,6 +50,21 @@ fn findings(line: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"] // It takes seconds, so tests/slow runs it, also in the gate.
+fn the_page_of_a_machine_has_a_node_and_a_mirror_without_any_peer() {
+    let scratch = Scratch::new().unwrap();
+    let mut command = compare("run node mirror latency footprint workers --scale 0.01 --rounds 1 --html");
+    let output = command.arg(scratch.join("page")).env("PATH", "").output().unwrap();
+    assert!(output.status.success() && errors(&output).contains("5 of 5: "), "{}", errors(&output));
+    let page = fs::read_to_string(scratch.join("page")).unwrap();
+    for part in
+        ["restricted user", "through a follower", "bytes an entry", "valkey-server is not on PATH", "<svg"]
+    {
+        assert!(page.contains(part), "{part}");
+    }
+}
+
+#[test]
 fn the_reads_of_a_cache_are_counted_as_hits_or_misses() {
     let findings = findings("cache --scale 0.01 --only moves");
     let figure = |row: usize| findings["rows"][row]["servers"][0]["rounds"][0].as_f64().unwrap();

@@ -2,9 +2,11 @@
 //!
 //! Invariant: nothing is measured here. To add a scenario, add it here, with its rows in [`tables`].
 
+use super::machine::{shapes, tails};
 use super::rows::Row;
 use super::{
-    Run, cache, callgrind, etcd, generators, headline, latency, resident, saving, standalone, sweep, tables,
+    Run, cache, callgrind, etcd, generators, headline, latency, machine, resident, saving, standalone, sweep,
+    tables,
 };
 use crate::Fallible;
 use crate::server::Kind;
@@ -29,6 +31,11 @@ pub(super) enum Method {
 /// The scenarios that the name `speed` stands for.
 pub(super) const SPEED: [&str; 4] = ["cliffs", "main-rows", "sweep", "cluster-sweep"];
 
+/// Those that the name `machine` stands for.
+const MACHINE: [&str; 7] =
+    ["node", "mirror", "latency", "disturbed", "mirror-disturbed", "footprint", "workers"];
+
+const ALL_PEERS: &[&str] = &["valkey-server", "redis-server", "memcached"];
 const VALKEY: &[&str] = &["valkey-server"];
 const REDIS: &[&str] = &["redis-server"];
 const BOTH: &[&str] = &["valkey-server", "redis-server"];
@@ -61,6 +68,7 @@ impl Scenario {
         match word {
             "all" => self.part_of.is_none(),
             "speed" => SPEED.contains(&self.name),
+            "machine" => MACHINE.contains(&self.name),
             name => name == self.name,
         }
     }
@@ -76,10 +84,20 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "CPU time, latency and memory for the most common requests, with what is required and what is wanted"),
         Scenario::new("rings", VALKEY, Rows(headline::rings),
             "CPU time of rings of three and of six nodes, by request, connections and pipeline"),
-        Scenario::new("node", VALKEY, Procedure(super::node::costs),
-            "CPU time of one node for INCR, HSET, a script and edits, and that of two workers beside one"),
-        Scenario::new("mirror", VALKEY, Procedure(super::mirror::costs),
-            "CPU time of a mirror of three for the most common requests, and the time of one connection's write"),
+        Scenario::new("node", ALL_PEERS, Procedure(|run| shapes::costs(run, false)),
+            "CPU time of a node for what programs send"),
+        Scenario::new("mirror", BOTH, Procedure(|run| shapes::costs(run, true)),
+            "CPU time of a mirror of three, beside a primary with two asynchronous replicas"),
+        Scenario::new("latency", ALL_PEERS, Procedure(tails::by_rate),
+            "p99.9 against the rate").rounds(3),
+        Scenario::new("disturbed", BOTH, Procedure(|run| tails::disturbed(run, false)),
+            "The longest waits on a node under disturbances, at a third of the peer's highest rate").rounds(3),
+        Scenario::new("mirror-disturbed", BOTH, Procedure(|run| tails::disturbed(run, true)),
+            "The same for the writes of a mirror, beside WAIT 1").rounds(3),
+        Scenario::new("footprint", ALL_PEERS, Procedure(machine::footprint),
+            "Resident memory for an entry, at two sizes").rounds(1),
+        Scenario::new("workers", ALL_PEERS, Procedure(machine::workers),
+            "Throughput from one worker to all cores, and the CPU time of a second worker").rounds(3),
         Scenario::new("network", VALKEY, Procedure(super::network::latencies),
             "Latency of a node, a mirror and a ring with two workers, on loopback and with 1 ms between nodes"),
         Scenario::new("sweep", VALKEY, Procedure(|run| sweep::sweep(run, 1)),
@@ -93,7 +111,7 @@ pub(super) const SCENARIOS: &[Scenario] = {
         Scenario::new("tls", BOTH, Procedure(|run| standalone::cpu(run, &[], 1000, "--tls")),
             "CPU time of one node for nine reads to one write over TLS"),
         Scenario::new("edits", VALKEY, Rows(tables::edits),
-            "CPU time of one node for small edits of long values").part_of("node"),
+            "CPU time of one node for small edits of long values"),
         Scenario::new("cluster", VALKEY, Rows(tables::cluster),
             "CPU time of three nodes for reads, writes and increments, beside a primary with two replicas")
             .part_of("rings"),
@@ -125,8 +143,6 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "Resident memory of one node for an entry").rounds(1),
         Scenario::new("cache", VALKEY, Procedure(cache::hit_rates),
             "The share of reads that a full cache answers, beside LFU and LRU").rounds(3),
-        Scenario::new("latency", REDIS, Procedure(latency::open_loop),
-            "Latency and CPU time of one node in an open loop"),
         Scenario::new("instructions", &[], Procedure(callgrind::standalone),
             "Instructions of one node and of three for a request, counted by callgrind").rounds(1),
         Scenario::new("cluster-instructions", &[], Procedure(callgrind::cluster),

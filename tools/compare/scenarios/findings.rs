@@ -17,7 +17,24 @@ pub(crate) struct Findings {
     pub(crate) about: &'static str,
     pub(crate) rows: Vec<Finding>,
     pub(crate) notes: Vec<String>,
+    pub(crate) limits: Vec<Limit>,
     pub(crate) failure: Option<String>,
+}
+
+/// A figure that says more about the generator or the machine than about its server.
+#[derive(Debug, Serialize)]
+pub(crate) struct Limit {
+    pub(crate) row: String,
+    pub(crate) server: String,
+    pub(crate) by: &'static str,
+}
+
+/// The place of a row on a curve.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Curve {
+    pub(crate) name: &'static str,
+    pub(crate) unit: &'static str,
+    pub(crate) at: f64,
 }
 
 /// What a row measures.
@@ -33,6 +50,7 @@ pub(crate) struct Heading {
     #[serde(rename = "absolute")]
     pub(crate) is_absolute: bool,
     pub(crate) place: Option<Place>,
+    pub(crate) curve: Option<Curve>,
 }
 
 /// The cell of a row, in a scenario with so many rows that their shares are shown as a grid.
@@ -47,7 +65,15 @@ pub(crate) type Measured = Vec<(String, Vec<f64>)>;
 
 impl Heading {
     pub(crate) fn new(name: impl Into<String>, unit: &'static str) -> Self {
-        Self { name: name.into(), unit, goal: None, wanted: None, is_absolute: false, place: None }
+        Self {
+            name: name.into(),
+            unit,
+            goal: None,
+            wanted: None,
+            is_absolute: false,
+            place: None,
+            curve: None,
+        }
     }
 
     /// Sets the goal and what is wanted.
@@ -60,8 +86,8 @@ impl Heading {
 #[derive(Debug, Serialize)]
 pub(crate) struct Finding {
     #[serde(flatten)]
-    heading: Heading,
-    servers: Vec<Figure>,
+    pub(super) heading: Heading,
+    pub(super) servers: Vec<Figure>,
     /// Whether the median share is within the goal; absent without a goal.
     reached: Option<bool>,
     /// The same for what is wanted.
@@ -70,10 +96,10 @@ pub(crate) struct Finding {
 
 /// One server in one row.
 #[derive(Debug, Serialize)]
-struct Figure {
-    server: String,
+pub(super) struct Figure {
+    pub(super) server: String,
     rounds: Vec<f64>,
-    value: Option<Spread>,
+    pub(super) value: Option<Spread>,
     /// The figure of the first server as a share of this one's; absent for the first.
     share: Option<Spread>,
 }
@@ -131,7 +157,7 @@ impl Findings {
                     text += &(self.grid(subject).markdown() + "\n");
                 }
             }
-            Some(_) => text += &(self.table().markdown() + "\n"),
+            Some(_) => text += &(self.table(bold).markdown() + "\n"),
             None => {}
         }
         let goals = self.rows.iter().filter_map(|row| row.reached);
@@ -139,6 +165,7 @@ impl Findings {
             let missed = goals.clone().filter(|reached| !reached).count();
             text += &format!("Goals missed: {missed} of {}.\n\n", goals.count());
         }
+        self.limit_lines().iter().for_each(|line| text += &(readable::printable(line) + "\n\n"));
         let notes = self.notes.iter().map(|note| ("Note", note));
         for (kind, line) in notes.chain(self.failure.iter().map(|failure| ("FAILED", failure))) {
             text += &format!("{kind}: {}.\n\n", readable::printable(line));
@@ -160,7 +187,9 @@ impl Findings {
                 let (_, row) = placed().find(|(place, _)| (place.row, place.column) == (name, *column))?;
                 let (figure, goal) = (&row.servers[subject], row.heading.goal.filter(|_| subject == 1));
                 let text = shown(if subject == 0 { figure.value } else { figure.share });
-                Some(goal.map_or(text.clone(), |goal| format!("{text}; {}", verdict(goal, row.reached))))
+                Some(
+                    goal.map_or(text.clone(), |goal| format!("{text}; {}", verdict(goal, row.reached, bold))),
+                )
             };
             table.row(
                 [name.to_owned()].into_iter().chain(columns.iter().map(|it| cell(it).unwrap_or_default())),
@@ -169,7 +198,21 @@ impl Findings {
         table
     }
 
-    fn table(&self) -> Table {
+    /// A sentence for each cause that has limited figures.
+    pub(super) fn limit_lines(&self) -> Vec<String> {
+        let line = |by: &str| {
+            let limits: Vec<&Limit> = self.limits.iter().filter(|limit| limit.by == by).collect();
+            let row = |same: &[&Limit]| {
+                format!("{} ({})", same[0].row, Vec::from_iter(same.iter().map(|it| &*it.server)).join(", "))
+            };
+            let rows = Vec::from_iter(limits.chunk_by(|one, next| one.row == next.row).map(row)).join("; ");
+            format!("The limit was {by}, and not the server, in: {rows}.")
+        };
+        distinct(self.limits.iter().map(|limit| limit.by)).into_iter().map(line).collect()
+    }
+
+    /// The rows, with a word in which a missed goal is `stressed`.
+    pub(super) fn table(&self, stressed: fn(&str) -> String) -> Table {
         let servers = distinct(self.rows.iter().flat_map(|row| &row.servers).map(|figure| &*figure.server));
         let columns =
             servers.iter().flat_map(|&server| [server.to_owned(), format!("as a share of {server}")]);
@@ -185,7 +228,7 @@ impl Findings {
             for (bound, reached) in
                 [(row.heading.goal, row.reached), (row.heading.wanted, row.reached_wanted)]
             {
-                cells.push(bound.map(|bound| verdict(bound, reached)).unwrap_or_default());
+                cells.push(bound.map(|bound| verdict(bound, reached, stressed)).unwrap_or_default());
             }
             table.row(cells);
         }
@@ -194,13 +237,17 @@ impl Findings {
 }
 
 /// The names in the order of their first appearance.
-fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+pub(super) fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut seen = HashSet::new();
     names.filter(|name| seen.insert(*name)).collect()
 }
 
-fn verdict(bound: f64, reached: Option<bool>) -> String {
-    format!("{bound}, {}", if reached == Some(true) { "reached" } else { "**missed**" })
+fn verdict(bound: f64, reached: Option<bool>, stressed: fn(&str) -> String) -> String {
+    format!("{bound}, {}", if reached == Some(true) { "reached".into() } else { stressed("missed") })
+}
+
+fn bold(word: &str) -> String {
+    format!("**{word}**")
 }
 
 /// A median, and the range if there is one.

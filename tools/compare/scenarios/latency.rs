@@ -1,4 +1,4 @@
-//! The scenarios that measure latency.
+//! The scenarios that measure the latency of reads beside transfers and beside writers.
 //!
 //! Invariant: every latency comes from an open loop.
 
@@ -8,24 +8,9 @@ use annulus_tools::servers::Setup;
 use super::Run;
 use super::findings::Heading;
 use super::load::{Program, begin, generate};
-use super::rows::CPU;
 use super::saving::sync_times;
 use super::tables::{KEYS, timed, transfer};
 use crate::Fallible;
-
-pub(super) fn open_loop(run: &mut Run<'_>) -> Fallible<()> {
-    let keys = run.scaled(1_000_000);
-    let mut started = run.start_filled(keys, |setup| setup)?;
-    let load = format!("--keys {keys} --rate 40000 --arrivals poisson {}", timed(run, 4000));
-    let rows = [("CPU time", CPU), ("p50", "us"), ("p99", "us"), ("p99.9", "us"), ("sent late", "%")];
-    let headings = rows.map(|(name, unit)| Heading::new(format!("{name} at 40,000 requests a second"), unit));
-    run.in_turns(headings, &mut started, |subject| {
-        let phase = generate(&subject.servers, &load)?;
-        let open = phase.open_loop.ok_or("the loop was not open")?;
-        let (cpu_us, latency) = (phase.server_cpu_us_per_operation.unwrap_or(f64::NAN), phase.latency_us);
-        Ok([cpu_us, latency.p50, latency.p99, latency.p99_9, 100.0 * open.sent_late as f64 / open.due as f64])
-    })
-}
 
 /// The rows of a percentile without something, beside it, and of their ratio.
 fn headings(what: &str) -> [Heading; 3] {

@@ -1,9 +1,9 @@
 //! Named scenarios, each of which makes one table.
 //!
 //! [`catalog`] lists them. Most are data: [`tables`] has their [`rows`], each with its servers, its [`load`] and its
-//! goal. The others are procedures: [`headline`], [`sweep`], [`standalone`], [`latency`], [`saving`], [`etcd`],
-//! [`resident`], [`callgrind`] and [`generators`]. All of them measure through a [`Run`], and their results are
-//! [`findings`].
+//! goal. The others are procedures: [`machine`], [`headline`], [`sweep`], [`standalone`], [`latency`], [`saving`],
+//! [`etcd`], [`resident`], [`callgrind`] and [`generators`]. All of them measure through a [`Run`], and their results
+//! are [`findings`], which can become a [`page`].
 //!
 //! Invariant: the servers of a row are measured in turns, in an order that rotates from round to round. A scenario that
 //! fails keeps its rows until then, and does not prevent the next one.
@@ -17,9 +17,9 @@ mod generators;
 mod headline;
 mod latency;
 mod load;
-mod mirror;
+mod machine;
 mod network;
-mod node;
+mod page;
 mod resident;
 mod rows;
 mod saving;
@@ -47,10 +47,26 @@ use crate::{Fallible, TARGET_MISSED};
 
 /// What `run` is asked for.
 #[derive(Args, Debug, Serialize)]
-pub(crate) struct RunOptions {
-    /// Scenarios that `list` describes; `speed` for cliffs, main-rows and both sweeps; or `all`.
+pub(crate) struct Asked {
+    /// Scenarios that `list` describes; `speed` for cliffs, main-rows and both sweeps; `machine`; or `all`.
     #[arg(required = true, value_name = "SCENARIO", value_parser = names())]
     scenarios: Vec<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    how: RunOptions,
+}
+
+impl Asked {
+    /// What the command `machine` asks for.
+    pub(crate) fn machine(how: RunOptions) -> Self {
+        let html = how.html.clone().or_else(|| Some("machine.html".into()));
+        Self { scenarios: vec!["machine".into()], how: RunOptions { html, ..how } }
+    }
+}
+
+/// How scenarios are measured.
+#[derive(Args, Debug, Serialize)]
+pub(crate) struct RunOptions {
     /// Rounds; the median and the range are shown [default: 5, or fewer for slow scenarios].
     #[arg(long, value_name = "COUNT", value_parser = quantities::count(1..=1000_usize))]
     rounds: Option<usize>,
@@ -83,6 +99,10 @@ pub(crate) struct RunOptions {
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     json: Option<String>,
+    /// Write a self-contained page with plots to this file [default of `machine`: machine.html].
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip)]
+    html: Option<String>,
     /// Exit with code 3 if a goal is missed, or could not be judged.
     #[arg(long)]
     #[serde(skip)]
@@ -90,7 +110,9 @@ pub(crate) struct RunOptions {
 }
 
 fn names() -> PossibleValuesParser {
-    PossibleValuesParser::new(SCENARIOS.iter().map(|scenario| scenario.name).chain(["speed", "all"]))
+    PossibleValuesParser::new(
+        SCENARIOS.iter().map(|scenario| scenario.name).chain(["speed", "machine", "all"]),
+    )
 }
 
 fn factor(text: &str) -> Result<f64, &'static str> {
@@ -112,24 +134,32 @@ pub(crate) fn list() -> Fallible<ExitCode> {
 }
 
 /// Runs scenarios, and prints the table of each when it has ended.
-pub(crate) fn run(options: &RunOptions) -> Fallible<ExitCode> {
+pub(crate) fn run(asked: &Asked) -> Fallible<ExitCode> {
+    let Asked { scenarios: words, how: options } = asked;
     let unwritable = |path: &str, error: io::Error| format!("cannot write {path}: {error}");
     let path = options.json.as_deref().filter(|path| *path != "-");
-    if let Some(path) = path {
+    for path in path.into_iter().chain(options.html.as_deref()) {
         // A wrong path is noticed before the measurements, and an earlier result is kept until there is a new one.
         File::options().append(true).create(true).open(path).map_err(|error| unwritable(path, error))?;
     }
     let named =
-        options.scenarios.iter().flat_map(|word| SCENARIOS.iter().filter(move |it| it.is_named(word)));
+        Vec::from_iter(words.iter().flat_map(|word| SCENARIOS.iter().filter(move |it| it.is_named(word))));
     let mut results = Vec::new();
-    for scenario in named.take_while(|_| interrupt::check().is_ok()) {
-        let findings = Run::measure(scenario, options);
+    for (number, scenario) in (1..).zip(&named).take_while(|_| interrupt::check().is_ok()) {
+        if named.len() > 1 {
+            eprintln!("{number} of {}: {}", named.len(), scenario.about);
+        }
+        let findings = Run::measure(scenario, asked);
         if path.is_some() || options.json.is_none() {
             io::stdout().write_all(findings.markdown().as_bytes())?;
         }
         results.push(findings);
     }
-    let json = serde_json::json!({ "settings": options, "scenarios": results });
+    if let Some(path) = &options.html {
+        std::fs::write(path, page::page(&results)).map_err(|error| unwritable(path, error))?;
+        eprintln!("The page is in {path}.");
+    }
+    let json = serde_json::json!({ "settings": asked, "scenarios": results });
     match path {
         Some(path) => std::fs::write(path, format!("{json:#}\n")).map_err(|error| unwritable(path, error))?,
         None if options.json.is_some() => writeln!(io::stdout(), "{json:#}")?,
@@ -168,12 +198,12 @@ impl Started {
 }
 
 impl<'o> Run<'o> {
-    fn measure(scenario: &Scenario, options: &'o RunOptions) -> Findings {
+    fn measure(scenario: &Scenario, Asked { scenarios, how: options }: &'o Asked) -> Findings {
         let findings = Findings { name: scenario.name, about: scenario.about, ..Findings::default() };
         let mut run = Self { options, subjects: Vec::new(), rounds: 0, findings };
         let mut measured = run.measure_part(scenario);
         // A part that is asked for by its alias has a table of its own.
-        let parts = scenario.parts().filter(|part| !options.scenarios.iter().any(|word| part.is_named(word)));
+        let parts = scenario.parts().filter(|part| !scenarios.iter().any(|word| part.is_named(word)));
         for part in parts.take_while(|_| interrupt::check().is_ok()) {
             measured = measured.and(run.measure_part(part));
         }
@@ -237,6 +267,9 @@ impl<'o> Run<'o> {
             // A ring of any size has three copies of a key, as has a primary with two replicas.
             let count = if peer.software == Software::Annulus { count } else { count.min(3) };
             let setup = adjust(peer.setup(count));
+            if peer.software == Software::Memcached && count > 1 {
+                continue;
+            }
             if !peer.is_configurable() && (count > 1 || setup.durability.is_some()) {
                 let name = &peer.name;
                 self.findings
@@ -285,9 +318,23 @@ impl<'o> Run<'o> {
         &self,
         what: &str,
         names: &[String],
-        mut measure: impl FnMut(usize) -> Fallible<[f64; ROWS]>,
+        measure: impl FnMut(usize) -> Fallible<[f64; ROWS]>,
     ) -> Fallible<[Measured; ROWS]> {
-        let mut measured = vec![Vec::new(); names.len()];
+        let measured = self.turns(what, names, measure)?;
+        Ok(std::array::from_fn(|row| {
+            let of_row = measured.iter().map(|rounds| rounds.iter().map(|figures| figures[row]).collect());
+            names.iter().cloned().zip(of_row).collect()
+        }))
+    }
+
+    /// What `measure` returns for each subject in each round.
+    fn turns<T>(
+        &self,
+        what: &str,
+        names: &[String],
+        mut measure: impl FnMut(usize) -> Fallible<T>,
+    ) -> Fallible<Vec<Vec<T>>> {
+        let mut measured = Vec::from_iter(names.iter().map(|_| Vec::new()));
         for round in 0..self.rounds {
             for subject in (0..names.len()).map(|place| (place + round) % names.len()) {
                 interrupt::check()?;
@@ -295,10 +342,7 @@ impl<'o> Run<'o> {
                 measured[subject].push(measure(subject).map_err(failed)?);
             }
         }
-        Ok(std::array::from_fn(|row| {
-            let of_row = measured.iter().map(|rounds| rounds.iter().map(|figures| figures[row]).collect());
-            names.iter().cloned().zip(of_row).collect()
-        }))
+        Ok(measured)
     }
 
     fn record(&mut self, mut heading: Heading, measured: Measured) {
