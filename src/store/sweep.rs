@@ -56,7 +56,8 @@ pub(crate) struct Step {
 /// The former content of a cleared store; its memory is freed when it is dropped.
 pub struct Garbage {
     taken: Vec<Taken>,
-    memory: Arc<Memory>,
+    /// The accounts, as long as they count it.
+    memory: Option<Arc<Memory>>,
     /// Whether the store has reserved memory for the dead cells of its expiring values, as a replica does.
     reserves: bool,
 }
@@ -84,13 +85,26 @@ impl Garbage {
         while cells < cells_max && freed_bytes < bytes_max {
             let Some(taken) = self.taken.pop() else { return false };
             let bytes = taken.bytes();
-            self.memory.release(bytes.values);
-            self.memory.release_dead(bytes.dead);
-            self.memory.release_reserved(if self.reserves { bytes.reserved } else { 0 });
+            self.release(&taken);
             cells += taken.cells();
             freed_bytes += usize::try_from(bytes.values + bytes.dead).unwrap_or(0);
         }
         true
+    }
+
+    /// Takes it out of the accounts before it is freed, which takes much longer.
+    /// This visits every cell. The limit of resident memory still counts them.
+    pub fn uncharge(&mut self) {
+        self.taken.iter().for_each(|taken| self.release(taken));
+        self.memory = None;
+    }
+
+    fn release(&self, taken: &Taken) {
+        let Some(memory) = &self.memory else { return };
+        let bytes = taken.bytes();
+        memory.release(bytes.values);
+        memory.release_dead(bytes.dead);
+        memory.release_reserved(if self.reserves { bytes.reserved } else { 0 });
     }
 }
 
@@ -201,7 +215,11 @@ impl Store {
 
     fn try_flush(&self, spaces: Spaces, patience: Patience) -> Result<Garbage, ShardTaken> {
         let taken = self.table.take(spaces, patience)?;
-        Ok(Garbage { taken, memory: Arc::clone(&self.memory), reserves: self.memory.reserved_bytes() > 0 })
+        Ok(Garbage {
+            taken,
+            memory: Some(Arc::clone(&self.memory)),
+            reserves: self.memory.reserved_bytes() > 0,
+        })
     }
 
     /// The same for a client. The commit log tells the time of the flush by its stamp.

@@ -146,6 +146,9 @@ pub const CHARGED_AT_ONCE: usize = 4096;
 /// Cells that FLUSHALL frees in the event loop; takes about 100 microseconds.
 pub const FREED_AT_ONCE_MAX: usize = 4096;
 
+/// Of a larger flush, as many cells are freed at once, or about so many bytes.
+pub const FLUSHED_BYTES_FREED_AT_ONCE: usize = 8 << 20;
+
 /// Cost of a skipped cell in a scan, in steps.
 pub const STEPS_PER_PASSED_OVER: usize = 20;
 

@@ -56,7 +56,7 @@ impl Flushing {
             }
             (self.emptied, self.group) = (epoch, store.journal().last());
             core.shared.saving.wake();
-            core.shared.free(garbage);
+            core.shared.free_flushed(garbage);
         }
         // Refusals by a fence in the future would set the clocks of coordinators ahead.
         let is_ready = store.journal().saved() >= self.group && core.wall > self.fence;

@@ -236,7 +236,7 @@ fn flush(local: &mut LocalContext<'_>, spaces: Spaces) -> Result<(), CommandErro
     }
     local.engine.leave_if(shared.store.len() > work::KEYS_ON_WORKER_MAX)?;
     let now = shared.advance_time(local.engine.time);
-    shared.free(shared.store.flush_at(spaces, now, local.engine.patience).map_err(taken)?);
+    shared.free_flushed(shared.store.flush_at(spaces, now, local.engine.patience).map_err(taken)?);
     local.engine.ends_turn = true;
     reply::ok(local.out.bytes());
     Ok(())

@@ -52,7 +52,7 @@ use crate::users::shared::UserRegistry;
 use annulus_cluster::mirror::BacklogSizes;
 use annulus_command::CommandError;
 use annulus_core::config::settings::NodeSettings;
-use annulus_core::config::work::FREED_AT_ONCE_MAX;
+use annulus_core::config::work::{FLUSHED_BYTES_FREED_AT_ONCE, FREED_AT_ONCE_MAX};
 use annulus_core::config::{Limits, UnixConfig};
 use annulus_core::message::address::Address;
 use annulus_core::message::description::Cluster;
@@ -209,11 +209,25 @@ impl Shared {
 
     /// Frees the cells of a cleared store; many of them on a thread of their own, because that takes long.
     pub(crate) fn free(self: &Arc<Self>, garbage: Garbage) {
+        self.free_after(garbage, |_| {});
+    }
+
+    /// The same after a client's flush, behind which a full node must take writes. Some cells are freed at once, and the
+    /// accounts lose the others faster than writes can come.
+    pub(crate) fn free_flushed(self: &Arc<Self>, mut garbage: Garbage) {
+        garbage.free_some(FREED_AT_ONCE_MAX, FLUSHED_BYTES_FREED_AT_ONCE);
+        self.free_after(garbage, Garbage::uncharge);
+    }
+
+    fn free_after(self: &Arc<Self>, mut garbage: Garbage, prepare: fn(&mut Garbage)) {
         if garbage.cells() <= FREED_AT_ONCE_MAX {
             return;
         }
         let shared = Arc::clone(self);
-        let free = move || shared.freeing.free(garbage, &shared.run.stopping);
+        let free = move || {
+            prepare(&mut garbage);
+            shared.freeing.free(garbage, &shared.run.stopping);
+        };
         if let Err(error) = threads::spawn("free", free) {
             tracing::warn!(%error, "no thread to free memory in: freed in the event loop");
         }

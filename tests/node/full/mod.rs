@@ -380,3 +380,20 @@ fn a_full_disk_is_drained() {
     let options = ["--data-dir", data.to_str().unwrap(), "--durability", "always"];
     on_a_node(&options, |nodes| assert_a_full_disk_is_drained(nodes, &disk));
 }
+
+#[test]
+fn a_full_node_takes_writes_right_behind_a_flush() {
+    for policy in ["noeviction", "allkeys"] {
+        let node = Process::start(&["--memory-max", &LIMIT.to_string(), "--memory-policy", policy]);
+        let (mut client, value) = (Client::connect(node.address), "v".repeat(1000));
+        let sets =
+            |keys: std::ops::Range<u32>| keys.flat_map(|key| request(&["SET", &key.to_string(), &value]));
+        for first in (0..20_000).step_by(500) {
+            client.send(&sets(first..first + 500).collect::<Vec<u8>>());
+            (0..500).for_each(|_| drop(client.reply()));
+        }
+        client.send(&request(&["FLUSHALL"]).into_iter().chain(sets(0..50)).collect::<Vec<u8>>());
+        assert!((0..=50).all(|_| client.reply() == Reply::ok()), "{policy}");
+        assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(50), "{policy}");
+    }
+}
