@@ -33,6 +33,8 @@ fn settings_that_decide_replies_hold_on_all_members_and_outlast_their_processes(
         ("program-memory-max", "8388608"),
         ("slowlog-log-slower-than", "-1"),
         ("slowlog-max-len", "7"),
+        ("latency-monitor-threshold", "250"),
+        ("extended-redis-compatibility", "yes"),
     ];
     let assert_hold = |cluster: &Cluster| {
         for node in 0..3 {
@@ -43,7 +45,7 @@ fn settings_that_decide_replies_hold_on_all_members_and_outlast_their_processes(
         assert!(client.call(&["RPUSH", "list", &"x".repeat(3000)]).error().contains("collection-max"));
     };
     let mut clients = [cluster.resp(follower), passed_on(&cluster, other), cluster.resp(old)];
-    for (client, pairs) in clients.iter_mut().zip(shared.chunks(2)) {
+    for (client, pairs) in clients.iter_mut().zip(shared.chunks(3)) {
         let words = pairs.iter().flat_map(|(name, value)| [*name, *value]);
         assert_eq!(client.call(&["CONFIG", "SET"].into_iter().chain(words).collect::<Vec<_>>()), Reply::ok());
     }

@@ -36,10 +36,11 @@ pub enum SharedSetting {
     SlowThreshold,
     SlowEntriesMax,
     StallThreshold,
+    IsNamedRedis,
 }
 
 impl SharedSetting {
-    const NAMES: [(Self, &str); 7] = [
+    const NAMES: [(Self, &str); 8] = [
         (Self::MemoryPolicy, "maxmemory-policy"),
         (Self::CollectionMax, "collection-max"),
         (Self::ProgramTimeMax, "program-time-max"),
@@ -47,6 +48,7 @@ impl SharedSetting {
         (Self::SlowThreshold, "slowlog-log-slower-than"),
         (Self::SlowEntriesMax, "slowlog-max-len"),
         (Self::StallThreshold, "latency-monitor-threshold"),
+        (Self::IsNamedRedis, "extended-redis-compatibility"),
     ];
 
     /// The setting that has this name in CONFIG.
