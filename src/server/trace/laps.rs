@@ -51,7 +51,7 @@ impl Engine {
     /// Begins the first lap of a turn. A poll that has outlasted its timeout proves that the thread did not run.
     #[inline]
     pub(crate) fn begin_laps(&mut self, is_traced: bool) {
-        simulate!(_ => ());
+        simulate!(_ => self.laps.wakes_by = None);
         let threshold = self.shared.settings.stall_threshold();
         let long = if is_traced { ABSENCE_MIN } else { threshold };
         let long_ns = if long.is_zero() { u64::MAX } else { long.as_nanos() as u64 };

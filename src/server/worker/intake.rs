@@ -13,6 +13,7 @@ use crate::execute::engine::Engine;
 use crate::execute::pause::Pause;
 use crate::layout::Layout;
 use crate::net::input::Input;
+use crate::net::link::LimitedLog;
 use crate::session::readiness::{PauseEnd, Readiness};
 use crate::session::{ConnectionId, Protocol};
 use crate::shared::Shared;
@@ -31,6 +32,15 @@ enum Own {
     Buffer(Input),
     /// A buffer that requests may share.
     Held(Bytes),
+}
+
+impl Own {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Buffer(input) => input.bytes(),
+            Self::Held(bytes) => bytes,
+        }
+    }
 }
 
 /// The pause of a connection.
@@ -224,9 +234,7 @@ impl Intake {
         };
         let input = match (source, &own) {
             (Source::Arena(start), _) => &self.input[start..][..length],
-            (_, Some(Own::Buffer(input))) => input.bytes(),
-            (_, Some(Own::Held(bytes))) => bytes,
-            (_, None) => &[],
+            (_, own) => own.as_ref().map_or(&[][..], Own::bytes),
         };
         engine.peer = connection.peer;
         connection.follow_unsaved(engine);
@@ -239,10 +247,10 @@ impl Intake {
         }
         let (stopped_at, pause) = ran.run(engine, layout, connections, &mut output, high);
         let (stopped_at, connection) = (stopped_at.or(waits), &mut connections.slab[slot]);
-        if let Some(own) = &own {
-            if let Own::Held(_) = own {
-                layout.share_input(engine, None);
-            }
+        if let Some(Own::Held(_)) = own {
+            layout.share_input(engine, None);
+        }
+        if own.is_some() {
             let end = waits.unwrap_or(consumed);
             engine.lap_at(engine.time.glance(), |engine| ran.culprit(&engine.shared, connection, end));
         }
@@ -259,9 +267,7 @@ impl Intake {
             }
             Behind::Failure(failure) => {
                 if let Failure::Foreign(name) = failure {
-                    engine.recorder.totals.foreign_connections += 1;
-                    let why = format!("it speaks {name}, and this port is for RESP and the native protocol");
-                    connections.limited_log.log_client(engine.now, "closed", connection.peer, &why);
+                    log_foreign(engine, &mut connections.limited_log, name);
                 }
                 // A client that was authenticated in this turn may continue with a request that was too long before. An
                 // error after a pause is found again, and reported, when the pause has ended.
@@ -290,6 +296,14 @@ impl Intake {
         connections.send_unless_held(engine, slot, output);
         connections.settle(engine, slot);
     }
+}
+
+/// Counts and logs the running client, which speaks the protocol with this name.
+#[cold]
+fn log_foreign(engine: &mut Engine, log: &mut LimitedLog, name: &str) {
+    engine.recorder.totals.foreign_connections += 1;
+    let why = format!("it speaks {name}, and this port is for RESP and the native protocol");
+    log.log_client(engine.now, "closed", engine.peer, &why);
 }
 
 /// Begins the pause that a request has asked for.

@@ -77,7 +77,7 @@ pub(super) fn show_relayed(engine: &mut Engine, dropped: u64, line: &[u8]) {
     if dropped > 0 {
         let (at_us, client) = (engine.time.wall_us(), Some(engine.shared.clients.address.into()));
         show_line(engine, 0, |out| {
-            write_gap(out, Origin { at_us, database: Space::DEFAULT, client }, dropped)
+            write_gap(out, Origin { at_us, database: Space::DEFAULT, client }, dropped);
         });
     }
     if !line.is_empty() {
