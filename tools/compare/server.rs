@@ -47,8 +47,8 @@ impl Kind {
     }
 
     /// The protocol it is first of all compared over.
-    pub(crate) const fn protocol(self) -> &'static str {
-        if matches!(self, Self::Memcached) { "memcached" } else { "resp" }
+    pub(crate) fn protocol(self) -> &'static str {
+        if self.setup().software == Software::Memcached { "memcached" } else { "resp" }
     }
 
     /// Whether it keeps what it is sent.

@@ -129,7 +129,7 @@ impl Joiner {
                     self.events.add_culprit(own_time(&range(&time)), None, culprit.into());
                 }
                 TraceRecord::Hold(time, it) => {
-                    self.events.add_culprit(own_time(&range(&time)), None, it.into())
+                    self.events.add_culprit(own_time(&range(&time)), None, it.into());
                 }
                 TraceRecord::Used(key) => self.hot_keys.add(key, 1),
                 TraceRecord::Follows => self.follows = true,

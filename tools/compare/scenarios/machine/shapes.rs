@@ -21,10 +21,13 @@ const JOB: &str = "local id = redis.call('INCR', KEYS[1]) \
     redis.call('DEL', job) return data";
 const RULES: [&str; 8] = ["ACL", "SETUSER", "app", "on", ">secret", "~key:*", "+@all", "-@dangerous"];
 
-/// The name and the options of each load, and the goal and what is wanted for a node and for a mirror. The words in
+/// The goal, and what is wanted.
+type Goals = Option<[f64; 2]>;
+
+/// The name and the options of each load, and its goals for a node and for a mirror. The words in
 /// capitals stand for the scripts, for the login of a restricted user, and for the second server as the target.
 #[rustfmt::skip]
-const SHAPES: [(&str, &str, [Option<[f64; 2]>; 2]); 18] = [
+const SHAPES: [(&str, &str, [Goals; 2]); 18] = [
     ("GET", "--mix get=1", [None, Some([1.0, 0.8])]),
     ("SET", "--mix set=1", [None, Some([1.0, 0.8])]),
     ("GET, pipeline 16", "-P 16 --mix get=1", [None, Some([0.75, 0.6])]),
