@@ -93,6 +93,8 @@ fn a_readable_batch_costs_three_system_calls() {
     }
     let mut node = Traced::start();
     let mut stream = node.connect();
+    // After a stall a worker reads its CPU time, and under strace on a busy machine it stalls for 10 ms.
+    exchange(&mut stream, b"CONFIG SET latency-monitor-threshold 5000\r\n", b"+OK\r\n".len());
     let sets: Vec<u8> = (0..PIPELINE)
         .flat_map(|number| format!("*3\r\n$3\r\nSET\r\n$5\r\nkey{number:02}\r\n$1\r\nv\r\n").into_bytes())
         .collect();

@@ -14,7 +14,10 @@ pub const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
 /// The time from which a stall or one piece of work is recorded as an absence of the worker.
 pub const ABSENCE_MIN: Duration = Duration::from_millis(1);
 
-/// A worker reads its CPU time, which takes a system call, so many times within the shortest stall that it records.
+/// For how long after a stall a worker watches its CPU time.
+pub const WATCH_AFTER_STALL: Duration = Duration::from_secs(60);
+
+/// It then reads that so many times within the shortest stall that it records.
 pub const CPU_READINGS_PER_STALL: u64 = 4;
 
 /// An absence is work if the thread ran for one part in so many of it: a busy machine slows a long command down.

@@ -212,8 +212,8 @@ impl Shared {
         self.free_after(garbage, |_| {});
     }
 
-    /// The same after a client's flush, behind which a full node must take writes. Some cells are freed at once, and the
-    /// accounts lose the others faster than writes can come.
+    /// The same after a client's flush, behind which a full node must take writes. Some cells are freed at once, and
+    /// the accounts lose the others faster than writes can come.
     pub(crate) fn free_flushed(self: &Arc<Self>, mut garbage: Garbage) {
         garbage.free_some(FREED_AT_ONCE_MAX, FLUSHED_BYTES_FREED_AT_ONCE);
         self.free_after(garbage, Garbage::uncharge);

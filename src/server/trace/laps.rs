@@ -1,7 +1,8 @@
 //! Divides the turns of a worker into laps, and records each long one with its culprit.
 //!
-//! Invariant: the laps of a turn follow each other without a gap. A short lap costs one comparison, and its culprit is
-//! never computed. The thread's CPU time tells long work from a thread that did not run.
+//! Invariant: the laps of a turn follow each other without a gap. A short lap costs two comparisons, and its culprit is
+//! never computed. The thread's CPU time tells long work from a thread that did not run. To read it takes a system
+//! call, so a worker *watches* it only while it traces, and for a while after each stall.
 
 use std::mem;
 use std::net::SocketAddr;
@@ -17,7 +18,7 @@ use crate::trace::stalls::Stall;
 use annulus_command::counted::{operation_name, tells_secrets};
 use annulus_command::spec::COMMANDS;
 use annulus_command::words::Words;
-use annulus_core::config::trace::{ABSENCE_MIN, CPU_READINGS_PER_STALL, WORK_STRETCH_MAX};
+use annulus_core::config::trace::{ABSENCE_MIN, CPU_READINGS_PER_STALL, WATCH_AFTER_STALL, WORK_STRETCH_MAX};
 use annulus_core::message::trace::{Culprit, TraceRecord, UsedKey, Work, WorkerAbsence};
 use annulus_core::types::Timestamp;
 
@@ -28,16 +29,23 @@ pub(crate) struct Laps {
     wakes_by: Option<Timestamp>,
     /// The time from which a lap is recorded.
     long_ns: u64,
-    /// The thread's CPU time, and when it is read again.
+    is_traced: bool,
+    /// The thread's CPU time, when it is read again, and until when that goes on.
     cpu_time: Duration,
     reads_cpu_at: Timestamp,
+    watches_until: Timestamp,
+    /// Whether the last long lap was watched. Otherwise its thread may not have run, although it seems to have worked.
+    pub(crate) is_certain: bool,
 }
+
+const NEVER: Timestamp = Timestamp(u64::MAX);
 
 impl Default for Laps {
     /// No lap is recorded until a turn begins, and so none on a helper.
     fn default() -> Self {
-        let (ended_at, cpu_time) = Default::default();
-        Self { ended_at, wakes_by: None, long_ns: u64::MAX, cpu_time, reads_cpu_at: Timestamp(u64::MAX) }
+        let (ended_at, wakes_by, is_traced, cpu_time, watches_until, is_certain) = Default::default();
+        let (long_ns, reads_cpu_at) = (u64::MAX, NEVER);
+        Self { ended_at, wakes_by, long_ns, is_traced, cpu_time, reads_cpu_at, watches_until, is_certain }
     }
 }
 
@@ -55,11 +63,15 @@ impl Engine {
         let threshold = self.shared.settings.stall_threshold();
         let long = if is_traced { ABSENCE_MIN } else { threshold };
         let long_ns = if long.is_zero() { u64::MAX } else { long.as_nanos() as u64 };
-        if mem::replace(&mut self.laps.long_ns, long_ns) != long_ns {
-            (self.laps.cpu_time, self.laps.reads_cpu_at) = (thread_time(), self.now);
+        if (self.laps.long_ns, self.laps.is_traced) != (long_ns, is_traced) {
+            self.laps = Laps { long_ns, is_traced, wakes_by: self.laps.wakes_by, ..Laps::default() };
+            if is_traced {
+                self.laps.judge(&(self.now..self.now));
+            }
         }
         self.laps.ended_at = self.now;
         if let Some(due) = self.laps.wakes_by.filter(|due| self.now.nanos_since(*due) >= long_ns) {
+            self.laps.judge(&(due..self.now));
             self.record_absence(due..self.now, Work::NotRunning.into());
         }
     }
@@ -76,7 +88,7 @@ impl Engine {
     #[inline(always)]
     pub(crate) fn lap_at(&mut self, now: Timestamp, culprit: impl FnOnce(&Self) -> Culprit) {
         let time = mem::replace(&mut self.laps.ended_at, now)..now;
-        if now >= self.laps.reads_cpu_at
+        if (now >= self.laps.reads_cpu_at || now.nanos_since(time.start) >= self.laps.long_ns)
             && let Some(has_worked) = self.laps.judge(&time)
         {
             self.record_absence(time, if has_worked { culprit(self) } else { Work::NotRunning.into() });
@@ -108,8 +120,13 @@ impl Laps {
         let (took_ns, interval_ns) =
             (time.end.nanos_since(time.start), self.long_ns / CPU_READINGS_PER_STALL);
         let before = mem::replace(&mut self.cpu_time, thread_time());
-        self.reads_cpu_at = Timestamp(time.end.0.saturating_add(interval_ns));
-        // Earlier laps have used at most one interval of it.
+        if took_ns >= self.long_ns {
+            (self.is_certain, self.watches_until) =
+                (self.reads_cpu_at != NEVER, time.end.after(WATCH_AFTER_STALL));
+        }
+        let watches = self.is_traced || time.end < self.watches_until;
+        self.reads_cpu_at = if watches { Timestamp(time.end.0.saturating_add(interval_ns)) } else { NEVER };
+        // While it is watched, earlier laps have used at most one interval of it.
         let used_ns = (self.cpu_time.saturating_sub(before).as_nanos() as u64).saturating_sub(interval_ns);
         (took_ns >= self.long_ns).then(|| used_ns >= interval_ns.max(took_ns / WORK_STRETCH_MAX))
     }

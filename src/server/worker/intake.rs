@@ -16,7 +16,6 @@ use crate::net::input::Input;
 use crate::net::link::LimitedLog;
 use crate::session::readiness::{PauseEnd, Readiness};
 use crate::session::{ConnectionId, Protocol};
-use crate::shared::Shared;
 use crate::worker::batch::{Batch, Behind, Failure, Kind, Ran, Source, Span};
 use crate::worker::connection::{Connection, Received, output_bytes_max};
 use crate::worker::connections::Connections;
@@ -181,7 +180,7 @@ impl Intake {
             self.execute_span(engine, layout, connections, index);
         }
         engine.worked_until = engine.time.now();
-        engine.lap_at(engine.worked_until, |engine| self.culprit(&engine.shared, connections));
+        engine.lap_at(engine.worked_until, |engine| self.culprit(engine, connections));
         self.batch.clear();
         self.used = 0;
         let elapsed_ns = engine.worked_until.nanos_since(engine.now);
@@ -204,9 +203,11 @@ impl Intake {
 
     /// What has made a batch slow. Requests in a connection's own buffer have had their own lap.
     #[cold]
-    fn culprit(&self, shared: &Shared, connections: &Connections) -> Culprit {
+    fn culprit(&self, Engine { shared, laps, .. }: &Engine, connections: &Connections) -> Culprit {
         let has_most = |span: &&Span| matches!(span.source, Source::Arena(_)) && 2 * span.length > self.used;
         match self.batch.spans.iter().find(has_most).map(|it| (it, connections.slab.get(it.connection))) {
+            // Short requests are rarely to blame.
+            _ if !laps.is_certain => Work::Other.into(),
             Some((span @ &Span { source: Source::Arena(start), .. }, Some(connection))) => {
                 self.ran(span, &self.input[start..]).culprit(shared, connection, span.consumed)
             }

@@ -47,7 +47,7 @@ impl Work {
             Self::Delivery => ("delivery", "the delivery of messages"),
             Self::Sync => ("log-sync", "a sync of the commit log"),
             Self::NotRunning => ("not-running", "a worker that did not run"),
-            Self::Other => ("other", "other work of a worker"),
+            Self::Other => ("other", "unknown work of a worker"),
         }
     }
 
