@@ -64,19 +64,19 @@ pub(super) struct Canvas<'c, 'a, 'b> {
 
 /// Returns the SVG that `draw` has drawn on, and its legend.
 pub(super) fn plot(x: Axis, y: Axis, draw: impl FnOnce(&mut Canvas<'_, '_, '_>)) -> Option<String> {
-    plot_of((HEIGHT, 88), x, y, draw)
+    plot_of([WIDTH, HEIGHT, 88], x, y, draw)
 }
 
-/// The same with a height, and a width of the labels of `y`.
+/// The same with a width, a height, and a width of the labels of `y`.
 pub(super) fn plot_of(
-    (height, labels): (u32, u32),
+    [width, height, labels]: [u32; 3],
     x: Axis,
     y: Axis,
     draw: impl FnOnce(&mut Canvas<'_, '_, '_>),
 ) -> Option<String> {
     let mut html = String::new();
     let legend = {
-        let area = SVGBackend::with_string(&mut html, (WIDTH, height)).into_drawing_area();
+        let area = SVGBackend::with_string(&mut html, (width, height)).into_drawing_area();
         let mut builder = ChartBuilder::on(&area);
         builder.margin_top(14).margin_right(46).x_label_area_size(32).y_label_area_size(labels);
         let mut chart = builder.build_cartesian_2d(x, y).ok()?;

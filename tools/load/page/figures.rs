@@ -8,6 +8,8 @@ use super::document;
 use crate::load::sheet::Sheet;
 use crate::table::Table;
 
+/// The width by which the style knows a plot that takes a whole line.
+const DOTS_WIDTH: u32 = 1000;
 /// The height of a row of dots, and the width of its name.
 const ROW_HEIGHT: u32 = 20;
 const NAME_WIDTH: u32 = 330;
@@ -59,7 +61,7 @@ impl FigurePage {
     /// A line for each server. `units` are those of the two axes.
     pub fn curves(&mut self, title: &str, units: [&str; 2], all: &[Series]) {
         let (colours, points) = (self.colours(all), || all.iter().flat_map(|(_, points)| points));
-        self.sheet.figure(title, &format!("{} by {}.", units[1], units[0]), || {
+        self.sheet.figure(title, &format!("In {}, by {}.", units[1], units[0]), || {
             let x = Axis::linear(0.0..points().map(|it| it.0).reduce(f64::max)? * 1.05, label_of(units[0]));
             plot(x, Axis::logarithmic(points().map(|it| it.1), label_of(units[1]))?, |canvas| {
                 for ((name, points), number) in all.iter().zip(colours) {
@@ -77,7 +79,7 @@ impl FigurePage {
         self.sheet.figure(title, &format!("In {unit}, on a logarithmic scale."), || {
             let x = Axis::logarithmic(all.iter().flat_map(|(_, it)| it).map(|it| it.1), label_of(unit))?;
             let names = (0..).zip(rows).map(|(row, name)| (count - f64::from(row), (*name).to_owned()));
-            let size = (60 + ROW_HEIGHT * rows.len() as u32, NAME_WIDTH);
+            let size = [DOTS_WIDTH, 60 + ROW_HEIGHT * rows.len() as u32, NAME_WIDTH];
             plot_of(size, x, Axis::labelled(0.4..count + 0.6, names.collect()), |canvas| {
                 for (place, ((name, points), number)) in all.iter().zip(colours).enumerate() {
                     points
