@@ -244,7 +244,8 @@ impl Servers {
 
     /// Whether the first server, which gets the loads, is no follower of a mirror. If it is, asks for a switch-over.
     fn leads_first(&self) -> bool {
-        if self.setup.software != Software::Annulus || self.setup.layout == ClusterLayout::Ring {
+        let is_mirror = self.setup.layout == ClusterLayout::Mirror && self.count() > 1;
+        if self.setup.software != Software::Annulus || !is_mirror {
             return true;
         }
         let is_primary = self.whole().and_then(|cluster| cluster.mirror).is_some_and(|it| it.own.is_primary);
