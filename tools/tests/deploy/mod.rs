@@ -114,7 +114,9 @@ fn the_package_of_a_development_build_sorts_below_its_release() {
     let target = Scratch::unused();
     let bin = target.join("release");
     std::fs::create_dir_all(&bin).unwrap();
-    for (name, body) in [("annulus", "echo annulus $VERSION"), ("cargo", "echo \"$@\""), ("cargo-deb", "")] {
+    let node = "[ $1 != manual ] || touch $2/annulus.1; echo annulus $VERSION";
+    let silent = ["annulus-load", "annulus-compare", "cargo-deb"].map(|name| (name, ""));
+    for (name, body) in [("annulus", node), ("cargo", "echo \"$@\"")].into_iter().chain(silent) {
         // A file that this process had open for writing could be busy when it is run.
         let script = "printf '#!/bin/sh\\n%s\\n' \"$1\" >\"$0\" && chmod +x \"$0\"";
         printed(Command::new("sh").args(["-c", script]).arg(bin.join(name)).arg(body));

@@ -22,7 +22,9 @@ fn measured(target: &str, arguments: &[&str]) -> Value {
 fn each_run_file_runs_in_both_versions_of_the_protocol() {
     let node = Baseline::node(&[]);
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/runs")).unwrap();
-    let files: Vec<String> = files.map(|file| file.unwrap().path().display().to_string()).collect();
+    let mut files: Vec<String> = files.map(|file| file.unwrap().path().display().to_string()).collect();
+    // This one outlasts 200 requests, and has a test of its own.
+    files.retain(|file| !file.ends_with("disturbances.toml"));
     assert_eq!(files.len(), 5);
     for file in &files {
         for version in ["--database=0", "--resp3"] {
