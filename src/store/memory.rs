@@ -452,6 +452,13 @@ impl Memory {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
 
+    /// Releases all but so many bytes of values and tables; returns how many it has released.
+    pub(crate) fn keep_only(&self, bytes: i64) -> i64 {
+        let released = (self.in_use() - bytes).max(0);
+        self.release_at_once(released);
+        released
+    }
+
     /// Releases `bytes` of the reservation for dead cells.
     pub(crate) fn release_reserved(&self, bytes: i64) {
         if bytes != 0 {

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use crate::Store;
 use crate::cell::{Cell, DeadCellKind};
 use crate::memory::Memory;
-use crate::table::spaces::Taken;
+use crate::table::spaces::{Taken, TakenBytes};
 use crate::table::{Patience, ShardTaken, slept};
 use annulus_core::config::store::FREED_AT_ONCE_MAX;
 use annulus_core::message::notification::KeyEvent;
@@ -60,6 +60,8 @@ pub struct Garbage {
     memory: Option<Arc<Memory>>,
     /// Whether the store has reserved memory for the dead cells of its expiring values, as a replica does.
     reserves: bool,
+    /// Bytes that the account of values has lost already, for cells that were not visited yet.
+    advance: i64,
 }
 
 impl Garbage {
@@ -83,26 +85,40 @@ impl Garbage {
     pub fn free_some(&mut self, cells_max: usize, bytes_max: usize) -> bool {
         let (mut cells, mut freed_bytes) = (0, 0);
         while cells < cells_max && freed_bytes < bytes_max {
-            let Some(taken) = self.taken.pop() else { return false };
+            let Some(taken) = self.taken.pop() else {
+                self.uncharge();
+                return false;
+            };
             let bytes = taken.bytes();
-            self.release(&taken);
+            self.release(&bytes);
             cells += taken.cells();
             freed_bytes += usize::try_from(bytes.values + bytes.dead).unwrap_or(0);
         }
         true
     }
 
+    /// Frees shards until the store is within its memory limit, or nothing is left.
+    pub fn free_excess(&mut self) {
+        while self.memory.as_ref().is_some_and(|memory| memory.free_bytes() < 0) && self.free_some(1, 1) {}
+    }
+
     /// Takes it out of the accounts before it is freed, which takes much longer.
     /// This visits every cell. The limit of resident memory still counts them.
     pub fn uncharge(&mut self) {
-        self.taken.iter().for_each(|taken| self.release(taken));
-        self.memory = None;
+        for place in 0..self.taken.len() {
+            self.release(&self.taken[place].bytes());
+        }
+        if let Some(memory) = self.memory.take() {
+            // The advance includes whatever else was charged then, such as the cells of an earlier flush.
+            memory.charge_anyway(self.advance);
+        }
     }
 
-    fn release(&self, taken: &Taken) {
+    fn release(&mut self, bytes: &TakenBytes) {
         let Some(memory) = &self.memory else { return };
-        let bytes = taken.bytes();
-        memory.release(bytes.values);
+        let advanced = bytes.values.min(self.advance);
+        self.advance -= advanced;
+        memory.release(bytes.values - advanced);
         memory.release_dead(bytes.dead);
         memory.release_reserved(if self.reserves { bytes.reserved } else { 0 });
     }
@@ -210,25 +226,25 @@ impl Store {
     /// [`update`](Self::update). A shard with cells of other spaces too is walked; any other one takes constant time.
     /// Dropping the result takes long: do it on a thread that serves no clients.
     pub fn flush(&self, spaces: Spaces) -> Garbage {
-        slept(self.try_flush(spaces, Patience::Sleeps))
+        self.garbage(slept(self.table.take(spaces, Patience::Sleeps, |_| {})), 0)
     }
 
-    fn try_flush(&self, spaces: Spaces, patience: Patience) -> Result<Garbage, ShardTaken> {
-        let taken = self.table.take(spaces, patience)?;
-        Ok(Garbage {
-            taken,
-            memory: Some(Arc::clone(&self.memory)),
-            reserves: self.memory.reserved_bytes() > 0,
-        })
+    fn garbage(&self, taken: Vec<Taken>, advance: i64) -> Garbage {
+        let (memory, reserves) = (Some(Arc::clone(&self.memory)), self.memory.reserved_bytes() > 0);
+        Garbage { taken, memory, reserves, advance }
     }
 
-    /// The same for a client. The commit log tells the time of the flush by its stamp.
+    /// The same for a client. The commit log tells the time of the flush by its stamp. If few cells stay, the others
+    /// leave the account of values at once, so that the next write finds room.
     ///
     /// # Errors
     /// [`ShardTaken`].
     pub fn flush_at(&self, spaces: Spaces, now: WallTime, patience: Patience) -> Result<Garbage, ShardTaken> {
         self.table.note_issued(Stamp::last_of(WallTime(now.0.saturating_sub(1))));
-        self.try_flush(spaces, patience)
+        let mut advance = 0;
+        let taken =
+            self.table.take(spaces, patience, |left_bytes| advance = self.memory.keep_only(left_bytes))?;
+        Ok(self.garbage(taken, advance))
     }
 
     /// The same for a replica, which has no version beyond `latest`. It refuses all versions up to then, so that

@@ -236,7 +236,9 @@ fn flush(local: &mut LocalContext<'_>, spaces: Spaces) -> Result<(), CommandErro
     }
     local.engine.leave_if(shared.store.len() > work::KEYS_ON_WORKER_MAX)?;
     let now = shared.advance_time(local.engine.time);
-    shared.free_flushed(shared.store.flush_at(spaces, now, local.engine.patience).map_err(taken)?);
+    let mut garbage = shared.store.flush_at(spaces, now, local.engine.patience).map_err(taken)?;
+    garbage.free_excess();
+    shared.free_flushed(garbage);
     local.engine.ends_turn = true;
     reply::ok(local.out.bytes());
     Ok(())

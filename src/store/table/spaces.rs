@@ -16,6 +16,7 @@ use crate::retired::{Retired, Retiree};
 use crate::shard::{Detached, Shard};
 use crate::space_counts::CellCounts;
 use crate::writer::signed;
+use annulus_core::config::store::FREED_AT_ONCE_MAX;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp, Token};
 
@@ -100,7 +101,13 @@ impl Table {
     }
 
     /// Detaches all cells of these spaces atomically. Only shards that have cells of other spaces too are walked.
-    pub(crate) fn take(&self, spaces: Spaces, patience: Patience) -> Result<Vec<Taken>, ShardTaken> {
+    /// If few cells stay, `tell_left` gets the bytes of their values and tables before any write can follow.
+    pub(crate) fn take(
+        &self,
+        spaces: Spaces,
+        patience: Patience,
+        tell_left: impl FnOnce(i64),
+    ) -> Result<Vec<Taken>, ShardTaken> {
         let mut locked = self.lock_all(self.every_shard(), Access::Exclusive, patience)?;
         locked.begin_counting();
         let until = Stamp(self.issued.load(Ordering::Relaxed));
@@ -134,6 +141,13 @@ impl Table {
                 self.notes.count(index, -(gone.expiring as i32), -(gone.dead as i32));
                 self.notes.spaces.forget(index, spaces, gone);
             }
+        }
+        let shards = || (0..self.shards()).map(|index| locked.shard(index));
+        if shards().map(Shard::len).sum::<usize>() <= FREED_AT_ONCE_MAX as usize {
+            let values = shards().flat_map(Shard::cells).filter(|cell| !cell.is_dead());
+            tell_left(signed(
+                values.map(|cell| cell.charged_bytes()).chain(shards().map(Shard::bytes)).sum(),
+            ));
         }
         drop(locked);
         let (grace, retired) = (Grace::begin(), &self.outlets.retired);

@@ -158,3 +158,26 @@ fn internal_spaces_are_neither_keys_nor_evicted() {
     drop(store.flush(Spaces::DATABASES));
     assert_eq!((internal.map(|space| store.counts(space).cells), store.len()), ([1, 1], 2));
 }
+
+#[test]
+fn a_clients_flush_frees_its_memory_at_once_and_the_account_ends_exact() {
+    let (store, only_kept) = (store(16, None), store(16, None));
+    let fill = |space: Space, keys: u32| {
+        let mut writer = Writer::new(&store, 1);
+        (0..keys).for_each(|name| _ = writer.put(&space.key(&name.to_le_bytes()), &[0; 200]).unwrap());
+    };
+    Writer::new(&only_kept, 1).put(&Space::SCRIPTS.key(&[0; 4]), &[0; 200]).unwrap();
+    fill(Space::SCRIPTS, 1);
+    fill(database(1), 500);
+    // Its cells are still charged at the next flush.
+    let earlier = store.flush(database(1).into());
+    fill(Space::DEFAULT, 5000);
+    let garbage = store.flush_at(Spaces::DATABASES, WallTime(1), crate::Patience::Sleeps).unwrap();
+    let at_once = store.memory.used_bytes();
+    assert!(
+        garbage.cells() == 5000 && at_once >= only_kept.memory.used_bytes() && at_once < 20_000,
+        "{at_once}"
+    );
+    drop((garbage, earlier));
+    assert_eq!(store.memory.used_bytes(), at_once);
+}

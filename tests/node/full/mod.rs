@@ -397,3 +397,25 @@ fn a_full_node_takes_writes_right_behind_a_flush() {
         assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(50), "{policy}");
     }
 }
+
+#[test]
+fn a_node_above_a_lowered_limit_takes_writes_right_behind_a_flush() {
+    // With many keys in another database, only a walk tells how much memory a flush frees.
+    for (flush, other_keys) in [("FLUSHALL", 0), ("FLUSHDB", 10), ("FLUSHDB", 6000)] {
+        let node = Process::start(&[]);
+        let mut client = Client::connect(node.address);
+        for (database, keys, value) in [("1", other_keys, "v".into()), ("0", 100_000, "v".repeat(200))] {
+            assert_eq!(client.call(&["SELECT", database]), Reply::ok());
+            let keys: Vec<String> = (0..keys).map(|key: u32| key.to_string()).collect();
+            for keys in keys.chunks(1000) {
+                let words =
+                    Vec::from_iter(["MSET"].into_iter().chain(keys.iter().flat_map(|key| [&**key, &value])));
+                assert_eq!(client.call(&words), Reply::ok());
+            }
+        }
+        assert_eq!(client.call(&["CONFIG", "SET", "maxmemory", "4mb"]), Reply::ok());
+        let sets = (0..50).flat_map(|key| request(&["SET", &key.to_string(), "v"]));
+        client.send(&request(&[flush]).into_iter().chain(sets).collect::<Vec<u8>>());
+        (0..=50).for_each(|_| assert_eq!(client.reply(), Reply::ok(), "{flush} beside {other_keys} keys"));
+    }
+}
