@@ -10,7 +10,9 @@ use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::{Reply, kill, wait_until};
 
+use crate::cluster::mirror_operations::{primary, settle};
 use crate::cluster::nodes::Cluster;
+use crate::cluster::operating::get;
 use crate::node::small_replies::assert_errors_are_counted_once;
 
 /// What stands behind `name=` in a line of INFO.
@@ -262,4 +264,28 @@ fn an_operator_sees_what_rounds_wait_for_and_what_they_repair() {
     wait_until("the removal is repaired and collected", || {
         shows(&cluster, "dead_cells=0") && !shows(&cluster, "waits_for=n3")
     });
+}
+
+/// Asserts that the seconds of the stages of `SET` are those of its latency, and that it has waited in this stage.
+pub(crate) fn assert_stages_add_up(metrics: &str, waited_in: &str) {
+    let seconds = |stage: &str| -> f64 {
+        let sums = metrics.lines().filter(|line| line.starts_with("annulus_operation_duration_seconds_sum"));
+        let sums =
+            sums.filter(|it| it.contains("operation=\"set\"") && it.contains(&format!("stage=\"{stage}\"")));
+        sums.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    };
+    let sum: f64 = ["queue", "execution", "replicas", "disk", "flush"].map(seconds).iter().sum();
+    assert!(seconds(waited_in) > 0.0 && (sum / seconds("total") - 1.0).abs() < 0.02, "{metrics}");
+}
+
+#[test]
+fn the_stages_in_the_metrics_of_a_mirror_and_of_a_ring_add_up_to_the_latency() {
+    for layout in ["mirror", "ring"] {
+        let cluster = Cluster::start_with_options(3, &["--layout", layout, "--http-listen", "127.0.0.1:0"]);
+        settle(&cluster, 0);
+        let node = if layout == "mirror" { primary(&cluster, 0) } else { 0 };
+        let mut client = cluster.resp(node);
+        (0..50).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), "v"]), Reply::ok()));
+        assert_stages_add_up(&get(&cluster, node, "/metrics"), "replicas");
+    }
 }

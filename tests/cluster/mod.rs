@@ -33,7 +33,7 @@ mod load;
 mod machine_clocks;
 mod memory;
 mod messages;
-mod metrics;
+pub(crate) mod metrics;
 mod mirror_data;
 mod mirror_monitoring;
 mod mirror_operations;

@@ -21,6 +21,15 @@ impl Latencies {
         histogram.saturating_record_n(elapsed_ns.clamp(1, LATENCY_NS_MAX), count);
     }
 
+    /// A copy that lacks a `part`, all of which was recorded here too.
+    pub(super) fn without(&self, part: &Self) -> Self {
+        let mut rest = self.clone();
+        if let (Some(rest), Some(part)) = (&mut rest.histogram, &part.histogram) {
+            rest.subtract(&**part).expect("both have the same bounds, and the part has no greater counts");
+        }
+        rest
+    }
+
     pub(super) fn merge(&mut self, other: &Self) {
         match (&mut self.histogram, &other.histogram) {
             (Some(ours), Some(theirs)) => ours.add(theirs.as_ref()).expect("both have the same bounds"),

@@ -10,6 +10,8 @@ mod rate;
 mod stages;
 
 use std::borrow::Cow;
+
+use self::stages::Waits;
 use std::collections::BTreeSet;
 
 use crate::types::{Level, Timestamp};
@@ -106,8 +108,7 @@ pub struct Operation {
     pending_at_one: u32,
     /// Those of both whose replies did not wait for the disk, if the node saves its values.
     sent: (u32, u32),
-    /// How long the replies to requests without a level waited for the disk, if they did.
-    pub disk: Latencies,
+    waits: Waits,
 }
 
 /// Requests of one operation whose replies wait for the disk together.
@@ -126,6 +127,12 @@ impl Operation {
     pub fn latencies_by_level(&self) -> impl Iterator<Item = (Option<Level>, &Latencies)> {
         let levels = Level::ALL.into_iter().map(Some).chain([None]);
         levels.zip(&self.latencies).filter(|(_, latencies)| latencies.count() > 0)
+    }
+
+    /// The stages of the requests without a level, by name, if any reply has waited. They add up to their latency.
+    #[must_use]
+    pub fn stages_without_level(&self) -> Vec<(&'static str, Latencies)> {
+        self.waits.stages(&self.latencies[Level::ALL.len()])
     }
 
     /// The latencies of all requests.
@@ -149,7 +156,7 @@ impl Operation {
         self.count += other.count;
         self.errors += other.errors;
         self.rejections += other.rejections;
-        self.disk.merge(&other.disk);
+        self.waits.merge(&other.waits);
         for (ours, theirs) in self.latencies.iter_mut().zip(&other.latencies) {
             ours.merge(theirs);
         }
@@ -416,7 +423,7 @@ impl Recorder {
         let without_level = u64::from(count.saturating_sub(at_one));
         if without_level > 0 {
             self.record_many(operation, None, timing, without_level);
-            self.operations[usize::from(operation)].disk.record_many(timing.disk_ns, without_level);
+            self.operations[usize::from(operation)].waits.record_many(timing, without_level);
         }
         if at_one > 0 {
             self.record_many(operation, Some(Level::One), timing, at_one.into());
@@ -433,11 +440,7 @@ impl Recorder {
     pub fn record_many(&mut self, operation: u16, level: Option<Level>, timing: &Timing, count: u64) {
         let entry = &mut self.operations[usize::from(operation)];
         entry.count += count;
-        entry.record_many(
-            level,
-            timing.queue_ns + timing.replicas_ns + timing.disk_ns + timing.flush_ns,
-            count,
-        );
+        entry.record_many(level, timing.total_ns(), count);
         if let Some(level) = level {
             self.stages.record_many(operation, level, timing, count);
         }
@@ -525,10 +528,21 @@ mod tests {
         recorder.take_held(|requests| held.push(requests));
         recorder.count(1);
         recorder.finish_turn(1_000);
-        let timing = Timing { queue_ns: 0, local_ns: 0, replicas_ns: 1_000, disk_ns: 9_000_000, flush_ns: 0 };
+        let timing = Timing {
+            queue_ns: 0,
+            local_ns: 3_000_000,
+            replicas_ns: 3_000_000,
+            disk_ns: 6_000_000,
+            flush_ns: 0,
+        };
         held.into_iter().for_each(|requests| recorder.record_held(requests, &timing));
         for (operation, waited) in recorder.operations().iter().zip([1, 2]) {
-            assert_eq!((operation.count, operation.disk.count()), (waited + 1, waited));
+            let stages = operation.stages_without_level();
+            let counts = Vec::from_iter(stages.iter().map(|(name, it)| (*name, it.count())));
+            assert_eq!(counts, [("disk", waited), ("execution", waited + 1)]);
+            let sum_ns: u64 = stages.iter().map(|(_, it)| it.total_ns()).sum();
+            assert!(sum_ns.abs_diff(operation.latencies().total_ns()) < sum_ns / 100);
+            assert_eq!(operation.count, waited + 1);
             assert_eq!(operation.latencies().between(&[2_000, 10_000_000]), [1, waited]);
         }
     }

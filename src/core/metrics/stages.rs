@@ -1,4 +1,4 @@
-//! Latencies of replicated requests by operation, consistency level and stage.
+//! Latencies of requests by operation, consistency level and stage.
 //!
 //! Invariant: except for `Local`, which is a part of `Replicas`, the stages follow each other without a gap, so their
 //! sum is the latency of the request. Times are taken per batch, not per request.
@@ -54,6 +54,12 @@ pub struct Timing {
     pub flush_ns: u64,
 }
 
+impl Timing {
+    pub(super) const fn total_ns(&self) -> u64 {
+        self.queue_ns + self.replicas_ns + self.disk_ns + self.flush_ns
+    }
+}
+
 /// Latencies of one operation at one level.
 #[derive(Clone, Debug, Default)]
 pub struct Stages {
@@ -84,6 +90,46 @@ impl Stages {
         for (ours, theirs) in self.latencies.iter_mut().zip(&other.latencies) {
             ours.merge(theirs);
         }
+    }
+}
+
+/// The stages of those requests of an operation that have no level, and whose replies have waited.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Waits {
+    total: Latencies,
+    execution: Latencies,
+    replicas: Latencies,
+    disk: Latencies,
+}
+
+impl Waits {
+    pub(super) fn record_many(&mut self, timing: &Timing, count: u64) {
+        let replicas_ns = timing.replicas_ns.saturating_sub(timing.local_ns);
+        self.total.record_many(timing.total_ns(), count);
+        self.execution.record_many(timing.total_ns() - replicas_ns - timing.disk_ns, count);
+        if replicas_ns > 0 {
+            self.replicas.record_many(replicas_ns, count);
+        }
+        self.disk.record_many(timing.disk_ns, count);
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        self.total.merge(&other.total);
+        self.execution.merge(&other.execution);
+        self.replicas.merge(&other.replicas);
+        self.disk.merge(&other.disk);
+    }
+
+    /// The named stages of `all` requests, or none if none has waited. The others have only an execution.
+    pub(super) fn stages(&self, all: &Latencies) -> Vec<(&'static str, Latencies)> {
+        if self.total.count() == 0 {
+            return Vec::new();
+        }
+        let mut execution = all.without(&self.total);
+        execution.merge(&self.execution);
+        let waits = [(Stage::Disk, &self.disk), (Stage::Replicas, &self.replicas)];
+        let waits = waits.into_iter().filter(|(_, it)| it.count() > 0);
+        waits.map(|(stage, it)| (stage.name(), it.clone())).chain([("execution", execution)]).collect()
     }
 }
 

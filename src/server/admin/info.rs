@@ -394,29 +394,33 @@ fn latency_stats(text: &mut String, node: &Facts<'_>) {
 /// The latencies of the stages for each operation and level.
 fn level_stats(text: &mut String, node: &Facts<'_>) {
     let Some(merged) = node.merged else { return };
-    // The requests of a node with all keys have no level, and no other stage.
-    for (number, operation) in merged.operations().iter().enumerate().filter(|(_, it)| it.disk.count() > 0) {
-        let [p50, p99, p999] =
-            [0.5, 0.99, 0.999].map(|share| operation.disk.at_quantile_ns(share) as f64 / 1000.0);
-        let (name, calls) = (operation_name(number), operation.count);
-        let _ = write!(
-            text,
-            "levelstat_{name}_none:calls={calls},disk_p50_usec={p50:.3},disk_p99_usec={p99:.3},\
-             disk_p99.9_usec={p999:.3}\r\n"
-        );
-    }
-    for (number, level, stages) in merged.stages.iter() {
-        let (name, level, calls) = (operation_name(number), level.name(), stages.of(Stage::Flush).count());
-        let _ = write!(text, "levelstat_{name}_{level}:calls={calls}");
-        for stage in Stage::ALL.into_iter().filter(|stage| stages.of(*stage).count() > 0) {
-            let us = |quantile| stages.of(stage).at_quantile_ns(quantile) as f64 / 1000.0;
-            let (stage, p50, p99, p999) = (stage.name(), us(0.5), us(0.99), us(0.999));
+    let mut add = |number: usize, level: &str, calls: u64, stages: &[(&str, &Latencies)]| {
+        let _ = write!(text, "levelstat_{}_{level}:calls={calls}", operation_name(number));
+        for (stage, latencies) in stages.iter().filter(|(_, latencies)| latencies.count() > 0) {
+            let [p50, p99, p999] =
+                [0.5, 0.99, 0.999].map(|share| latencies.at_quantile_ns(share) as f64 / 1000.0);
             let _ = write!(
                 text,
                 ",{stage}_p50_usec={p50:.3},{stage}_p99_usec={p99:.3},{stage}_p99.9_usec={p999:.3}"
             );
         }
         text.push_str("\r\n");
+    };
+    // The requests of a node with all keys have no level.
+    for (number, operation) in merged.operations().iter().enumerate() {
+        let stages = operation.stages_without_level();
+        if !stages.is_empty() {
+            add(
+                number,
+                "none",
+                operation.count,
+                &Vec::from_iter(stages.iter().map(|(name, it)| (*name, it))),
+            );
+        }
+    }
+    for (number, level, stages) in merged.stages.iter() {
+        let named = Stage::ALL.map(|stage| (stage.name(), stages.of(stage)));
+        add(number, level.name(), stages.of(Stage::Flush).count(), &named);
     }
 }
 

@@ -116,8 +116,8 @@ fn add_latencies(samples: &mut Samples, merged: &Recorder) {
         for (level, latencies) in operation.latencies_by_level() {
             add(number, level.map_or("", |level| level.name()), "total", latencies.into());
         }
-        if operation.disk.count() > 0 {
-            add(number, "", Stage::Disk.name(), (&operation.disk).into());
+        for (stage, latencies) in operation.stages_without_level() {
+            add(number, "", stage, (&latencies).into());
         }
     }
     for (number, level, stages) in merged.stages.iter() {

@@ -5,6 +5,7 @@ use std::io::Read;
 use support::harness::{Client, Process, Reply, wait_until};
 use support::power::strace;
 
+use crate::cluster::metrics::assert_stages_add_up;
 use crate::node::durability::Directory;
 
 /// How long each sync takes at least.
@@ -49,9 +50,8 @@ fn a_slow_sync_is_shown_in_the_latency_the_disk_stage_and_the_slow_log() {
     http.send(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     let mut metrics = String::new();
     http.stream.read_to_string(&mut metrics).unwrap();
-    assert!(
-        metrics.lines().any(|line| line.contains(r#"operation="set""#) && line.contains(r#"stage="disk""#))
-    );
+    assert_stages_add_up(&metrics, "disk");
+    assert!(client.info_text("levelstat_set_none").unwrap().contains(",execution_p50_usec="));
 }
 
 #[test]
