@@ -119,9 +119,13 @@ fn no_goal_is_reached_by_a_comparison_with_another_build() {
 }
 
 #[test]
-fn the_rows_that_need_pogocache_are_left_out_in_words() {
-    let output = compare("run main-rows --only Pogocache").output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("left out: give --peer PATH/pogocache"));
+fn former_names_of_scenarios_measure_what_has_replaced_them() {
+    let findings = findings("cliffs cluster --only hot --scale 0.001");
+    assert_eq!([&findings["name"], &findings["rows"][0]["name"]], ["rings", "GET of one hot key"]);
+    let list = String::from_utf8(compare("list").output().unwrap().stdout).unwrap();
+    for name in ["speed", "main-rows", "programs", "cliffs", "cluster-writes", "transfers"] {
+        assert!(list.lines().any(|line| line.starts_with("| rings ") && line.contains(name)), "{name}");
+    }
 }
 
 #[test]

@@ -8,10 +8,11 @@
 use std::fs;
 use std::process::Command;
 
+use annulus_tools::load::words;
 use annulus_tools::servers::{Servers, Setup, Software};
 
 use super::findings::Heading;
-use super::load::{Program, begin, generate, words};
+use super::load::{Program, begin, generate};
 use super::{Run, Started, needed};
 use crate::Fallible;
 

@@ -2,12 +2,9 @@
 //!
 //! Invariant: nothing is measured here. To add a scenario, add it here, with its rows in [`tables`].
 
-use super::machine::{shapes, tails};
+use super::machine::{MIRROR, NODE, shapes, tails};
 use super::rows::Row;
-use super::{
-    Run, cache, callgrind, etcd, generators, headline, latency, machine, resident, saving, standalone, sweep,
-    tables,
-};
+use super::{Run, cache, callgrind, etcd, generators, machine, resident, saving, standalone, sweep, tables};
 use crate::Fallible;
 use crate::server::Kind;
 
@@ -18,8 +15,6 @@ pub(super) struct Scenario {
     pub(super) peers: &'static [&'static str],
     pub(super) rounds: usize,
     pub(super) method: Method,
-    /// The scenario whose table has these rows too. `name` is then an alias, which measures only these rows.
-    pub(super) part_of: Option<&'static str>,
 }
 
 pub(super) enum Method {
@@ -28,12 +23,18 @@ pub(super) enum Method {
     Procedure(fn(&mut Run<'_>) -> Fallible<()>),
 }
 
-/// The scenarios that the name `speed` stands for.
-pub(super) const SPEED: [&str; 4] = ["cliffs", "main-rows", "sweep", "cluster-sweep"];
-
-/// Those that the name `machine` stands for.
-const MACHINE: [&str; 7] =
-    ["node", "mirror", "latency", "disturbed", "mirror-disturbed", "footprint", "workers"];
+/// Further names, and the scenarios that they stand for.
+pub(super) const ALIASES: [(&str, &[&str]); 9] = [
+    ("machine", &["node", "mirror", "latency", "disturbed", "mirror-disturbed", "footprint", "workers"]),
+    ("speed", &["node", "rings", "sweep", "cluster-sweep"]),
+    ("main-rows", &["node", "rings", "latency", "saved-writes", "memory"]),
+    ("programs", &["node", "rings"]),
+    ("cliffs", &["rings"]),
+    ("cluster", &["rings"]),
+    ("cluster-writes", &["rings"]),
+    ("transfers", &["rings"]),
+    ("instructions", &["instructions", "cluster-instructions"]),
+];
 
 const ALL_PEERS: &[&str] = &["valkey-server", "redis-server", "memcached"];
 const VALKEY: &[&str] = &["valkey-server"];
@@ -47,30 +48,17 @@ impl Scenario {
         method: Method,
         about: &'static str,
     ) -> Self {
-        Self { name, about, peers, rounds: 5, method, part_of: None }
+        Self { name, about, peers, rounds: 5, method }
     }
 
     const fn rounds(self, rounds: usize) -> Self {
         Self { rounds, ..self }
     }
 
-    const fn part_of(self, scenario: &'static str) -> Self {
-        Self { part_of: Some(scenario), ..self }
-    }
-
-    /// The entries whose rows follow its own.
-    pub(super) fn parts(&self) -> impl Iterator<Item = &Self> {
-        SCENARIOS.iter().filter(move |part| part.part_of == Some(self.name))
-    }
-
     /// Whether a word of the command line asks for it.
     pub(super) fn is_named(&self, word: &str) -> bool {
-        match word {
-            "all" => self.part_of.is_none(),
-            "speed" => SPEED.contains(&self.name),
-            "machine" => MACHINE.contains(&self.name),
-            name => name == self.name,
-        }
+        let is_alias = |(alias, names): &(&str, &[&str])| *alias == word && names.contains(&self.name);
+        word == "all" || word == self.name || ALIASES.iter().any(is_alias)
     }
 }
 
@@ -78,16 +66,12 @@ impl Scenario {
 pub(super) const SCENARIOS: &[Scenario] = {
     use Method::{Procedure, Rows};
     &[
-        Scenario::new("cliffs", VALKEY, Rows(headline::cliffs),
-            "CPU time of three nodes for the shapes of requests that are hardest for a cluster").part_of("rings"),
-        Scenario::new("main-rows", VALKEY, Procedure(headline::main_rows),
-            "CPU time, latency and memory for the most common requests, with what is required and what is wanted"),
-        Scenario::new("rings", VALKEY, Rows(headline::rings),
-            "CPU time of rings of three and of six nodes, by request, connections and pipeline"),
-        Scenario::new("node", ALL_PEERS, Procedure(|run| shapes::costs(run, false)),
+        Scenario::new("node", ALL_PEERS, Procedure(|run| shapes::costs(run, NODE)),
             "CPU time of a node for what programs send"),
-        Scenario::new("mirror", BOTH, Procedure(|run| shapes::costs(run, true)),
+        Scenario::new("mirror", BOTH, Procedure(|run| shapes::costs(run, MIRROR)),
             "CPU time of a mirror of three, beside a primary with two asynchronous replicas"),
+        Scenario::new("rings", VALKEY, Procedure(shapes::rings),
+            "CPU time of rings of three and of six nodes, beside a primary with two asynchronous replicas"),
         Scenario::new("latency", ALL_PEERS, Procedure(tails::by_rate),
             "p99.9 against the rate").rounds(3),
         Scenario::new("disturbed", BOTH, Procedure(|run| tails::disturbed(run, false)),
@@ -112,24 +96,15 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "CPU time of one node for nine reads to one write over TLS"),
         Scenario::new("edits", VALKEY, Rows(tables::edits),
             "CPU time of one node for small edits of long values"),
-        Scenario::new("cluster", VALKEY, Rows(tables::cluster),
-            "CPU time of three nodes for reads, writes and increments, beside a primary with two replicas")
-            .part_of("rings"),
-        Scenario::new("programs", VALKEY, Rows(tables::programs),
-            "CPU time of transactions and scripts, on one node and on three"),
-        Scenario::new("transfers", &[], Procedure(latency::beside_transfers),
-            "The latency of reads on three nodes beside transfers between other keys"),
-        Scenario::new("collections", VALKEY, Rows(tables::collections_on_one_node),
+        Scenario::new("collections", VALKEY, Rows(|run| tables::collections(run, 1)),
             "CPU time of one node for commands on a collection, at pipeline 16"),
-        Scenario::new("cluster-collections", VALKEY, Rows(tables::collections_on_three_nodes),
+        Scenario::new("cluster-collections", VALKEY, Rows(|run| tables::collections(run, 3)),
             "CPU time of three nodes for commands on a collection, without a pipeline"),
         Scenario::new("collection-memory", VALKEY, Procedure(resident::of_collections),
             "Resident memory of one node for an element of a collection").rounds(1),
-        Scenario::new("cluster-writes", REDIS, Rows(tables::cluster_writes),
-            "CPU time of three nodes for a write at quorum, beside asynchronous replicas and WAIT 1").part_of("rings"),
         Scenario::new("saved-writes", BOTH, Procedure(saving::writes),
             "CPU time for a write that is saved, on one node and on three"),
-        Scenario::new("saved-reads", BOTH, Procedure(latency::beside_writers),
+        Scenario::new("saved-reads", BOTH, Procedure(saving::reads),
             "The latency of reads beside writers that wait for the disk"),
         Scenario::new("saved-agreed", &["etcd"], Procedure(etcd::agreed_writes),
             "CPU time of three nodes for a linearizable write that is on disk"),
@@ -144,9 +119,9 @@ pub(super) const SCENARIOS: &[Scenario] = {
         Scenario::new("cache", VALKEY, Procedure(cache::hit_rates),
             "The share of reads that a full cache answers, beside LFU and LRU").rounds(3),
         Scenario::new("instructions", &[], Procedure(callgrind::standalone),
-            "Instructions of one node and of three for a request, counted by callgrind").rounds(1),
+            "Instructions of one node for a request, counted by callgrind").rounds(1),
         Scenario::new("cluster-instructions", &[], Procedure(callgrind::cluster),
-            "Instructions of three nodes for a request, counted by callgrind").rounds(1).part_of("instructions"),
+            "Instructions of three nodes for a request, counted by callgrind").rounds(1),
         Scenario::new("watching", &[], Procedure(standalone::watched),
             "CPU time of an idle node that is asked over HTTP once a second").rounds(1),
         Scenario::new("generator", REDIS, Procedure(generators::own_cost),

@@ -14,8 +14,8 @@ use annulus_tools::servers::{Setup, Software};
 
 use super::Run;
 use super::findings::Heading;
-use super::load::Load;
-use super::rows::{CPU, Row, THREE};
+use super::load::generate;
+use super::rows::CPU;
 use super::saving::sync_times;
 use super::tables::{KEYS, writes};
 use crate::Fallible;
@@ -38,12 +38,11 @@ const END_HEADERS: u8 = 4;
 pub(super) fn agreed_writes(run: &mut Run<'_>) -> Fallible<()> {
     run.findings.note(sync_times()?);
     let mut started = run.start(3, |setup| Setup { durability: Some(Durability::Always), ..setup })?;
-    let row = Row::new("a linearizable write on disk".to_owned(), THREE, Load::generator(&writes(run)));
-    let row = Row { ours: "--level linearizable".to_owned(), ..row };
+    let load = format!("--level linearizable {}", writes(run));
     let count = u32::try_from(run.scaled(10_000))?;
-    run.in_turns([Heading::new(&row.name, CPU)], &mut started, |subject| {
+    run.in_turns([Heading::new("a linearizable write on disk", CPU)], &mut started, |subject| {
         if subject.peer.software != Software::Etcd {
-            return Ok([row.cost(subject)?]);
+            return Ok([generate(&subject.servers, &load)?.server_cpu_us_per_operation.unwrap_or(f64::NAN)]);
         }
         // The first write waits for a leader.
         put(subject.servers.address(0), 1)?;

@@ -5,11 +5,12 @@
 
 use std::process::Command;
 
+use annulus_tools::load::words;
 use annulus_tools::report::Report;
 use annulus_tools::servers::{Setup, Software, beside_us, find};
 
 use super::findings::Heading;
-use super::load::{Program, preload, words};
+use super::load::{Program, preload};
 use super::rows::CPU;
 use super::{Run, needed};
 use crate::Fallible;

@@ -1,9 +1,8 @@
 //! Named scenarios, each of which makes one table.
 //!
-//! [`catalog`] lists them. Most are data: [`tables`] has their [`rows`], each with its servers, its [`load`] and its
-//! goal. The others are procedures: [`machine`], [`headline`], [`sweep`], [`standalone`], [`latency`], [`saving`],
-//! [`etcd`], [`resident`], [`callgrind`] and [`generators`]. All of them measure through a [`Run`], and their results
-//! are [`findings`], which can become a [`page`].
+//! [`catalog`] lists them. Some are data: [`tables`] has their [`rows`]. The others are procedures: [`machine`],
+//! [`sweep`], [`standalone`], [`saving`], [`etcd`], [`resident`], [`callgrind`] and [`generators`]. All of them measure
+//! a [`load`] through a [`Run`], and their results are [`findings`], which can become a [`page`].
 //!
 //! Invariant: the servers of a row are measured in turns, in an order that rotates from round to round. A scenario that
 //! fails keeps its rows until then, and does not prevent the next one.
@@ -14,8 +13,6 @@ mod catalog;
 mod etcd;
 mod findings;
 mod generators;
-mod headline;
-mod latency;
 mod load;
 mod machine;
 mod network;
@@ -39,7 +36,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use serde::Serialize;
 
-use self::catalog::{Method, SCENARIOS, SPEED, Scenario};
+use self::catalog::{ALIASES, Method, SCENARIOS, Scenario};
 use self::findings::{Finding, Findings, Heading, Measured};
 pub(crate) use self::saving::sync_times;
 use crate::peer::Peer;
@@ -48,7 +45,7 @@ use crate::{Fallible, TARGET_MISSED};
 /// What `run` is asked for.
 #[derive(Args, Debug, Serialize)]
 pub(crate) struct Asked {
-    /// Scenarios that `list` describes; `speed` for cliffs, main-rows and both sweeps; `machine`; or `all`.
+    /// Scenarios or aliases that `list` describes, or `all`.
     #[arg(required = true, value_name = "SCENARIO", value_parser = names())]
     scenarios: Vec<String>,
     #[command(flatten)]
@@ -110,9 +107,8 @@ pub(crate) struct RunOptions {
 }
 
 fn names() -> PossibleValuesParser {
-    PossibleValuesParser::new(
-        SCENARIOS.iter().map(|scenario| scenario.name).chain(["speed", "machine", "all"]),
-    )
+    let names = SCENARIOS.iter().map(|scenario| scenario.name).chain(ALIASES.map(|(alias, _)| alias));
+    PossibleValuesParser::new(findings::distinct(names.chain(["all"])))
 }
 
 fn factor(text: &str) -> Result<f64, &'static str> {
@@ -125,8 +121,9 @@ fn factor(text: &str) -> Result<f64, &'static str> {
 /// Prints the scenarios.
 pub(crate) fn list() -> Fallible<ExitCode> {
     let mut table = Table::new(["scenario", "peers", "measures", "aliases"]);
-    for scenario in SCENARIOS.iter().filter(|scenario| scenario.part_of.is_none()) {
-        let aliases: Vec<&str> = scenario.parts().map(|part| part.name).collect();
+    for scenario in SCENARIOS {
+        let mut aliases = Vec::from(ALIASES.map(|(alias, _)| alias));
+        aliases.retain(|alias| *alias != scenario.name && scenario.is_named(alias));
         table.row([scenario.name, &scenario.peers.join(", "), scenario.about, &aliases.join(", ")]);
     }
     io::stdout().write_all(table.markdown().as_bytes())?;
@@ -142,14 +139,15 @@ pub(crate) fn run(asked: &Asked) -> Fallible<ExitCode> {
         // A wrong path is noticed before the measurements, and an earlier result is kept until there is a new one.
         File::options().append(true).create(true).open(path).map_err(|error| unwritable(path, error))?;
     }
-    let named =
-        Vec::from_iter(words.iter().flat_map(|word| SCENARIOS.iter().filter(move |it| it.is_named(word))));
+    let named = words.iter().flat_map(|word| SCENARIOS.iter().filter(move |it| it.is_named(word)));
+    let named = findings::distinct(named.map(|it| it.name));
+    let named = Vec::from_iter(named.iter().filter_map(|name| SCENARIOS.iter().find(|it| it.name == *name)));
     let mut results = Vec::new();
     for (number, scenario) in (1..).zip(&named).take_while(|_| interrupt::check().is_ok()) {
         if named.len() > 1 {
             eprintln!("{number} of {}: {}", named.len(), scenario.about);
         }
-        let findings = Run::measure(scenario, asked);
+        let findings = Run::measure(scenario, options);
         if path.is_some() || options.json.is_none() {
             io::stdout().write_all(findings.markdown().as_bytes())?;
         }
@@ -198,29 +196,19 @@ impl Started {
 }
 
 impl<'o> Run<'o> {
-    fn measure(scenario: &Scenario, Asked { scenarios, how: options }: &'o Asked) -> Findings {
+    fn measure(scenario: &Scenario, options: &'o RunOptions) -> Findings {
         let findings = Findings { name: scenario.name, about: scenario.about, ..Findings::default() };
-        let mut run = Self { options, subjects: Vec::new(), rounds: 0, findings };
-        let mut measured = run.measure_part(scenario);
-        // A part that is asked for by its alias has a table of its own.
-        let parts = scenario.parts().filter(|part| !scenarios.iter().any(|word| part.is_named(word)));
-        for part in parts.take_while(|_| interrupt::check().is_ok()) {
-            measured = measured.and(run.measure_part(part));
-        }
+        let rounds = options.rounds.unwrap_or(scenario.rounds);
+        let mut run = Self { options, subjects: Vec::new(), rounds, findings };
+        run.choose_subjects(scenario);
+        let measured = match scenario.method {
+            Method::Rows(table) => rows::measure(&table(&run), &mut run),
+            Method::Procedure(procedure) => procedure(&mut run),
+        };
         // Whatever fails after a signal fails because of it.
         let cause =
             |error| interrupt::check().map_or_else(|signal| signal.to_string(), |()| format!("{error}"));
         Findings { failure: measured.err().map(cause), ..run.findings }
-    }
-
-    /// Adds the rows of one entry of the catalog, with its own peers and rounds.
-    fn measure_part(&mut self, part: &Scenario) -> Fallible<()> {
-        self.rounds = self.options.rounds.unwrap_or(part.rounds);
-        self.choose_subjects(part);
-        match part.method {
-            Method::Rows(table) => rows::measure(&table(self), self),
-            Method::Procedure(procedure) => procedure(self),
-        }
     }
 
     fn choose_subjects(&mut self, scenario: &Scenario) {
@@ -228,19 +216,18 @@ impl<'o> Run<'o> {
         let ours =
             binaries.as_ref().map_or_else(|| beside_us("annulus"), |directory| directory.join("annulus"));
         self.subjects = vec![Peer::new("Annulus", Software::Annulus, ours)];
-        // Only the main rows have a use for Pogocache, which lacks replicas and most commands. It is no reason to leave
-        // out the peer that their goals refer to.
-        let is_speed = SPEED.contains(&scenario.name);
-        let (pogocache, named): (Vec<_>, Vec<_>) =
-            beside.iter().chain(peers).cloned().partition(|peer| is_speed && peer.is_pogocache());
+        // Pogocache lacks replicas and most commands. It is no reason to leave out the peer that goals refer to.
+        let needs_more = matches!(scenario.name, "rings" | "sweep" | "cluster-sweep" | "saved-writes");
+        let named = Vec::from_iter(
+            beside.iter().chain(peers).filter(|it| !(needs_more && it.is_pogocache())).cloned(),
+        );
         for program in if named.is_empty() { scenario.peers } else { &[] } {
             match program.parse() {
                 Ok(peer) => self.add_subject(peer),
                 Err(_) => self.findings.note(format!("NOT MEASURED: {program} is not on PATH")),
             }
         }
-        let pogocache = pogocache.into_iter().filter(|_| scenario.name == "main-rows");
-        named.into_iter().chain(pogocache).for_each(|peer| self.add_subject(peer));
+        named.into_iter().for_each(|peer| self.add_subject(peer));
     }
 
     fn add_subject(&mut self, mut peer: Peer) {
@@ -307,24 +294,14 @@ impl<'o> Run<'o> {
         measure: impl FnMut(usize) -> Fallible<[f64; ROWS]>,
     ) -> Fallible<()> {
         if headings.iter().any(|heading| self.wants(&heading.name)) {
-            let measured = self.rounds_of(&headings[0].name, names, measure)?;
-            headings.into_iter().zip(measured).for_each(|(heading, measured)| self.record(heading, measured));
+            let measured = self.turns(&headings[0].name, names, measure)?;
+            for (row, heading) in headings.into_iter().enumerate() {
+                let of_row =
+                    measured.iter().map(|rounds| rounds.iter().map(|figures| figures[row]).collect());
+                self.record(heading, names.iter().cloned().zip(of_row).collect());
+            }
         }
         Ok(())
-    }
-
-    /// Measures the subjects in turns, and returns the figures of each row without recording them.
-    fn rounds_of<const ROWS: usize>(
-        &self,
-        what: &str,
-        names: &[String],
-        measure: impl FnMut(usize) -> Fallible<[f64; ROWS]>,
-    ) -> Fallible<[Measured; ROWS]> {
-        let measured = self.turns(what, names, measure)?;
-        Ok(std::array::from_fn(|row| {
-            let of_row = measured.iter().map(|rounds| rounds.iter().map(|figures| figures[row]).collect());
-            names.iter().cloned().zip(of_row).collect()
-        }))
     }
 
     /// What `measure` returns for each subject in each round.

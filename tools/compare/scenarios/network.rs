@@ -6,12 +6,11 @@
 use std::time::Duration;
 
 use annulus_core::message::topology::ClusterLayout;
-use annulus_tools::load::Background;
+use annulus_tools::load::{Background, words};
 use annulus_tools::servers::{Servers, Setup, Software};
 
 use super::Run;
 use super::findings::Heading;
-use super::load::words;
 use crate::Fallible;
 
 /// The name and the commands of each load, and whether it writes.

@@ -8,6 +8,7 @@ use annulus_tools::{interrupt, readable};
 
 use super::Run;
 use super::findings::Heading;
+use super::load::generate;
 use super::tables::{COLLECTIONS, fill};
 use crate::Fallible;
 use crate::memory::settled_resident_bytes;
@@ -21,9 +22,7 @@ pub(super) fn of_collections(run: &mut Run<'_>) -> Fallible<()> {
     let names: Vec<String> = subjects.iter().map(|peer| peer.name.clone()).collect();
     for (kind, adding) in COLLECTIONS {
         let to_each_key = |number: u64| {
-            let number = format!("{number:012}");
-            let adding = adding.replace("__rand_int__", &number).replace("__rand_1st__", &number);
-            fill(&adding.replace("KEY", "key:__rand_int__"), keys)
+            fill(&adding.replace("{key}", &format!("key:{number:012}")).replace("KEY", "{key}"), keys)
         };
         let small: Vec<_> = (0..SMALL).map(to_each_key).collect();
         for (size, loads) in [(SMALL, small), (elements, vec![fill(adding, elements)])] {
@@ -31,7 +30,7 @@ pub(super) fn of_collections(run: &mut Run<'_>) -> Fallible<()> {
             run.by_names([Heading { goal: Some(1.1), ..heading }], &names, |subject| {
                 let servers = subjects[subject].setup(1).start()?;
                 let before = settled_resident_bytes(servers.pids()[0])?;
-                loads.iter().try_for_each(|load| load.run(&servers, "").map(drop))?;
+                loads.iter().try_for_each(|load| generate(&servers, load).map(drop))?;
                 // Servers return free memory in the background.
                 interrupt::pause(settling)?;
                 Ok([(settled_resident_bytes(servers.pids()[0])? as f64 - before as f64) / elements as f64])

@@ -1,4 +1,5 @@
-//! The scenarios of servers that save their values: writes, restarts, snapshots, and what reaches the disk.
+//! The scenarios of servers that save their values: writes, reads beside them, restarts, snapshots, and what
+//! reaches the disk.
 //!
 //! Invariant: all files are in the directory for temporary files, and a note says how fast its disk syncs.
 
@@ -41,6 +42,26 @@ pub(crate) fn sync_times() -> io::Result<String> {
 pub(super) fn writes(run: &mut Run<'_>) -> Fallible<()> {
     run.findings.note(sync_times()?);
     rows::measure(&tables::saved_writes(run), run)
+}
+
+pub(super) fn reads(run: &mut Run<'_>) -> Fallible<()> {
+    run.findings.note(sync_times()?);
+    let mut started = run.start(1, |setup| Setup { durability: Some(Durability::Always), ..setup })?;
+    let keys = run.scaled(tables::KEYS);
+    let reads =
+        format!("--read-ratio 1 --keys {keys} --rate 400 --connections 4 --duration {}ms", run.scaled(4000));
+    let beside = "p99 of GET beside 8 writers";
+    let headings = [("p99 of GET alone", "us"), (beside, "us"), (beside, "times that alone")];
+    run.in_turns(headings.map(|(name, unit)| Heading::new(name, unit)), &mut started, |subject| {
+        let alone = generate(&subject.servers, &reads)?.latency_us.p99;
+        let writers =
+            begin(&subject.servers, &format!("--read-ratio 0 --keys {keys} --connections 8 --duration 1h"));
+        let beside = generate(&subject.servers, &reads)?.latency_us.p99;
+        match writers.stop()?.measured {
+            Some(writes) if writes.errors > 0 => Err(format!("{} writes have failed", writes.errors).into()),
+            _ => Ok([alone, beside, beside / alone]),
+        }
+    })
 }
 
 /// Starts each subject with keys.

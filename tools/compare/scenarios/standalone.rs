@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use annulus_client::local::free_addresses;
 use annulus_tools::interrupt;
+use annulus_tools::load::words;
 use clap::Parser;
 
 use super::Run;
 use super::findings::Heading;
-use super::load::words;
 use super::rows::CPU;
 use crate::comparison::Comparison;
 use crate::memory::Memory;
@@ -78,7 +78,11 @@ pub(super) fn memory(run: &mut Run<'_>) -> Fallible<()> {
             Heading::new(format!("key and value of {key_bytes} + {value_bytes} bytes"), "bytes an entry");
         memory_row(run, heading, (key_bytes, value_bytes), &entries, Memory::bytes_per_entry)?;
     }
-    Ok(())
+    let name = "16 + 64 bytes at the worst number of keys from 1 to 2 million";
+    let heading =
+        Heading { is_absolute: true, ..Heading::new(name, "bytes an entry").judged([116.0, 108.0]) };
+    let entries: Vec<u64> = (20..=40).map(|steps| steps * run.scaled(50_000)).collect();
+    memory_row(run, heading, (16, 64), &entries, Memory::bytes_per_entry_max)
 }
 
 /// Records a `figure` of the resident sets that each subject has with so many entries.

@@ -1,4 +1,5 @@
-//! The scenarios of `annulus-compare machine`: a node and a mirror beside the peers that are installed.
+//! The scenarios of `annulus-compare machine`: a node and a mirror beside the peers that are installed. Rings
+//! get the same shapes of requests.
 //!
 //! Invariant: they need no program but the servers, and start every server that they load. A figure that the generator
 //! or the machine has limited in most rounds is named as such.
@@ -13,13 +14,18 @@ use annulus_tools::servers::{Setup, Software};
 
 use super::findings::{Curve, Heading, Limit};
 use super::rows::CPU;
-use super::tables::KEYS;
+use super::tables::{KEYS, timed};
 use super::{Run, Started, standalone};
 use crate::Fallible;
 use crate::memory::Memory;
 
 /// The share of its cores above which a closed loop is limited by them.
 const BUSY: f64 = 0.9;
+
+/// A layout and its number of nodes. More than one stand beside a primary with two asynchronous replicas.
+pub(super) type Deployment = (ClusterLayout, usize);
+pub(super) const NODE: Deployment = (ClusterLayout::Ring, 1);
+pub(super) const MIRROR: Deployment = (ClusterLayout::Mirror, 3);
 
 /// The name of each server, and what each round has measured of it.
 type Phases = Vec<(String, Vec<Phase>)>;
@@ -42,20 +48,17 @@ impl Started {
 }
 
 impl Run<'_> {
-    /// Starts a node or a mirror of each subject, and writes the keys of the loads.
-    fn start_with_keys(&mut self, is_mirror: bool, workers: usize) -> Fallible<Vec<Started>> {
-        let layout = if is_mirror { ClusterLayout::Mirror } else { ClusterLayout::Ring };
-        let started =
-            self.start(if is_mirror { 3 } else { 1 }, |setup| Setup { layout, workers, ..setup })?;
+    /// Starts these servers of each subject, and writes the keys of the loads.
+    fn start_with_keys(&mut self, (layout, nodes): Deployment, workers: usize) -> Fallible<Vec<Started>> {
+        let started = self.start(nodes, |setup| Setup { layout, workers, ..setup })?;
         let preload = format!("--preload-only -P 64 --keys {}", self.scaled(KEYS));
         started.iter().try_for_each(|subject| subject.measure(0, &preload).map(drop))?;
         Ok(started)
     }
 
     /// The options of a load on those keys that lasts so long.
-    fn lasting(&self, ms: u64) -> String {
-        let (keys, ms) = (self.scaled(KEYS), self.scaled(ms).max(20));
-        format!("--keys {keys} --warm-up {}ms --duration {ms}ms", ms / 5)
+    pub(super) fn lasting(&self, ms: u64) -> String {
+        format!("--keys {} {}", self.scaled(KEYS), timed(self, ms))
     }
 
     /// Measures the servers in turns.
@@ -126,7 +129,7 @@ pub(super) fn workers(run: &mut Run<'_>) -> Fallible<()> {
             at: workers as f64,
         });
         if run.wants(&heading.name) {
-            let started = run.start_with_keys(false, workers)?;
+            let started = run.start_with_keys(NODE, workers)?;
             let phases = run.phases(&heading.name, &Vec::from_iter(&started), |it| it.measure(0, &load))?;
             run.record_phases(heading, &phases, |phase| Some(phase.operations_per_second), &limit);
         }

@@ -11,7 +11,7 @@ use annulus_tools::servers::Software;
 use annulus_tools::{interrupt, readable};
 use std::time::Duration;
 
-use super::cores;
+use super::{MIRROR, NODE, cores};
 use crate::Fallible;
 use crate::scenarios::findings::{Curve, Heading};
 use crate::scenarios::tables::KEYS;
@@ -52,7 +52,7 @@ fn lateness(phase: &Phase) -> Option<&'static str> {
 
 impl Loaded {
     fn start(run: &mut Run<'_>, is_mirror: bool) -> Fallible<Self> {
-        let started = run.start_with_keys(is_mirror, cores().div_ceil(2))?;
+        let started = run.start_with_keys(if is_mirror { MIRROR } else { NODE }, cores().div_ceil(2))?;
         let peer = started.get(1).unwrap_or(&started[0]);
         let highest = peer.measure(0, &format!("{} {}", mix(peer), run.lasting(1500)))?.operations_per_second;
         let name = if is_mirror { "a mirror's writes" } else { "a node" };
