@@ -281,7 +281,11 @@ impl RunOptions {
     pub(crate) fn settings(&self) -> Result<Settings, Refused> {
         let settings = self.settings_for(&self.servers)?;
         let against = self.against(&settings)?.map(Box::new);
-        let disturbances = self.disturb.iter().map(|asked| asked.of(&self.servers)).collect::<Result<_, _>>();
+        let disturbances = self
+            .disturb
+            .iter()
+            .map(|asked| asked.of(&self.servers, self.objectives.errors_max))
+            .collect::<Result<_, _>>();
         let disturbances = disturbances.map_err(Refused::Disturbance)?;
         Ok(Settings { against, disturbances, replay_preload: self.replay_preload(&settings)?, ..settings })
     }

@@ -24,8 +24,21 @@ pub(super) enum Method {
 }
 
 /// Further names, and the scenarios that they stand for.
-pub(super) const ALIASES: [(&str, &[&str]); 9] = [
-    ("machine", &["node", "mirror", "latency", "disturbed", "mirror-disturbed", "footprint", "workers"]),
+pub(super) const ALIASES: [(&str, &[&str]); 10] = [
+    (
+        "machine",
+        &[
+            "node",
+            "mirror",
+            "latency",
+            "disturbed",
+            "mirror-disturbed",
+            "footprint",
+            "workers",
+            "second-worker",
+        ],
+    ),
+    ("workers", &["workers", "second-worker"]),
     ("speed", &["node", "rings", "sweep", "cluster-sweep"]),
     ("main-rows", &["node", "rings", "latency", "saved-writes", "memory"]),
     ("programs", &["node", "rings"]),
@@ -81,7 +94,9 @@ pub(super) const SCENARIOS: &[Scenario] = {
         Scenario::new("footprint", ALL_PEERS, Procedure(machine::footprint),
             "Resident memory for an entry, at two sizes").rounds(1),
         Scenario::new("workers", ALL_PEERS, Procedure(machine::workers),
-            "Throughput from one worker to all cores, and the CPU time of a second worker").rounds(3),
+            "Throughput from one worker to all cores").rounds(3),
+        Scenario::new("second-worker", &[], Procedure(machine::second_worker),
+            "CPU time of a node with two workers, beside one"),
         Scenario::new("network", VALKEY, Procedure(super::network::latencies),
             "Latency of a node, a mirror and a ring with two workers, on loopback and with 1 ms between nodes"),
         Scenario::new("sweep", VALKEY, Procedure(|run| sweep::sweep(run, 1)),

@@ -152,8 +152,11 @@ impl Windows {
             while !load.is_finished() && self.sleep_until(Instant::now() + LOOK) {}
             stop.interrupt();
             let report: io::Result<_> = load.join().expect("the load does not panic");
-            report?
+            let report = report?;
+            let missed = report.objectives.filter(|objectives| !objectives.met);
+            report
                 .failure
+                .or(missed.map(|_| "it has more errors than --errors-max allows".into()))
                 .filter(|_| !self.stop.is_interrupted())
                 .map_or(Ok(()), |why| Err(io::Error::other(why)))
         })

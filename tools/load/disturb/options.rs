@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 use crate::Protocol;
 use crate::load::command::{Filling, Template, words};
+use crate::load::objective::ErrorsMax;
 use crate::load::options::{Options, ServerOptions};
 use crate::load::settings::Settings;
 use crate::quantities::duration;
@@ -91,13 +92,20 @@ fn is_harmful(command: &Template) -> bool {
 }
 
 impl Asked {
-    /// The disturbance of these servers.
-    pub(crate) fn of(&self, servers: &ServerOptions) -> Result<Disturbance, String> {
+    /// The disturbance of these servers. A second load may have as many `errors` as the first.
+    pub(crate) fn of(
+        &self,
+        servers: &ServerOptions,
+        errors: Option<ErrorsMax>,
+    ) -> Result<Disturbance, String> {
         let named = |reason: String| format!("the disturbance {:?}: {reason}", self.name);
         let time = |text: &Option<String>| {
             text.as_deref().map(duration).transpose().map_err(|why| named(why.into()))
         };
-        let (action, is_harmful) = self.action(servers).map_err(named)?;
+        let (mut action, is_harmful) = self.action(servers).map_err(named)?;
+        if let Action::Load(settings) = &mut action {
+            settings.objective.errors = errors;
+        }
         let (at, lasts) = (time(&self.at)?, time(&self.lasts)?.unwrap_or_default());
         Ok(Disturbance { name: self.name.clone(), at, lasts, action, is_harmful })
     }

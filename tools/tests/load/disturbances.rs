@@ -52,6 +52,16 @@ fn a_disturbance_that_fails_or_comes_too_late_is_no_success() {
 }
 
 #[test]
+fn a_second_load_may_have_as_many_errors_as_the_first() {
+    let node = Baseline::node(&[]);
+    let failing = "{name = 'x', load = '--command NONSENSE --requests 5 --connections 1'}";
+    for (options, expected) in [(&[][..], 3), (&["--errors-max", "4"], 3), (&["--errors-max", "5"], 0)] {
+        let (code, _, said) = run(&node, options, &[failing]);
+        assert_eq!(code, Some(expected), "{options:?}: {said}");
+    }
+}
+
+#[test]
 fn a_wrong_or_harmful_disturbance_is_refused_before_anything_is_sent() {
     let node = Baseline::node(&[]);
     for (asked, says) in [

@@ -106,7 +106,7 @@ pub(super) fn footprint(run: &mut Run<'_>) -> Fallible<()> {
     Ok(())
 }
 
-/// The throughput from one worker to all cores, and what a second worker costs.
+/// The throughput from one worker to all cores.
 pub(super) fn workers(run: &mut Run<'_>) -> Fallible<()> {
     let (cores, threads) = (cores(), cores().div_ceil(2));
     let limit = |phase: &Phase| {
@@ -134,10 +134,11 @@ pub(super) fn workers(run: &mut Run<'_>) -> Fallible<()> {
             run.record_phases(heading, &phases, |phase| Some(phase.operations_per_second), &limit);
         }
     }
-    second_worker(run)
+    Ok(())
 }
 
-fn second_worker(run: &mut Run<'_>) -> Fallible<()> {
+/// What a second worker costs.
+pub(super) fn second_worker(run: &mut Run<'_>) -> Fallible<()> {
     let start = |(name, workers): (&str, usize)| -> Fallible<Started> {
         let mut peer = run.subjects[0].clone();
         peer.name = name.into();
@@ -148,7 +149,7 @@ fn second_worker(run: &mut Run<'_>) -> Fallible<()> {
         ("SET and GET of random keys", "--read-ratio 0.5", 1.15),
         ("one queue", "--command 'LPUSH queue {value} ; RPOP queue'", 1.5),
     ] {
-        let heading = Heading::new(format!("two workers beside one, {name}"), CPU).judged([goal, 1.0]);
+        let heading = Heading::new(name, CPU).judged([goal, 1.0]);
         if run.wants(&heading.name) {
             let load = format!("-P 16 {options} {}", run.lasting(300));
             let phases = run.phases(&heading.name, &Vec::from_iter(&started), |it| it.measure(0, &load))?;

@@ -97,14 +97,16 @@ pub(in crate::scenarios) fn disturbed(run: &mut Run<'_>, is_mirror: bool) -> Fal
         let file = subject.servers.directory().join("run.toml");
         fs::write(&file, [DISTURBANCES, HARMFUL].concat())?;
         subject.servers.ask(0, &["CONFIG", "SET", "maxmemory", "4gb", "maxmemory-policy", "noeviction"])?;
-        let load =
-            format!("--config '{}' --rate {rate} --keys {keys} --preload {}", file.display(), mix(subject));
-        let phase = subject.measure(0, &load)?;
+        // A server may refuse writes at its lowered limit, which is a result.
+        let load = format!("--rate {rate} --keys {keys} --preload --errors-max 100% {}", mix(subject));
+        let phase = subject.measure(0, &format!("--config '{}' {load}", file.display()))?;
         let failure =
             phase.disturbances.iter().find_map(|it| Some(format!("{}: {}", it.name, it.failure.as_ref()?)));
         failure.map_or(Ok(phase), |failure| Err(failure.into()))
     })?;
     run.record_phases(heading, &phases, |phase| phase.latency_us.at("p99.9"), &lateness);
+    let heading = Heading { goal: Some(0.0), is_absolute: true, ..Heading::new("error replies", "requests") };
+    run.record_phases(heading, &phases, |phase| Some(phase.errors as f64), &|_| None);
     for (place, disturbance) in phases[0].1[0].disturbances.iter().enumerate() {
         let heading = Heading::new(&disturbance.name, "us of the longest wait");
         run.record_phases(heading, &phases, |it| it.disturbances[place].latency_us.at("max"), &|_| None);
