@@ -8,7 +8,7 @@
 //! Invariant: a count is only a hint. It is not saved, a mirror's followers learn it late, and a use may go uncounted.
 //! The read of a key whose count is at its maximum writes nothing. This file takes no locks and removes nothing.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::cell::{Cell, USES_MAX};
 use crate::shard::{Found, prefetch};
@@ -26,8 +26,6 @@ const WHOLE: u32 = 1 << 16;
 pub(crate) struct Uses {
     /// A moving average: the share of first uses among first uses and new keys, in parts of [`WHOLE`].
     first_uses: AtomicU32,
-    /// Whether the last sample had too few keys on probation, so that the next one is aged.
-    is_aging_due: AtomicBool,
 }
 
 impl Uses {
@@ -70,30 +68,22 @@ impl Uses {
     }
 
     /// Begins a sample.
-    pub(crate) fn sample(&self, random: u64) -> Sample {
+    pub(crate) fn sample(&self) -> Sample {
         let share = self.first_uses.load(Ordering::Relaxed).min(WHOLE / 2);
-        Sample {
-            // Without some aging in any case, keys that were once used could keep all new ones from a second use.
-            ages: self.is_aging_due.load(Ordering::Relaxed) || random.is_multiple_of(AGED_SAMPLE_INTERVAL),
-            unused_wanted: (SAMPLED_CELLS * share / WHOLE).max(1),
-            ..Sample::default()
-        }
+        Sample { unused_wanted: (SAMPLED_CELLS * share / WHOLE).max(1), ..Sample::default() }
     }
+}
 
-    /// Learns from a sample that is complete.
-    pub(crate) fn conclude(&self, sample: &Sample) {
-        // A cache with few keys has small samples.
-        let is_due = sample.unused * SAMPLED_CELLS < sample.unused_wanted * sample.cells;
-        if self.is_aging_due.load(Ordering::Relaxed) != is_due {
-            self.is_aging_due.store(is_due, Ordering::Relaxed);
-        }
-    }
+/// Lowers the counts of those cells that `may_count`.
+#[inline(always)]
+pub(crate) fn age(slots: &[Found<'_>], may_count: impl Fn(&Cell) -> bool) {
+    let used = slots.iter().filter(|found| found.cell.uses() > 0 && may_count(&found.cell));
+    used.for_each(|found| found.overwrite_uses(found.cell.uses() * 3 / 4));
 }
 
 /// The cells that were looked at for a few evictions.
 #[derive(Default)]
 pub(crate) struct Sample {
-    ages: bool,
     /// So many of [`SAMPLED_CELLS`] should be on probation.
     unused_wanted: u32,
     cells: u32,
@@ -145,9 +135,6 @@ impl Sample {
                 }
             }
         }
-        if self.ages {
-            places_in(used).for_each(|place| slots[place].overwrite_uses(slots[place].cell.uses() * 3 / 4));
-        }
     }
 
     #[inline(always)]
@@ -174,6 +161,17 @@ impl Sample {
             let has_choice = best.uses == 0 && self.unused >= self.unused_wanted.max(SAMPLED_UNUSED_MIN);
             !has_choice && self.cells < SAMPLED_CELLS && self.steps < SAMPLE_STEPS_MAX
         })
+    }
+
+    /// The number of steps of this complete sample whose cells should be aged: all, if too few were on probation.
+    ///
+    /// To age the next sample instead would not do. Samples follow each other in a fixed order, so some parts of the
+    /// table would always be aged in place of others, in which keys that are no longer used would gather.
+    pub(crate) fn steps_to_age(&self, random: u64) -> u32 {
+        // A cache with few keys has small samples.
+        let is_due = self.unused * SAMPLED_CELLS < self.unused_wanted * self.cells;
+        // Without some aging in any case, keys that were once used could keep all new ones from a second use.
+        if is_due || random.is_multiple_of(AGED_SAMPLE_INTERVAL) { self.steps } else { 0 }
     }
 
     /// The cells that should go, the best first: one, or a share of those on probation.

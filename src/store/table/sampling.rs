@@ -9,7 +9,7 @@ use crate::lock_free::slots::WINDOW_PLACES;
 use crate::observers::Fate;
 use crate::shard::{Found, prefetch};
 use crate::unresolved::is_locked;
-use crate::uses::{Chosen, Sample};
+use crate::uses::{Chosen, Sample, age};
 use crate::writer::{Exclusive, Writer, signed};
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::types::{KeyHash, Token};
@@ -90,7 +90,7 @@ impl Table {
         may_go: impl Fn(&Cell) -> bool,
         shards: &mut usize,
     ) -> Sample {
-        let mut sample = self.uses.sample(random);
+        let mut sample = self.uses.sample();
         for index in self.shards_with(evictable, random) {
             if !sample.goes_on(1) {
                 break;
@@ -105,8 +105,24 @@ impl Table {
                 sample.goes_on(slots.len() as u32)
             });
         }
-        self.uses.conclude(&sample);
+        self.age(evictable, random, sample.steps_to_age(random));
         sample
+    }
+
+    /// Ages the cells that a sample with this number passes in so many steps.
+    fn age(&self, evictable: Evictable, random: u64, steps: u32) {
+        let (mut steps, mut shards) = (i64::from(steps), self.shards_with(evictable, random));
+        while steps > 1
+            && let Some(index) = shards.next()
+        {
+            steps -= 1;
+            let Some(shard) = self.try_write(index) else { continue };
+            shard.visit_windows(place_of(random), |slots| {
+                age(slots, |cell| evictable.may_include(cell));
+                steps -= slots.len() as i64;
+                steps > 0
+            });
+        }
     }
 
     /// Locks the shard of a cell that was chosen, and passes its slot to `act`, unless it was changed meanwhile.

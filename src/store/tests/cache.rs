@@ -173,3 +173,20 @@ fn a_store_with_other_shards_adopts_the_counts_that_another_shows() {
         assert_eq!(follower.table.read(follower.hash(&key), &key, |cell| cell.unwrap().uses()), reads);
     }
 }
+
+#[test]
+#[cfg_attr(miri, ignore = "it takes too long")]
+fn keys_that_are_no_longer_used_gather_in_no_part_of_the_table() {
+    const PLACES: u64 = 8000;
+    let store = store(512, Some(PLACES * 1100));
+    store.set_eviction(Eviction::All);
+    let mut client = Client { writer: Writer::new(&store, 0), value: vec![b'v'; 1000] };
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut hits = |reads: Range<u64>| {
+        reads.filter(|read| client.read(read / 4 + random.u64(..PLACES / 2))).count() as u64
+    };
+    hits(0..36 * PLACES);
+    // Every fourth read is the first of its key.
+    let hits = hits(36 * PLACES..40 * PLACES);
+    assert!(hits * 100 > 4 * PLACES * 73, "{hits} of {}", 4 * PLACES);
+}
