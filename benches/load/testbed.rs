@@ -140,6 +140,8 @@ impl Testbed {
 /// Gives new servers the user and the scripts of the cases, and returns what the words for them stand for.
 fn equip(servers: &Servers) -> io::Result<Vec<(&'static str, String)>> {
     servers.ask(0, &["ACL", "SETUSER"].into_iter().chain(USER.split(' ')).collect::<Vec<_>>())?;
+    // A push and a pop of an empty list cancel out, and nothing would be replicated.
+    servers.ask(0, &["LPUSH", "jobs", "first", "second"])?;
     let path = servers.directory().join("password");
     fs::write(&path, USER.split(' ').find_map(|rule| rule.strip_prefix('>')).unwrap_or_default())?;
     let scripts = SCRIPTS.map(|(word, source)| Ok((word, servers.ask(0, &["SCRIPT", "LOAD", source])?)));

@@ -57,9 +57,14 @@ fn the_page_of_a_machine_has_a_node_and_a_mirror_without_any_peer() {
     let output = command.arg(scratch.join("page")).env("PATH", "").output().unwrap();
     assert!(output.status.success() && errors(&output).contains("6 of 6: "), "{}", errors(&output));
     let page = fs::read_to_string(scratch.join("page")).unwrap();
-    for part in
-        ["restricted user", "through a follower", "bytes an entry", "valkey-server is not on PATH", "<svg"]
-    {
+    for part in [
+        "has measured annulus 0.",
+        "restricted user",
+        "through a follower",
+        "bytes an entry",
+        "valkey-server is not on PATH",
+        "<svg",
+    ] {
         assert!(page.contains(part), "{part}");
     }
 }

@@ -216,20 +216,22 @@ impl Findings {
         let servers = distinct(self.rows.iter().flat_map(|row| &row.servers).map(|figure| &*figure.server));
         let columns =
             servers.iter().flat_map(|&server| [server.to_owned(), format!("as a share of {server}")]);
-        let header = ["measured".to_owned(), "unit".to_owned()].into_iter().chain(columns);
+        let mut header =
+            Vec::from_iter(["measured".to_owned(), "unit".to_owned()].into_iter().chain(columns));
+        // Goals stand behind the share that they judge, which is that of the second server.
+        let place = header.len().min(6);
         let goal = if self.rows.iter().any(|row| row.heading.wanted.is_some()) { "must" } else { "goal" };
-        let mut table = Table::new(header.chain([goal, "wanted"].map(str::to_owned)));
+        header.splice(place..place, [goal, "wanted"].map(str::to_owned));
+        let mut table = Table::new(header);
         for row in &self.rows {
             let mut cells = vec![row.heading.name.clone(), row.heading.unit.to_owned()];
             for server in &servers {
                 let figure = row.servers.iter().find(|figure| figure.server == *server);
                 cells.extend([figure.and_then(|it| it.value), figure.and_then(|it| it.share)].map(shown));
             }
-            for (bound, reached) in
-                [(row.heading.goal, row.reached), (row.heading.wanted, row.reached_wanted)]
-            {
-                cells.push(bound.map(|bound| verdict(bound, reached, stressed)).unwrap_or_default());
-            }
+            let bounds = [(row.heading.goal, row.reached), (row.heading.wanted, row.reached_wanted)];
+            let judged = bounds.map(|(bound, reached)| bound.map(|bound| verdict(bound, reached, stressed)));
+            cells.splice(place..place, judged.map(Option::unwrap_or_default));
             table.row(cells);
         }
         table.without_empty_columns()

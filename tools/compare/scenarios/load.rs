@@ -33,6 +33,11 @@ pub(super) fn preload(servers: &Servers, keys: u64, value_bytes: u64) -> Fallibl
     generate(servers, &format!("--preload-only -P 64 --keys {keys} --value-bytes {value_bytes}")).map(drop)
 }
 
+/// Gives the list `key:queue` a backlog. A push and a pop of an empty one cancel out, and nothing is replicated.
+pub(super) fn fill_queue(servers: &Servers) -> Fallible<()> {
+    generate(servers, "--preload-only --keys 1000 --preload-command 'LPUSH key:queue {value}'").map(drop)
+}
+
 /// A program other than a server.
 pub(super) struct Program {
     name: String,

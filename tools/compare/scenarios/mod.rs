@@ -106,6 +106,13 @@ pub(crate) struct RunOptions {
     check: bool,
 }
 
+impl RunOptions {
+    /// The `annulus` that is measured.
+    fn program(&self) -> PathBuf {
+        self.binaries.as_ref().map_or_else(|| beside_us("annulus"), |directory| directory.join("annulus"))
+    }
+}
+
 fn names() -> PossibleValuesParser {
     let names = SCENARIOS.iter().map(|scenario| scenario.name).chain(ALIASES.map(|(alias, _)| alias));
     PossibleValuesParser::new(findings::distinct(names.chain(["all"])))
@@ -154,7 +161,8 @@ pub(crate) fn run(asked: &Asked) -> Fallible<ExitCode> {
         results.push(findings);
     }
     if let Some(path) = &options.html {
-        std::fs::write(path, page::page(&results)).map_err(|error| unwritable(path, error))?;
+        std::fs::write(path, page::page(&results, &options.program()))
+            .map_err(|error| unwritable(path, error))?;
         eprintln!("The page is in {path}.");
     }
     let json = serde_json::json!({ "settings": asked, "scenarios": results });
@@ -212,10 +220,8 @@ impl<'o> Run<'o> {
     }
 
     fn choose_subjects(&mut self, scenario: &Scenario) {
-        let RunOptions { binaries, beside, peers, .. } = self.options;
-        let ours =
-            binaries.as_ref().map_or_else(|| beside_us("annulus"), |directory| directory.join("annulus"));
-        self.subjects = vec![Peer::new("Annulus", Software::Annulus, ours)];
+        let RunOptions { beside, peers, .. } = self.options;
+        self.subjects = vec![Peer::new("Annulus", Software::Annulus, self.options.program())];
         // Pogocache lacks replicas and most commands. It is no reason to leave out the peer that goals refer to.
         let needs_more = matches!(scenario.name, "rings" | "sweep" | "cluster-sweep" | "saved-writes");
         let named = Vec::from_iter(

@@ -11,13 +11,14 @@ use annulus_tools::servers::{Servers, Setup, Software};
 
 use super::Run;
 use super::findings::Heading;
+use super::load::fill_queue;
 use crate::Fallible;
 
 /// The name and the commands of each load, and whether it writes.
 const LOADS: [(&str, &str, bool); 4] = [
     ("GET", "GET {key}", false),
     ("SET", "SET {key} {value}", true),
-    ("a queue", "LPUSH jobs {value} ; RPOP jobs", true),
+    ("a queue", "LPUSH key:queue {value} ; RPOP key:queue", true),
     ("transfers among 10 keys", "MULTI ; DECR a{number:1..10} ; INCR a{number:1..10} ; EXEC", true),
 ];
 
@@ -55,6 +56,7 @@ pub(super) fn latencies(run: &mut Run<'_>) -> Fallible<()> {
         let names: Vec<String> = kinds.iter().map(|(name, ..)| name.clone()).collect();
         let started =
             kinds.iter().map(|(_, setup, _)| setup.clone().start()).collect::<Result<Vec<Servers>, _>>()?;
+        started.iter().try_for_each(fill_queue)?;
         for (name, commands, writes) in LOADS {
             run.by_names(headings(name), &names, |kind| {
                 let wait = if writes && kinds[kind].2 { " ; WAIT 1 1000" } else { "" };

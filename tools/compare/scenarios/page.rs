@@ -1,19 +1,26 @@
 //! Writes the findings of scenarios as one page.
 //!
-//! Invariant: failures and limits stand above the figures that they concern. Nothing is measured here.
+//! Invariant: failures and limits stand above the figures that they concern. It names the build that was measured.
+
+use std::path::Path;
+use std::process::Command;
 
 use annulus_tools::load::{FigurePage, Series};
 
 use super::findings::{Finding, Findings, distinct};
 use super::machine::cores;
 
-/// The page.
-pub(super) fn page(all: &[Findings]) -> String {
+/// The page of what was measured of this `program`.
+pub(super) fn page(all: &[Findings], program: &Path) -> String {
     let mut page = FigurePage::default();
     let (version, cores) = (env!("CARGO_PKG_VERSION"), cores());
+    let said =
+        Command::new(program).arg("--version").output().map(|output| output.stdout).unwrap_or_default();
+    let measured = String::from_utf8_lossy(&said);
+    let measured = measured.lines().next().unwrap_or("an unknown build");
     page.note(&format!(
-        "annulus-compare {version} has measured this on {cores} cores, which the servers and the generator share. A \
-         figure is the median of interleaved rounds, and parentheses hold their range."
+        "annulus-compare {version} has measured {measured} on {cores} cores, which the servers and the generator \
+         share. A figure is the median of interleaved rounds, and parentheses hold their range."
     ));
     for findings in all {
         page.heading(findings.about);

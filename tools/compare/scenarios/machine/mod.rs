@@ -13,6 +13,7 @@ use annulus_tools::report::Phase;
 use annulus_tools::servers::{Setup, Software};
 
 use super::findings::{Curve, Heading, Limit};
+use super::load::fill_queue;
 use super::rows::CPU;
 use super::tables::{KEYS, timed};
 use super::{Run, Started, standalone};
@@ -145,9 +146,10 @@ pub(super) fn second_worker(run: &mut Run<'_>) -> Fallible<()> {
         Ok(Started { servers: Setup { workers, ..peer.setup(1) }.start()?, peer })
     };
     let started = [start(("two workers", 2))?, start(("one worker", 1))?];
+    started.iter().try_for_each(|subject| fill_queue(&subject.servers))?;
     for (name, options, goal) in [
         ("SET and GET of random keys", "--read-ratio 0.5", 1.15),
-        ("one queue", "--command 'LPUSH queue {value} ; RPOP queue'", 1.5),
+        ("one queue", "--command 'LPUSH key:queue {value} ; RPOP key:queue'", 1.5),
     ] {
         let heading = Heading::new(name, CPU).judged([goal, 1.0]);
         if run.wants(&heading.name) {

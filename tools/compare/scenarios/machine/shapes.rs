@@ -10,6 +10,7 @@ use annulus_tools::servers::Software;
 use super::{Deployment, MIRROR, NODE};
 use crate::Fallible;
 use crate::scenarios::findings::Heading;
+use crate::scenarios::load::fill_queue;
 use crate::scenarios::rows::CPU;
 use crate::scenarios::tables::KEYS;
 use crate::scenarios::{Run, Started};
@@ -58,12 +59,13 @@ const GOALS: [(&str, [Option<[f64; 2]>; 3]); 8] = [
     ("a script on two keys", [Some([0.8, 0.5]), Some([0.75, 0.5]), Some([3.3, 2.5])]),
 ];
 
-/// Gives a server the scripts, the user and the keys of database 3; returns what stands for the words in capitals.
+/// Gives a server the scripts, the user, a queue and the keys of database 3; returns what the capitals stand for.
 fn prepare(run: &Run<'_>, subject: &Started) -> Fallible<[(&'static str, String); 4]> {
     let (servers, password) = (&subject.servers, subject.servers.directory().join("password"));
     let load = |script| servers.ask(0, &["SCRIPT", "LOAD", script]);
     fs::write(&password, "secret")?;
     servers.ask(0, &RULES)?;
+    fill_queue(servers)?;
     subject.measure(0, &format!("--preload-only -P 64 --database 3 --keys {}", run.scaled(KEYS)))?;
     let login = format!("--user app --password-file '{}'", password.display());
     Ok([
