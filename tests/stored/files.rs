@@ -291,6 +291,12 @@ fn the_files_of_release_0_6_5_open() {
 }
 
 #[test]
+fn the_files_of_release_0_7_0_open() {
+    opens("0.7.0", 25, Stores::Collections);
+    mirror_opens_whole("0.7.0/mirror");
+}
+
+#[test]
 fn every_version_that_this_program_speaks_has_a_sample() {
     let version =
         |sample: fs::DirEntry| metadata(&sample.path(), 1).persistent_state.latest_topology().protocol;
