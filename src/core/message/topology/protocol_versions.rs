@@ -20,7 +20,7 @@ impl ProtocolVersions {
     pub const OLDEST_ON_LINKS: u8 = Self::V17;
 
     /// The versions of the metadata that this program can go on with.
-    pub const OWN: Self = Self { oldest: 12, newest: Self::V25 };
+    pub const OWN: Self = Self { oldest: 12, newest: Self::V26 };
 
     /// The version that adds flushes, changes of zones and the durability of a cluster to the metadata.
     pub const V13: u8 = 13;
@@ -58,6 +58,9 @@ impl ProtocolVersions {
 
     /// The version that adds sessions that move with a mirror's primary, and the settings that a mirror shares.
     pub const V25: u8 = 25;
+
+    /// The version in which the scripts of a mirror move with its sessions.
+    pub const V26: u8 = 26;
 
     /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.
     pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V17 };
