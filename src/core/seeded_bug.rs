@@ -860,4 +860,6 @@ pub enum SeededBug {
     MovedWaiterLosesRank,
     /// A blocked client that moves gets its whole timeout again.
     MovedWaiterWaitsAnew,
+    /// Writes run although much waits for a commit, and are refused beyond a bound.
+    BurstRefused,
 }

@@ -188,6 +188,9 @@ impl RunningNode {
         time: Clock,
         clients: &ClientPorts,
     ) -> Result<(), StartError> {
+        if self.shared.has_all_keys() {
+            self.shared.store.journal().set_writers_wait();
+        }
         let Some(directory) = data_dir(config).cloned() else { return Ok(()) };
         if self.shared.mirror.is_some() {
             self.shared.store.journal().prepare_mirror();

@@ -241,6 +241,8 @@ pub struct Journal {
     /// The disk is slower than the writes, which would take ever more memory: values of clients are refused until what
     /// was recorded is being saved.
     is_behind: AtomicBool,
+    /// Whether the clients wait meanwhile, so that nothing is refused.
+    writers_wait: AtomicBool,
     /// Whether a domain has more than [`CROWDED_BYTES`].
     is_crowded: AtomicBool,
     domains: [CachePadded<Mutex<Domain>>; DOMAINS],
@@ -358,17 +360,29 @@ impl Journal {
         self.full_disks.load(Ordering::Relaxed) & OWN_DISK != 0
     }
 
-    /// Whether the disk is slower than the writes.
+    /// Whether the disk or the followers are slower than the writes.
     #[inline]
     pub fn is_behind(&self) -> bool {
         self.is_behind.load(Ordering::Relaxed)
+    }
+
+    /// Records that the owner of the store begins no write while the journal [is behind](Self::is_behind).
+    pub fn set_writers_wait(&self) {
+        seeded_bug!(BurstRefused => return);
+        self.writers_wait.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether values are refused because the journal is behind.
+    #[inline]
+    pub(crate) fn is_overrun(&self) -> bool {
+        self.is_behind() && !self.writers_wait.load(Ordering::Relaxed)
     }
 
     /// Refuses new values while the disk is full or too slow. Removals go on.
     #[inline]
     pub(crate) fn check_space(&self) -> Result<(), OutOfMemory> {
         let is_any_full = self.full_disks.load(Ordering::Relaxed) != 0;
-        if is_any_full || self.is_behind() { Err(OutOfMemory::Disk) } else { Ok(()) }
+        if is_any_full || self.is_overrun() { Err(OutOfMemory::Disk) } else { Ok(()) }
     }
 
     /// Records a stored cell, under the lock of the key's shard.
@@ -430,6 +444,7 @@ impl Journal {
     }
 
     /// Whether so much waits for the saver that clients should slow down.
+    #[inline]
     pub fn is_crowded(&self) -> bool {
         self.is_crowded.load(Ordering::Relaxed)
     }

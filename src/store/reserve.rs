@@ -34,7 +34,7 @@ impl Store {
     pub fn reserve_in_use(&self) -> (i64, i64) {
         let bytes = self.present_reserve_bytes();
         let spent = (self.used_bytes().cast_signed() - self.memory.reserve_start()).clamp(0, bytes);
-        (if self.journal().is_behind() { bytes } else { spent }, bytes)
+        (if self.journal().is_overrun() { bytes } else { spent }, bytes)
     }
 
     /// How many eighths of the memory limit are in use, up to 7.
@@ -53,7 +53,7 @@ impl Store {
         error: OutOfMemory,
     ) -> Result<(), OutOfMemory> {
         // Records that wait for a slow disk take memory that no limit counts.
-        if share == Portion::Nothing || self.journal().is_behind() {
+        if share == Portion::Nothing || self.journal().is_overrun() {
             return Err(error);
         }
         let max = self.memory.reserve_start().saturating_add(share.of(self.present_reserve_bytes()));

@@ -12,10 +12,11 @@ pub const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 pub const KEY_BUCKETS: usize = 1 << 15;
 
 /// While a thread has recorded more than this since the disk has taken a group, no value of a client is stored.
+/// On a node with all keys the writes wait, and elsewhere they are refused.
 pub const UNSAVED_BYTES_MAX: usize = 64 << 20;
 
-/// Beyond so many of these bytes, a connection whose replies wait for the disk runs no further request. Pipelines then
-/// slow down to the pace of the disk, long before writes are refused.
+/// Beyond so many of these bytes, a connection whose replies wait for the disk runs no further request, and no
+/// long write begins. Clients then slow down to the pace of the disk, long before that bound.
 pub const CROWDED_BYTES: usize = UNSAVED_BYTES_MAX / 16;
 
 /// The same holds while the replies of so many turns of connections wait on one worker.

@@ -41,7 +41,12 @@ impl Ran<'_> {
     }
 
     /// The weakest pause that holds a request back, if any does.
-    fn weakest_pause(&self, shared: &Shared, session: &Session, request: &Request) -> Option<Paused> {
+    pub(super) fn weakest_pause(
+        &self,
+        shared: &Shared,
+        session: &Session,
+        request: &Request,
+    ) -> Option<Paused> {
         let writes = match request.kind {
             Kind::Command(id) => {
                 let (id, arguments, _) = behind_level(id, &self.arguments(request)).ok()?;

@@ -241,6 +241,11 @@ impl Intake {
         connection.follow_unsaved(engine);
         let mut ran = Ran { batch, input, requests: span.first..span.end, slot, alone_until: 0.into() };
         let waits = if engine.budget.is_spent() { ran.leave_long(engine, consumed) } else { None };
+        let waits = match engine.shared.store.journal().is_crowded() {
+            true => connections.hold_back_writes(engine, &mut ran, waits.unwrap_or(consumed)).or(waits),
+            false => waits,
+        };
+        let connection = &mut connections.slab[slot];
         let high = output_bytes_max(&engine.limits, length);
         let authenticated = connection.session.is_authenticated();
         if let Some(Own::Held(bytes)) = &own {

@@ -12,6 +12,8 @@ use crate::execute::native;
 use crate::layout::confirming::Confirming;
 use crate::session::ConnectionId;
 use crate::session::readiness::Readiness;
+use crate::session::transaction::Stage;
+use crate::shared::client_pause::Paused;
 use crate::shared::slow_log::{disk_note, majority_note, shown};
 use crate::shared::until_saved::UntilSaved;
 use crate::worker::batch::{Kind, Ran, Request};
@@ -22,10 +24,12 @@ use annulus_command::counted::{is_write, operation_name};
 use annulus_command::level::Leveled;
 use annulus_command::spec::{self, Subject};
 use annulus_core::config::durability::HELD_TURNS_MAX;
+use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_core::message::trace::ConnectionStep;
 use annulus_core::metrics::{HeldRequests, Timing};
 use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 
 /// A connection whose replies wait for a group.
@@ -156,6 +160,38 @@ impl Connections {
         if (is_crowded || connection.is_full(&engine.limits)) && !connection.session.readiness.waits() {
             connection.session.readiness.wait(Readiness::BehindSaving);
         }
+    }
+
+    /// While the journal is crowded, leaves the first long write and all later requests until the next commit. While
+    /// it is behind, a write of any length waits. Returns the offset of that write; the requests end at `end`.
+    #[cold]
+    pub(super) fn hold_back_writes(
+        &mut self,
+        engine: &Engine,
+        ran: &mut Ran<'_>,
+        end: usize,
+    ) -> Option<usize> {
+        seeded_bug!(BurstRefused => return None);
+        let journal = engine.shared.store.journal();
+        let session = &self.slab[ran.slot].session;
+        // The rest of an EXEC has run already, and replicas have bounds of their own.
+        if !engine.has_all_keys || !session.is_authenticated() || session.stage() == Stage::Replying {
+            return None;
+        }
+        let requests = &ran.batch.requests[ran.requests.clone()];
+        let ends = requests.iter().skip(1).map(|next| next.start).chain([end]);
+        let must_wait = |(request, end): (&Request, usize)| {
+            (journal.is_behind() || end - request.start >= LONG_VALUE_BYTES_MIN)
+                && ran.weakest_pause(&engine.shared, session, request) == Some(Paused::Writes)
+        };
+        let at = requests.iter().zip(ends).position(must_wait)?;
+        if !self.runs_writes_here(ran.slot) {
+            return None;
+        }
+        // The connection is then held, and so [`Self::bound_held`] has it wait.
+        journal.wait_for(journal.last());
+        ran.requests.end = ran.requests.start + at;
+        Some(requests[at].start)
     }
 
     /// Records the latency of a request that has ended in a later turn than the one in which it `arrived`. If its reply

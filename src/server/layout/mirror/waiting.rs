@@ -57,6 +57,15 @@ impl Connections {
         false
     }
 
+    /// Whether the next write of a session would run on this node. If so, the session is bound, as the gate would do.
+    pub(crate) fn runs_writes_here(&mut self, slot: usize) -> bool {
+        let session = &mut self.slab[slot].session;
+        if session.binding() == Binding::Unbound && self.passing.serves() {
+            session.set_binding(Binding::Bound);
+        }
+        matches!(session.binding(), Binding::Needless | Binding::Bound)
+    }
+
     /// Ends the waits that can end, and opens the passages that are due.
     pub(super) fn attend_waiting(&mut self, engine: &mut Engine, registry: &Registry) {
         let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);

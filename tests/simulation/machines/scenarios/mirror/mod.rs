@@ -1,6 +1,7 @@
 //! What happens to a mirror. Each scenario brings about the order of events for which one of its rules exists.
 
 mod availability;
+mod bursts;
 mod catching_up;
 mod choices;
 mod commits;
