@@ -860,6 +860,22 @@ pub enum SeededBug {
     MovedWaiterLosesRank,
     /// A blocked client that moves gets its whole timeout again.
     MovedWaiterWaitsAnew,
+    /// The next primary empties its cache of scripts, and continues the sessions all the same.
+    ScriptsLeftBehind,
+    /// A session is continued although the scripts of its last primary have not arrived.
+    SessionOutlivesScripts,
+    /// A follower is not told that the primary's cache of scripts was emptied.
+    ScriptFlushUntold,
+    /// A member that becomes the primary without a hand-over keeps the scripts that it has.
+    StaleScriptsKept,
+    /// A primary stops its clients before its heir has the scripts.
+    ScriptsSentInPause,
+    /// The next primary does not go on with CLIENT PAUSE.
+    PauseLeftBehind,
+    /// A new primary learns only with its next heartbeat that a majority has files.
+    DurabilityKnownAtBeats,
+    /// A new primary takes a member for missing that has not connected yet.
+    LateMemberIsMissing,
     /// Writes run although much waits for a commit, and are refused beyond a bound.
     BurstRefused,
 }

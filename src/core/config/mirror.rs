@@ -60,7 +60,16 @@ pub const CHOICE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A change of the members whose term has not opened after so long is undone, and a switch-over without an heir ends.
 pub const CHANGE_WAIT_MAX: Duration = Duration::from_secs(4);
 
-/// How long a primary that hands over waits for its clients and followers.
+/// Before a primary stops its clients for a hand-over, it waits at most so long until its heir was sent the scripts.
+pub const PREPARATION_MAX: Duration = Duration::from_millis(1_500);
+
+/// The approximate size of a message with scripts.
+pub const SCRIPTS_PIECE_BYTES: usize = 256 << 10;
+
+/// A member that was in step before a planned change counts as such for so long afterwards, while it connects.
+pub const RECONNECTION_MAX: Duration = Duration::from_secs(2);
+
+/// How long a primary that hands over waits for its workers and followers.
 pub const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// If that time is over before it could hand the sessions back, it takes so much longer for those that can move.

@@ -8,13 +8,15 @@
 //! ```
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::codec::put_counted;
 use crate::message::topology::{GroupPosition, Standing};
-use crate::types::{Timestamp, WallTime};
+use crate::types::{NodeNumber, Timestamp, WallTime};
 
 const LENGTH_BYTES: usize = 8;
 
@@ -83,6 +85,56 @@ pub enum ToFollower {
         /// The first and the last token of the keys.
         span: (u64, u64),
     },
+    /// In place of records, [the sources](encode_scripts) of further scripts of the primary's cache, the oldest first.
+    /// Since version 26, and only after [`ToPrimary::Scripts`].
+    Scripts {
+        /// Whether the follower must first empty its cache.
+        replaces: bool,
+    },
+    /// The primary hands over, and has sent all its scripts. In place of records, a [`ServerState`]. The follower
+    /// answers with [`ToPrimary::HasServerState`]. Since version 26.
+    ServerState,
+}
+
+/// What the sessions of a primary that hands over may rely on, beyond the keys.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ServerState {
+    /// The digest of its cache of scripts.
+    pub scripts_digest: u64,
+    /// What is left of a CLIENT PAUSE.
+    pub pause: Option<PauseLeft>,
+    /// The nodes that are in step, and will follow the next primary.
+    pub in_step: Vec<NodeNumber>,
+}
+
+/// The rest of a CLIENT PAUSE.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PauseLeft {
+    /// Whether reads wait too.
+    pub holds_reads: bool,
+    /// How long it lasts.
+    pub time: Duration,
+}
+
+/// Encodes the sources of scripts, each behind a length of 4 bytes.
+#[must_use]
+pub fn encode_scripts<'s>(sources: impl IntoIterator<Item = &'s [u8]>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    sources.into_iter().for_each(|source| put_counted(source, &mut bytes));
+    bytes
+}
+
+/// Decodes them; `None` if they are malformed.
+#[must_use]
+pub fn decode_scripts(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut sources = Vec::new();
+    while !bytes.is_empty() {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (source, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        sources.push(source);
+        bytes = rest;
+    }
+    Some(sources)
 }
 
 /// The groups that a member keeps.
@@ -127,6 +179,13 @@ pub enum ToPrimary {
     Keys,
     /// Its own groups have a flush, so it needs a whole copy.
     NeedsCopy,
+    /// Behind the first message to a primary of version 26: it takes scripts.
+    Scripts {
+        /// The digest of those that it has.
+        digest: u64,
+    },
+    /// It has got [`ToFollower::ServerState`], and so all scripts.
+    HasServerState,
 }
 
 /// Encodes a message whose records are `parts`.
@@ -222,4 +281,21 @@ fn a_message_that_shares_its_records_has_the_same_bytes() {
     let shared = StreamedParts::sharing(&head, vec![Bytes::from_static(b"ab"), value.clone()]);
     assert_eq!(shared.joined(), encode_streamed(&head, &[b"ab", &value]));
     assert_eq!(shared.parts().last().map(|part| part.as_ptr()), Some(value.as_ptr()));
+}
+
+#[test]
+fn scripts_and_the_state_of_a_server_have_the_documented_bytes() {
+    let sources = [&b"return 1"[..], b""];
+    let scripts = encode_scripts(sources);
+    let frame = encode_streamed(&ToFollower::Scripts { replaces: true }, &[&scripts]);
+    assert_eq!(frame, b"\x12\0\0\0\0\0\0\0\x0a\x01\x08\0\0\0return 1\0\0\0\0");
+    assert_eq!(decode_scripts(&scripts), Some(sources.to_vec()));
+    assert!([1, 4, 11, 13].iter().all(|end| decode_scripts(&scripts[..*end]).is_none()));
+
+    let pause = Some(PauseLeft { holds_reads: false, time: Duration::from_secs(9) });
+    let state = ServerState { scripts_digest: 5, pause, in_step: vec![NodeNumber(2)] };
+    let frame = encode_streamed(&ToFollower::ServerState, &[&postcard::to_stdvec(&state).unwrap()]);
+    assert_eq!(frame[8..], *b"\x0b\x05\x01\0\x09\0\x01\x02");
+    let answers = [ToPrimary::Scripts { digest: 5 }, ToPrimary::HasServerState];
+    assert_eq!(answers.map(|head| encode_streamed(&head, &[]).split_off(8)), [vec![4, 5], vec![5]]);
 }

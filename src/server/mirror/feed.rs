@@ -14,6 +14,7 @@ use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::link::StreamEnd;
 use crate::mirror::readers::Readers;
+use crate::mirror::server_state::StateFeed;
 use crate::net::link::LinkError;
 use annulus_core::config::mirror::{CELLS_BYTES_MAX, COPY_PAGE_BYTES, PIECE_BYTES, QUEUED_BYTES_MAX};
 use annulus_core::message::topology::{GroupPosition, ProtocolVersions, Standing};
@@ -59,6 +60,7 @@ pub(super) struct FollowerStream {
     /// The group that completes the cells which it was sent.
     completed_by: u64,
     pub(super) state: Option<FollowerState>,
+    pub(super) server_state: StateFeed,
     pub(super) heard_at: Timestamp,
     /// Whether it gets each group at once, also while the primary saves messages.
     pub(super) is_prompt: bool,
@@ -79,6 +81,7 @@ impl FollowerStream {
             recall: None,
             completed_by: 0,
             state: None,
+            server_state: StateFeed::default(),
             heard_at: now,
             is_prompt: true,
         }
@@ -107,6 +110,11 @@ impl FollowerStream {
         let is_well =
             |state: FollowerState| state.standing == Standing::Whole && state.held > 0 && !state.is_full;
         self.step == Step::Streams && self.recall.is_none() && self.state.is_some_and(is_well)
+    }
+
+    /// Whether scripts would delay neither a copy nor groups from the log.
+    pub(super) fn takes_scripts(&self) -> bool {
+        self.step == Step::Streams && self.recall.is_none()
     }
 
     /// Whether the follower expects groups.
@@ -147,6 +155,12 @@ impl FollowerStream {
                 ((ToPrimary::State(state), _), _) => self.state = Some(state),
                 ((ToPrimary::Keys, keys), Step::AwaitsKeys) => self.step = Step::Repairs(Some(keys.to_vec())),
                 ((ToPrimary::NeedsCopy, _), Step::AwaitsKeys) => self.step = Step::Repairs(None),
+                ((ToPrimary::Scripts { digest }, _), _) if self.server_state == StateFeed::Unasked => {
+                    self.server_state = StateFeed::Asked(digest);
+                }
+                ((ToPrimary::HasServerState, _), _) if self.server_state == StateFeed::Sent => {
+                    self.server_state = StateFeed::Confirmed;
+                }
                 _ => return Err(LinkError::Misplaced),
             }
         }

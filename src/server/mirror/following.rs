@@ -34,6 +34,8 @@ pub(super) struct Following {
     pub(super) primary: PrimaryAddress,
     /// Whether the primary may lack acknowledged writes that this node has.
     is_after_loss: bool,
+    /// Whether the primary's release sends its scripts.
+    has_scripts: bool,
     dialing: Dialing,
     stream: Option<(StreamEnd, Receiver)>,
     /// When the primary was last sent this node's state.
@@ -58,7 +60,8 @@ impl Following {
         now: Timestamp,
     ) -> Self {
         host.heartbeats().follow(term, primary.node);
-        let has_link = topology.nodes[&primary.node].protocol.contain(ProtocolVersions::V24);
+        let protocol = topology.nodes[&primary.node].protocol;
+        let has_link = protocol.contain(ProtocolVersions::V24);
         let mut for_heartbeats = Dialing::new(primary, Purpose::Heartbeats, FOR_HEARTBEATS);
         if topology.mirror.as_ref().is_some_and(|mirror| mirror.succession.avoids.is_some()) {
             // After a hand-over, clients wait for the other handshakes. The stream carries heartbeats meanwhile.
@@ -68,6 +71,7 @@ impl Following {
             term,
             primary,
             is_after_loss,
+            has_scripts: protocol.contain(ProtocolVersions::V26),
             dialing: Dialing::new(primary, Purpose::Follow, TO_PRIMARY),
             stream: None,
             told_at: now,
@@ -178,6 +182,9 @@ impl Following {
         let Some(stream) = self.dialing.attend(host, registry, now) else { return Ok(()) };
         let mut end = StreamEnd::new(stream, registry, TO_PRIMARY)?;
         end.queue(&ToPrimary::Hello { term: self.term, kept: history.backlog.kept() }, &[]);
+        if self.has_scripts {
+            end.queue(&ToPrimary::Scripts { digest: host.shared.programs.library.digest() }, &[]);
+        }
         end.flush()?;
         self.stream = Some((end, Receiver::default()));
         Ok(())

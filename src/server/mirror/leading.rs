@@ -4,6 +4,7 @@
 //! of a later term. Only a commit of this term releases replies. The bytes that are not committed are bounded.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use crate::machine::sockets::Registry;
@@ -11,6 +12,7 @@ use crate::mirror::feed::FollowerStream;
 use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::readers::Reader;
+use crate::mirror::server_state;
 use crate::mirror::showing_uses::ShowingUses;
 use crate::net::link::LinkError;
 use crate::shared::mirror::{FollowerStatus, WorkerRole};
@@ -18,10 +20,10 @@ use annulus_cluster::mirror::{FollowerNews, Grants, Pacing, PrimaryHealth, Tally
 use annulus_core::config::metrics::FOLLOWER_LAG_MS_MAX;
 use annulus_core::config::mirror::{
     BEAT_INTERVAL, COPY_DELAY, DIGEST_INTERVAL, LEASE_WAIT, PACED_BYTES_MAX, QUEUED_BYTES_MAX,
-    UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
+    RECONNECTION_MAX, UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
 };
 use annulus_core::message::topology::{Mirror, Standing};
-use annulus_core::protocol::mirror::{Beat, FollowerState, ToFollower};
+use annulus_core::protocol::mirror::{Beat, FollowerState, ServerState, ToFollower};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
 
@@ -51,6 +53,14 @@ pub(super) struct Leading {
     digest_at: Timestamp,
     next_shard: usize,
     showing_uses: ShowingUses,
+    /// The nodes that count as in step until some time, because they only connect anew after a planned seal.
+    expected: BTreeMap<NodeNumber, Timestamp>,
+    /// Whether the workers were told what this term's majority can promise.
+    has_promised: bool,
+    /// The followers whose streams have had no room for all scripts.
+    lack_scripts: Vec<NodeNumber>,
+    /// What it hands over, once its workers are quiet.
+    server_state: Option<ServerState>,
 }
 
 impl Leading {
@@ -80,7 +90,26 @@ impl Leading {
             digest_at: now.after(DIGEST_INTERVAL),
             next_shard: fastrand::usize(..1 << 16),
             showing_uses: ShowingUses::default(),
+            expected: BTreeMap::new(),
+            has_promised: false,
+            lack_scripts: Vec::new(),
+            server_state: None,
         }
+    }
+
+    /// Has these nodes count as in step while they connect. A request at the level `all` then waits for them.
+    pub(super) fn expect(&mut self, nodes: impl IntoIterator<Item = NodeNumber>, now: Timestamp) {
+        seeded_bug!(LateMemberIsMissing => return);
+        self.expected.extend(nodes.into_iter().map(|node| (node, now.after(RECONNECTION_MAX))));
+    }
+
+    /// The followers that are in step, or count as such.
+    pub(super) fn followers_in_step(&self, now: Timestamp) -> Vec<NodeNumber> {
+        let connected = self.feeds.iter().filter(|feed| self.is_in_step(feed, now)).map(|feed| feed.node);
+        let mut nodes: Vec<NodeNumber> = connected.chain(self.expected.keys().copied()).collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
     }
 
     /// Takes the stream of a follower, in place of an earlier one.
@@ -93,7 +122,9 @@ impl Leading {
 
     /// When it must be attended to without an event.
     pub(super) fn due_at(&self, now: Timestamp) -> Timestamp {
-        if self.owes_flush() {
+        let takes_more =
+            |feed: &FollowerStream| self.lack_scripts.contains(&feed.node) && feed.end.queued_bytes() == 0;
+        if self.owes_flush() || self.feeds.iter().any(takes_more) {
             return now;
         }
         let opens_at = self.begun_at.map_or(self.chosen_at.after(LEASE_WAIT), |_| Timestamp(u64::MAX));
@@ -173,7 +204,7 @@ impl Leading {
         }
         self.heed_disks(host, mirror, now);
         self.commit(host, history);
-        self.count_members_in_step(host, now);
+        self.publish_promises(host, beats, now);
         if history.position().term < self.term {
             self.send_to(host, history, Audience::All);
         }
@@ -188,6 +219,28 @@ impl Leading {
             self.choose_prompt(mirror);
         }
         self.send_to(host, history, if flushes { Audience::All } else { Audience::Prompt });
+        let is_quiet = host.mirror().sessions.quiet.are_all(self.term);
+        if self.is_open() && (beats || is_quiet || !self.lack_scripts.is_empty()) {
+            self.send_server_state(host, is_quiet, now);
+        }
+    }
+
+    /// Sends the followers further scripts, and the rest of the state once the workers of a hand-over are quiet.
+    fn send_server_state(&mut self, host: &Host, is_quiet: bool, now: Timestamp) {
+        if is_quiet && self.server_state.is_none() {
+            let mut in_step = self.followers_in_step(now);
+            if !host.cluster.is_told_to_stop.load(Ordering::Relaxed) {
+                in_step.push(host.cluster.own.node);
+            }
+            self.server_state = Some(server_state::hand_over(host, self.term, in_step, now));
+        }
+        self.lack_scripts.clear();
+        for feed in self.feeds.iter_mut().filter(|feed| feed.takes_scripts()) {
+            if feed.server_state.queue(host, &mut feed.end, self.server_state.as_ref()) {
+                self.lack_scripts.push(feed.node);
+            }
+        }
+        self.each_feed(|feed| Ok(feed.end.flush()?));
     }
 
     /// Reads and counts the answers that have arrived.
@@ -255,13 +308,37 @@ impl Leading {
     fn count_members_in_step(&self, host: &Host, now: Timestamp) {
         seeded_bug!(FollowersCountedAtBeats => if now > self.beat.sent { return });
         let members = self.tally.members();
-        let can_take = |feed: &&FollowerStream| {
-            members.contains(&feed.node)
-                && feed.state.is_some_and(|state| state.standing == Standing::Whole && state.held > 0)
-                && (self.health.advances(feed.node, self.timeouts, now)
-                    || self.fit_followers(now).any(|(node, _)| node == feed.node))
+        let counts = |node: &&NodeNumber| {
+            **node == host.cluster.own.node
+                || self.expected.contains_key(node)
+                || self.feeds.iter().any(|feed| feed.node == **node && self.is_in_step(feed, now))
         };
-        host.mirror().set_members_in_step(self.feeds.iter().filter(can_take).count() + 1, members.len());
+        host.mirror().set_members_in_step(members.iter().filter(counts).count(), members.len());
+    }
+
+    fn is_in_step(&self, feed: &FollowerStream, now: Timestamp) -> bool {
+        feed.state.is_some_and(|state| state.standing == Standing::Whole && state.held > 0)
+            && (self.health.advances(feed.node, self.timeouts, now)
+                || self.fit_followers(now).any(|(node, _)| node == feed.node))
+    }
+
+    /// Tells the workers what the mirror can promise: when the term opens, and so before they serve, and when it
+    /// `beats`. The workers of a process that is chosen again go on meanwhile with what they knew.
+    fn publish_promises(&mut self, host: &Host, beats: bool, now: Timestamp) {
+        let mut expected = std::mem::take(&mut self.expected);
+        let has_arrived =
+            |node| self.feeds.iter().any(|feed| feed.node == node && self.is_in_step(feed, now));
+        expected.retain(|node, until| now < *until && !has_arrived(*node));
+        self.expected = expected;
+        self.count_members_in_step(host, now);
+        let is_due = beats || !self.has_promised;
+        seeded_bug!(DurabilityKnownAtBeats => let is_due = beats);
+        if is_due && self.is_open() {
+            self.has_promised = true;
+            host.mirror().is_durable.store(self.tally.is_durable(host.saves()), Ordering::Relaxed);
+            host.shared.store.set_memory_ceiling(self.tally.memory_bytes_max());
+            seeded_bug!(LimitsOfFollowersIgnored => host.shared.store.set_memory_ceiling(None));
+        }
     }
 
     /// Refuses values while a majority needs a follower whose disk is full. They would use up the space that it keeps
@@ -323,9 +400,6 @@ impl Leading {
             feed.end.queue(&ToFollower::Beat(self.beat), &[]);
         }
         self.tally.set_members(&mirror.members);
-        host.mirror().is_durable.store(self.tally.is_durable(host.saves()), Ordering::Relaxed);
-        host.shared.store.set_memory_ceiling(self.tally.memory_bytes_max());
-        seeded_bug!(LimitsOfFollowersIgnored => host.shared.store.set_memory_ceiling(None));
     }
 
     /// Has the followers compare the next shard, if it is time to.

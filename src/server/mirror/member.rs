@@ -22,6 +22,7 @@ use crate::mirror::history::{MemberGroups, Replacement};
 use crate::mirror::host::Host;
 use crate::mirror::leading::Leading;
 use crate::mirror::readers::Reader;
+use crate::mirror::server_state;
 use crate::mirror::succession::{Abdication, change_of_members, end_of_switch_over};
 use crate::shared::cluster::ClusterSnapshot;
 use crate::shared::messages::ToControl;
@@ -60,6 +61,8 @@ pub(super) struct Member {
     role: WorkerRole,
     /// The term whose sessions were handed back, until a later primary has taken them.
     handed_back: Option<u64>,
+    /// The followers that were in step when its last term as the primary ended.
+    in_step: Vec<NodeNumber>,
     /// What it reports in that term.
     report: Option<MemberReport>,
     /// Whether it has logged that its report waits for its clock.
@@ -81,6 +84,7 @@ impl Member {
             term: Default::default(),
             role: WorkerRole::Waits,
             handed_back: None,
+            in_step: Vec::new(),
             report: None,
             has_logged_wait: false,
             has_failed: false,
@@ -232,6 +236,7 @@ impl Member {
         host.change_lease(Heartbeats::end_term);
         match &mut self.part {
             Part::Leading(leading, _) => {
+                self.in_step = leading.followers_in_step(host.clock.now());
                 (self.has_failed, self.part) = (leading.health.resigns, Part::Sealed(leading.term));
             }
             Part::Following(following) => {
@@ -273,6 +278,7 @@ impl Member {
             host.shared.store.set_memory_ceiling(None);
             host.journal().set_followers_full(false);
             host.mirror().set_members_in_step(0, 0);
+            server_state::step_down(host);
             self.part = Part::Idle;
         }
         let is_free = matches!(self.part, Part::Idle | Part::Sealed(_));
@@ -282,18 +288,7 @@ impl Member {
         };
         let node = &snapshot.topology.nodes[&chosen.node];
         if chosen == process {
-            tracing::info!(term = mirror.term, "this node is the primary");
-            // A member that is chosen after a loss goes on with whatever its store has.
-            if self.history.witness.is_some() {
-                self.history.mend(host, LeftFiles::KeepAside);
-                self.history.witness = None;
-            }
-            // A term that has made a group since may have served without those sessions.
-            let (last, role) = (self.history.position().term, self.role);
-            self.handed_back.take_if(|term| *term != last && role != WorkerRole::Gathers(*term));
-            let timeouts = Timeouts::new(snapshot.topology.settings.primary_timeout_ms);
-            let leading = Leading::new(host, &mut self.history, mirror, timeouts, now);
-            self.part = Part::Leading(Box::new(leading), None);
+            self.lead(host, snapshot, mirror, now);
         } else {
             tracing::info!(term = mirror.term, primary = node.name.text(), "following the primary");
             let address =
@@ -303,6 +298,32 @@ impl Member {
                 Following::new(host, mirror.term, address, &snapshot.topology, is_after_loss, now);
             self.part = Part::Following(Box::new(following));
         }
+    }
+
+    fn lead(&mut self, host: &Host, snapshot: &ClusterSnapshot, mirror: &Mirror, now: Timestamp) {
+        tracing::info!(term = mirror.term, "this node is the primary");
+        // A member that is chosen after a loss goes on with whatever its store has.
+        if self.history.witness.is_some() {
+            self.history.mend(host, LeftFiles::KeepAside);
+            self.history.witness = None;
+        }
+        // A term that has made a group since may have served without those sessions.
+        let (last, role) = (self.history.position().term, self.role);
+        self.handed_back.take_if(|term| *term != last && role != WorkerRole::Gathers(*term));
+        let expected = match self.part {
+            // A process that is chosen again has kept its scripts and its pause.
+            Part::Sealed(term) => {
+                if self.handed_back == Some(term) {
+                    host.mirror().sessions.continued_term.store(term, Ordering::Release);
+                }
+                std::mem::take(&mut self.in_step)
+            }
+            _ => server_state::take_over(host, self.handed_back),
+        };
+        let timeouts = Timeouts::new(snapshot.topology.settings.primary_timeout_ms);
+        let mut leading = Leading::new(host, &mut self.history, mirror, timeouts, now);
+        leading.expect(expected, now);
+        self.part = Part::Leading(Box::new(leading), None);
     }
 
     /// Gives the primary the streams of its term, and ends those that no term will take.
@@ -394,7 +415,7 @@ impl Member {
             }
         }
         let may_undo = mirror.changing.is_some() && has_lasted(CHANGE_WAIT_MAX);
-        match &self.part {
+        match &mut self.part {
             Part::Leading(leading, _) if !leading.is_open() => seal(mirror.changing)
                 .filter(|_| may_undo && !leading.feeds.iter().any(FollowerStream::is_copying)),
             Part::Leading(..) if mirror.primary.is_some_and(|it| !it.is_open) => {
@@ -404,8 +425,14 @@ impl Member {
             Part::Leading(leading, Some(abdication)) => {
                 abdication.seal(host, leading, &self.history, mirror, now)
             }
-            Part::Leading(leading, None) => change_of_members(host, leading, mirror, now)
-                .or_else(|| end_of_switch_over(host, leading, mirror, now)),
+            Part::Leading(leading, None) => {
+                let seal = change_of_members(host, leading, mirror, now)
+                    .or_else(|| end_of_switch_over(host, leading, mirror, now))?;
+                // The followers may end their streams before this node learns of the seal.
+                let fit: Vec<NodeNumber> = leading.fit_followers(now).map(|(node, _)| node).collect();
+                leading.expect(fit, now);
+                Some(seal)
+            }
             Part::Following(following) => {
                 let doubts = following.doubts(now);
                 let is_news = is_member && doubts != mirror.doubts.contains(&process.node);

@@ -24,6 +24,7 @@ mod link;
 mod member;
 mod readers;
 mod receiver;
+mod server_state;
 mod showing_uses;
 mod succession;
 

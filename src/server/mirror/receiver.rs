@@ -11,6 +11,7 @@ use crate::mirror::appliers::Appliers;
 use crate::mirror::history::{MemberGroups, Replacement};
 use crate::mirror::host::Host;
 use crate::mirror::link::Frame;
+use crate::mirror::server_state;
 use crate::net::link::LinkError;
 use crate::shared::mirror::handover::LeftFiles;
 use annulus_cluster::mirror::ArrivingPage;
@@ -112,6 +113,19 @@ fn own_keys(history: &MemberGroups, common: GroupPosition) -> Option<Vec<Box<[u8
     Some(keys)
 }
 
+/// Replaces the keys that the groups after `common` name by these cells; `None` if that is impossible.
+fn rewind(host: &Host, history: &mut MemberGroups, common: GroupPosition, cells: &[u8]) -> Option<()> {
+    let keys = own_keys(history, common)?;
+    tracing::info!(keys = keys.len(), "replacing the keys of changes that were never committed");
+    host.mirror().rewinds.fetch_add(1, Ordering::Relaxed);
+    history.rewind(host, common);
+    load(host, history, None, |loader| {
+        seeded_bug!(OwnGroupsKept => return loader.apply_page(cells));
+        keys.iter().for_each(|key| loader.discard(key));
+        loader.apply_page(cells)
+    })
+}
+
 /// Whether the files may have acknowledged writes that the mirror has lost. Only a copy keeps such files aside.
 fn may_have_lost_writes(host: &Host, history: &MemberGroups) -> bool {
     let lost_in = host.cluster.snapshot().topology.mirror.as_ref().map_or(0, |mirror| mirror.lost_in);
@@ -167,16 +181,7 @@ impl Receiver {
                 self.phase = Phase::Rewinds(common);
             }
             (ToFollower::Cells { until }, Phase::Rewinds(common)) => {
-                let keys = own_keys(history, common).ok_or(Trouble::Misplaced)?;
-                tracing::info!(keys = keys.len(), "replacing the keys of changes that were never committed");
-                host.mirror().rewinds.fetch_add(1, Ordering::Relaxed);
-                history.rewind(host, common);
-                let replace = |loader: &mut Loader<'_>| {
-                    seeded_bug!(OwnGroupsKept => return loader.apply_page(records));
-                    keys.iter().for_each(|key| loader.discard(key));
-                    loader.apply_page(records)
-                };
-                load(host, history, None, replace).ok_or(Trouble::Misplaced)?;
+                rewind(host, history, common, records).ok_or(Trouble::Misplaced)?;
                 self.phase = Phase::CatchesUp(until);
             }
             (ToFollower::Copy { after }, Phase::Begun | Phase::Rewinds(_)) => {
@@ -204,6 +209,13 @@ impl Receiver {
                 host.shared
                     .store
                     .adopt_uses(TokenSpan { first: RingToken(first), last: RingToken(last) }, records);
+            }
+            (ToFollower::Scripts { replaces }, _) => {
+                server_state::receive_scripts(host, replaces, records).ok_or(Trouble::Misplaced)?;
+            }
+            (ToFollower::ServerState, _) => {
+                server_state::receive_state(host, term, records).ok_or(Trouble::Misplaced)?;
+                answers.push(encode_streamed(&ToPrimary::HasServerState, &[]).into());
             }
             _ => return Err(Trouble::Misplaced),
         }

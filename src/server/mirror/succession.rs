@@ -11,9 +11,10 @@ use std::time::Duration;
 use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::leading::Leading;
+use crate::mirror::server_state::StateFeed;
 use crate::shared::mirror::WorkerRole;
 use annulus_core::config::mirror::{
-    CHANGE_WAIT_MAX, DRAIN_MAX, HAND_BACK_MIN, MEMBERS_MAX, WORKER_STUCK_MIN,
+    CHANGE_WAIT_MAX, DRAIN_MAX, HAND_BACK_MIN, MEMBERS_MAX, PREPARATION_MAX, WORKER_STUCK_MIN,
 };
 use annulus_core::message::topology::{Mirror, MirrorChange, Succession};
 use annulus_core::seeded_bug::seeded_bug;
@@ -24,7 +25,8 @@ use annulus_core::types::{NodeNumber, Timestamp};
 pub(super) struct Abdication {
     heir: NodeNumber,
     since: Timestamp,
-    /// When the workers were told to hand the sessions back.
+    /// When the workers were told to begin no further request, and to hand the sessions back.
+    drains_at: Option<Timestamp>,
     hands_back_at: Option<Timestamp>,
 }
 
@@ -73,6 +75,7 @@ impl Abdication {
         can_open(host, leading, &members, now).then(|| Self {
             heir,
             since: present.map_or(now, |it| it.since),
+            drains_at: present.and_then(|it| it.drains_at),
             hands_back_at: None,
         })
     }
@@ -85,6 +88,11 @@ impl Abdication {
             && leading.fit_followers(now).any(|(node, state)| node == self.heir && state.held == last)
     }
 
+    /// What the heir has of the scripts and the pause.
+    fn state_of_heir(self, leading: &Leading) -> StateFeed {
+        leading.feeds.iter().find(|feed| feed.node == self.heir).map(|it| it.server_state).unwrap_or_default()
+    }
+
     /// The role of the workers, which have the `present` one.
     pub(super) fn role(
         &mut self,
@@ -93,11 +101,19 @@ impl Abdication {
         present: WorkerRole,
         now: Timestamp,
     ) -> WorkerRole {
+        // Clients are served while the scripts travel.
+        let prepares =
+            self.state_of_heir(leading).lacks_scripts(host) && now < self.since.after(PREPARATION_MAX);
+        seeded_bug!(ScriptsSentInPause => let prepares = false);
+        if prepares && self.drains_at.is_none() && present == WorkerRole::Serves {
+            return present;
+        }
+        let drains_at = *self.drains_at.get_or_insert(now);
         let is_drained = present != WorkerRole::Serves
             && !matches!(present, WorkerRole::Gathers(_))
             && self.is_drained(host, leading, history, now);
         seeded_bug!(SealedBeforeDrained => let is_drained = true);
-        if is_drained || now >= self.since.after(DRAIN_MAX) {
+        if is_drained || now >= drains_at.after(DRAIN_MAX) {
             self.hands_back_at.get_or_insert(now);
         }
         match self.hands_back_at {
@@ -117,8 +133,9 @@ impl Abdication {
         now: Timestamp,
     ) -> Option<MirrorChange> {
         let own = host.cluster.own.node;
-        let is_late = now >= self.since.after(DRAIN_MAX).max(self.hands_back_at?.after(HAND_BACK_MIN));
-        let is_drained = self.is_drained(host, leading, history, now);
+        let is_late = now >= self.drains_at?.after(DRAIN_MAX).max(self.hands_back_at?.after(HAND_BACK_MIN));
+        let is_drained =
+            self.is_drained(host, leading, history, now) && self.state_of_heir(leading).is_complete();
         seeded_bug!(SealedBeforeDrained => let is_drained = true);
         let toggles = Some(own).filter(|own| mirror.leaving.contains(own) && mirror.changing.is_none());
         let succession = Succession { prefers: Some(self.heir), avoids: Some(own) };

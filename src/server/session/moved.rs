@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::session::Session;
 use crate::session::binding::Binding;
 use crate::session::transaction::Stage;
+use crate::session::{Protocol, Session};
 use crate::tracking::session::{Exception, Mode, Tracking};
 use annulus_command::codec::{owned_bytes, owned_whole};
 use annulus_command::spec::{entry, find};
@@ -128,6 +128,11 @@ impl Session {
     /// Whether it has no state that must stay on this node.
     pub(crate) const fn can_move(&self) -> bool {
         self.capture.current.is_none() && !self.capture.wants_rdb_only && self.trace.is_none()
+    }
+
+    /// Whether its client may rely on the scripts of a primary, if it has last run a request in this term.
+    pub(crate) fn relies_on_scripts(&self, term: Option<u64>) -> bool {
+        term.is_some() && self.protocol != Protocol::Native
     }
 
     /// A session without any state, for the same connection.

@@ -4,7 +4,7 @@
 //! has adopted a role in which it changes nothing. The lease changes only under the lock of the heartbeats.
 
 pub(crate) mod handover;
-mod sessions;
+pub(crate) mod sessions;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};

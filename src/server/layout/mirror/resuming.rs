@@ -1,7 +1,7 @@
 //! Brings the sessions that a primary has handed back to the next one, and continues them there.
 //!
 //! Invariant: a session that has run requests is continued only while the next primary gathers those of its term. A
-//! later one may have missed a message or a kill, and is closed.
+//! later one may have missed a message or a kill, and is closed. So is one whose scripts this primary lacks.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -83,6 +83,12 @@ impl Connections {
         connection.continue_passed(engine, &moved.passed)?;
         connection.session.continue_moved(&mut moved, engine.now);
         let Some(term) = moved.term else { return Ok(()) };
+        let continued =
+            engine.shared.mirror.as_ref().map(|it| it.sessions.continued_term.load(Ordering::Acquire));
+        seeded_bug!(SessionOutlivesScripts => let continued = Some(term));
+        if connection.session.relies_on_scripts(moved.term) && continued != Some(term) {
+            return Err("this primary lacks the scripts of the last one".into());
+        }
         let (session, subscribers) = (&mut connection.session, &mut self.channels.subscribers);
         session.set_binding(Binding::Draining);
         subscribers.resume(engine, slot, moved.subscriptions).map_err(|error| error.to_string())?;

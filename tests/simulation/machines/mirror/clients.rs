@@ -16,6 +16,7 @@ use support::harness::Reply;
 use super::Count;
 use super::histories::{HISTORIES, Histories};
 use super::ledger::Ledger;
+use super::scripts::Scripts;
 use crate::machines::cluster::{Cluster, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::system::{MachineId, OUTSIDE};
@@ -36,6 +37,7 @@ pub(super) struct Clients {
     cluster: Rc<Cluster>,
     histories: Histories,
     ledger: Ledger,
+    scripts: Scripts,
     stops: Cell<bool>,
     threads: RefCell<Vec<Handle>>,
     subscribers: RefCell<Vec<Handle>>,
@@ -49,6 +51,7 @@ impl Clients {
             cluster: Rc::clone(cluster),
             histories: Histories::default(),
             ledger: Ledger::default(),
+            scripts: Scripts::default(),
             stops: Cell::default(),
             threads: RefCell::default(),
             subscribers: RefCell::default(),
@@ -63,6 +66,9 @@ impl Clients {
             for writes in [true, false] {
                 threads.push(clients.spawn(move |it| it.ledger.keep(&it.cluster, node, writes, &it.stops)));
             }
+        }
+        for node in 0..cluster.layout.nodes {
+            threads.push(clients.spawn(move |it| it.scripts.call(&it.cluster, node, &it.stops)));
         }
         threads.extend((0..OUTSIDE).map(|node| clients.spawn(move |it| it.watch(node))));
         clients.threads.replace(threads);
@@ -159,6 +165,7 @@ impl Clients {
         self.histories.conclude(&mut self.connect().ok_or("a healthy node does not accept")?)?;
         self.subscribers.take().into_iter().for_each(|thread| cluster.system.join(thread));
         count.note("entries", self.ledger.judge(cluster)?);
+        count.note("scripts found", self.scripts.judge()?);
         cluster.members().into_iter().for_each(|node| self.look_at(node));
         for (node, [copies, rewinds, differences]) in self.seen.take().into_iter().enumerate() {
             if differences > 0 {

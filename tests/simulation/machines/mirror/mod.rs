@@ -1,8 +1,8 @@
 //! Mirrors of random layouts under random faults are one server: the history of their clients is strictly serializable.
 //!
 //! Invariant: only one member at a time loses data, so a mirror must heal without a counted loss, and all its stores
-//! must then be equal. `clients` send the requests of `histories` and `ledger`, `hits` has the faults, and `stores`
-//! compares. `clocks`, `round_trips` and `stops` are tests of their own.
+//! must then be equal. `clients` send the requests of `histories`, `ledger` and `scripts`, `hits` has the faults, and
+//! `stores` compares. `clocks`, `round_trips` and `stops` are tests of their own.
 
 mod clients;
 mod clocks;
@@ -10,6 +10,7 @@ mod histories;
 mod hits;
 mod ledger;
 mod round_trips;
+mod scripts;
 mod stops;
 mod stores;
 
@@ -174,7 +175,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     assert!(done > 100 * seeds && unknown > 0 && messages > 0 && entries > 20 * seeds, "{count:?}");
     if seeds >= 500 {
         let names = Hit::all().into_iter().map(|hit| hit.to_string());
-        let mut events = names.chain(["copies", "rewinds", "evicted"].map(String::from));
+        let mut events = names.chain(["copies", "rewinds", "evicted", "scripts found"].map(String::from));
         assert_eq!(events.find(|what| count.of(what) == 0), None);
         assert_eq!(count.requests.lacks(Mix::ExpiringField), [""; 0]);
     }

@@ -13,6 +13,7 @@ mod level_all;
 mod notifications;
 mod operations;
 mod passing;
+mod server_state;
 mod stalls;
 mod switch_overs;
 mod taken_shards;

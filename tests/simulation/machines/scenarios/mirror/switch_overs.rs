@@ -17,16 +17,16 @@ use crate::machines::system::MachineId;
 
 const MISSED: &str = "a subscriber has missed a message";
 
-fn scenario(run: fn(&Rc<Cluster>) -> Verdict) -> Scenario {
+pub(super) fn scenario(run: fn(&Rc<Cluster>) -> Verdict) -> Scenario {
     Scenario(Layout { workers: 2, ..mirror(Durability::None) }, run)
 }
 
 /// Asks for a switch-over. The operator's connection needs no primary.
-fn ask(cluster: &Cluster, heir: MachineId) -> Verdict<Connection> {
+pub(super) fn ask(cluster: &Cluster, heir: MachineId) -> Verdict<Connection> {
     post(cluster, heir, &["CLUSTER", "SWITCH-OVER", &name(heir)])
 }
 
-fn switch_over(cluster: &Cluster, heir: MachineId) -> Verdict {
+pub(super) fn switch_over(cluster: &Cluster, heir: MachineId) -> Verdict {
     let _operator = ask(cluster, heir)?;
     successor(cluster, &[heir]).map(drop)
 }
@@ -35,11 +35,11 @@ fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-fn send(client: &Connection, lines: &[&str]) -> Verdict {
+pub(super) fn send(client: &Connection, lines: &[&str]) -> Verdict {
     lines.iter().try_for_each(|line| client.post(&[&words(line)])).map_err(|error| error.to_string())
 }
 
-fn next(client: &mut Connection) -> Verdict<String> {
+pub(super) fn next(client: &mut Connection) -> Verdict<String> {
     client
         .reply()
         .map(|reply| format!("{reply:?}"))
@@ -47,28 +47,28 @@ fn next(client: &mut Connection) -> Verdict<String> {
 }
 
 /// Sends a command, and returns its reply.
-fn says(client: &mut Connection, line: &str) -> Verdict<String> {
+pub(super) fn says(client: &mut Connection, line: &str) -> Verdict<String> {
     send(client, &[line])?;
     next(client)
 }
 
 /// A client of this node that has run these commands.
-fn client(cluster: &Cluster, node: MachineId, lines: &[&str]) -> Verdict<Connection> {
+pub(super) fn client(cluster: &Cluster, node: MachineId, lines: &[&str]) -> Verdict<Connection> {
     let mut client = cluster.connect(node)?;
     lines.iter().try_for_each(|line| says(&mut client, line).map(drop))?;
     Ok(client)
 }
 
 /// One such client on each member.
-fn everywhere(cluster: &Cluster, lines: &[&str]) -> Verdict<Vec<Connection>> {
+pub(super) fn everywhere(cluster: &Cluster, lines: &[&str]) -> Verdict<Vec<Connection>> {
     (0..3).map(|node| client(cluster, node, lines)).collect()
 }
 
-fn expect(found: &str, expected: &str, why: &str) -> Verdict {
+pub(super) fn expect(found: &str, expected: &str, why: &str) -> Verdict {
     ensure(found == expected, &format!("{why}: {found} instead of {expected}"))
 }
 
-fn message(content: &str) -> String {
+pub(super) fn message(content: &str) -> String {
     format!(r#"["message", "news", "{content}"]"#)
 }
 
