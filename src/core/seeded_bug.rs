@@ -876,6 +876,16 @@ pub enum SeededBug {
     DurabilityKnownAtBeats,
     /// A new primary takes a member for missing that has not connected yet.
     LateMemberIsMissing,
+    /// A hand-over ends a long script only together with the commands that wait for its keys.
+    LargeCommandsEndLast,
+    /// A hand-over waits for any command that has begun.
+    CommandDelaysHandOver,
+    /// A hand-over waits until a monitor has read its lines.
+    MonitorDelaysHandOver,
+    /// A hand-over waits until a client that is being closed has read its replies.
+    ClosingClientDelaysHandOver,
+    /// The next primary waits for a session of many bytes as for any other.
+    BulkySessionAwaited,
     /// Writes run although much waits for a commit, and are refused beyond a bound.
     BurstRefused,
 }

@@ -1,5 +1,7 @@
 //! A planned change of a mirror's primary closes no connection of a node that goes on running.
 
+use std::collections::BTreeSet;
+
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
@@ -107,6 +109,73 @@ fn unread_replies_long_transactions_and_a_part_of_a_request_move() {
         (0..8).for_each(|_| assert!(deaf.reply() == Reply::bulk(&long)));
         assert_eq!(call(deaf, "STRLEN long"), Reply::Integer(2 << 20));
     }
+}
+
+#[test]
+fn scripts_move_on_a_full_node_and_into_a_transaction() {
+    let mut cluster = mirror(3, &[]);
+    let [first, second, third] = roles(&cluster);
+    let mut client = client(&cluster, third, &["SCRIPT LOAD return(2)"]);
+    let source = "return redis.sha1hex(ARGV[1] or '')";
+    let sha = client.call(&["EVAL", source, "0", source]).text();
+    assert_eq!(call(&mut client, "SETRANGE long 2000000 x"), Reply::Integer(2_000_001));
+    for node in [first, second, third] {
+        assert_eq!(call(&mut cluster.resp(node), "CONFIG SET maxmemory 1mb"), Reply::ok());
+    }
+    wait_until("it is full", || call(&mut client, "SET key value") != Reply::ok());
+    assert_eq!(call(&mut client, "MULTI"), Reply::ok());
+    assert_eq!(client.call(&["EVALSHA", &sha, "0", source]), Reply::Simple("QUEUED".into()));
+    switch_over(&cluster, second);
+    assert_eq!(call(&mut client, "EXEC"), list([&sha]));
+    cluster.nodes[second].end(Signal::TERM);
+    assert_eq!(client.call(&["EVALSHA", &sha, "0", source]), Reply::bulk(&sha));
+}
+
+#[test]
+fn a_scan_goes_on_with_the_cursor_of_the_last_primary() {
+    let cluster = mirror(3, &[]);
+    let [first, second, third] = roles(&cluster);
+    let members = (0..2_000).map(|number| format!("m{number} v")).collect::<Vec<_>>().join(" ");
+    let mut client = client(&cluster, third, &[&format!("MSET {members}"), &format!("HSET hash {members}")]);
+    for (scan, heir) in [("SCAN", second), ("HSCAN hash", first)] {
+        let mut cursor = "0".to_owned();
+        let mut found = BTreeSet::new();
+        for turn in 0.. {
+            let Reply::List(page) = call(&mut client, &format!("{scan} {cursor} MATCH m* COUNT 300")) else {
+                panic!()
+            };
+            let [next, Reply::List(names)] = &page[..] else { panic!("{page:?}") };
+            found.extend(names.iter().map(|name| name.clone().text()).filter(|name| name != "v"));
+            cursor = next.clone().text();
+            match turn {
+                0 => switch_over(&cluster, heir),
+                _ if cursor == "0" => break,
+                _ => {}
+            }
+        }
+        assert_eq!(found.len(), 2_000, "{scan}");
+    }
+}
+
+#[test]
+fn a_script_that_never_ends_and_a_huge_transaction_are_closed_alone() {
+    let cluster = mirror(3, &["--program-time-max", "60000"]);
+    let [first, second, third] = roles(&cluster);
+    let mut subscribers = [first, second, third].map(|node| client(&cluster, node, &["SUBSCRIBE news"]));
+    let mut queuing = client(&cluster, first, &["MULTI"]);
+    for _ in 0..5 {
+        assert_eq!(queuing.call(&["SET", "long", &"v".repeat(8 << 20)]), Reply::Simple("QUEUED".into()));
+    }
+    let mut other = client(&cluster, third, &["DEL key"]);
+    let mut busy = client(&cluster, second, &["DEL key"]);
+    let script = "redis.call('SET', KEYS[1], 'v') redis.log(redis.LOG_WARNING, 'begun') while true do end";
+    busy.send(&request(&["EVAL", script, "1", "key"]));
+    cluster.logs(first, &["begun"]);
+    switch_over(&cluster, second);
+    assert_eq!([busy.rest(), queuing.rest()], [b""; 2]);
+    assert_eq!(call(&mut other, "EXISTS key long"), Reply::Integer(0));
+    assert_eq!(call(&mut other, "PUBLISH news hello"), Reply::Integer(3));
+    subscribers.iter_mut().for_each(|it| assert_eq!(it.reply(), list(["message", "news", "hello"])));
 }
 
 #[test]

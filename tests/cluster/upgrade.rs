@@ -8,12 +8,15 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use annulus::client::Operations;
 use annulus::message::topology::ProtocolVersions;
+use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client, Reply, wait_until};
+use support::harness::{Client, Reply, request, wait_until};
 use support::needs::{Need, former_release};
 
 use crate::cluster::nodes::{Cluster, name};
+use crate::cluster::operating::exits;
 use crate::cluster::rolling::restart_each;
 
 #[test]
@@ -139,5 +142,71 @@ fn the_members_of_a_mirror_are_upgraded_under_writes_through_all_of_them() {
             client.info("protocol") == u64::from(ProtocolVersions::OWN.newest)
         });
         assert_eq!((client.info("losses"), client.info("mirror_differences")), (0, 0));
+    }
+}
+
+/// A client that has sent a script once, and then calls it by its SHA-1 for as long as its connection lasts.
+struct ScriptUser(Client, String);
+
+impl ScriptUser {
+    fn new(cluster: &Cluster, node: usize, comment: &str) -> Self {
+        let source = format!("return redis.sha1hex(ARGV[1]) --{node} {comment}");
+        let mut client = cluster.resp(node);
+        let sha = client.call(&["EVAL", &source, "0", &source]).text();
+        Self(client, sha)
+    }
+
+    /// Whether its connection is open. If so, it must find its script.
+    fn goes_on(&mut self) -> bool {
+        let is_sent = self.0.try_send(&request(&["EVALSHA", &self.1, "0", ""]));
+        let reply = is_sent.then(|| self.0.next_reply()).flatten();
+        assert!(!matches!(reply, Some(Reply::Error(_))), "{reply:?}");
+        reply.is_some()
+    }
+}
+
+#[test]
+fn no_connection_outlives_its_scripts_during_an_upgrade() {
+    if !Need::FormerRelease.is_met() {
+        return;
+    }
+    let mut cluster = Cluster::start_program(3, &former_release(), &["--layout", "mirror"]);
+    let switch_over = |cluster: &Cluster, heir: usize| {
+        exits(cluster, heir, "wait", 0);
+        if cluster.resp(heir).info("mirror_is_primary") == 0 {
+            exits(cluster, heir, &format!("switch-over {}", name(heir)), 0);
+        }
+    };
+    let upgrade = |cluster: &mut Cluster, node: usize| {
+        let address = cluster.nodes[node].address;
+        cluster.program = None;
+        cluster.nodes[node].end(Signal::TERM);
+        cluster.restart_at(node, address);
+        exits(cluster, node, "wait", 0);
+    };
+    switch_over(&cluster, 0);
+    let is_mixed = cluster.resp(0).info("protocol") < u64::from(ProtocolVersions::V26);
+    upgrade(&mut cluster, 2);
+    // The new node passes sessions on to a successor of the former release, takes them, and gives them.
+    for (heir, nodes) in [(1, &[2][..]), (2, &[0, 1, 2]), (0, &[0, 1, 2])] {
+        let mut users: Vec<_> = nodes.iter().map(|node| ScriptUser::new(&cluster, *node, "mixed")).collect();
+        let mut native = cluster.native(2, Level::Quorum);
+        native.put(b"key", b"value").unwrap();
+        switch_over(&cluster, heir);
+        users.iter_mut().for_each(|user| assert_eq!(user.goes_on(), !is_mixed, "n{heir}"));
+        assert_eq!(native.get(b"key").unwrap().unwrap().value, b"value");
+    }
+    // A script that is sent before the protocol rises moves afterwards.
+    upgrade(&mut cluster, 1);
+    switch_over(&cluster, 1);
+    let mut users = [1, 2].map(|node| ScriptUser::new(&cluster, node, "early"));
+    upgrade(&mut cluster, 0);
+    let newest = u64::from(ProtocolVersions::OWN.newest);
+    wait_until("all use the newest protocol", || {
+        (0..3).all(|node| cluster.resp(node).info("protocol") == newest)
+    });
+    for heir in [0, 2] {
+        switch_over(&cluster, heir);
+        assert!(users.iter_mut().all(ScriptUser::goes_on));
     }
 }

@@ -66,3 +66,15 @@ pub const KILL_KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// Maximum number of kept kills that name a user, and of others.
 pub const KILLS_KEPT_MAX: usize = 1024;
+
+/// A primary that hands over cancels the scripts and large commands that still run after this time.
+pub const LARGE_COMMAND_WAIT_MAX: Duration = Duration::from_millis(400);
+
+/// No step of a hand-over waits longer for one connection. The margin is for commands that have waited for large ones.
+pub const CONNECTION_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// A session that takes more bytes than these to move is bulky, and so has only that time.
+pub const BULKY_SESSION_BYTES: usize = 64 << 10;
+
+/// A worker hands back bulky sessions of at most so many bytes in all, because it copies them in one turn.
+pub const BULKY_SESSIONS_BYTES_MAX: usize = 32 << 20;

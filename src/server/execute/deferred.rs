@@ -1,10 +1,10 @@
 //! A request of a node with all keys that cannot end at once: it is large, or it is [hindered](super::hindrance).
 //!
-//! Invariant: it takes effect at one moment, and whether or not its client is still there. It holds no lock while it
-//! waits. A large program holds and claims its keys while a helper evaluates it, so other commands rarely outdate its
-//! result; after a few evaluations the helper runs it under the locks. No request waits for ever: one that others have
-//! passed a few times goes ahead of them, a helper sleeps on a shard that stays taken, and the try of a woken client
-//! waits for no other program. The worker resumes a request whenever it is reminded.
+//! Invariant: it takes effect at one moment, and whether or not its client is still there, unless a hand-over cancels
+//! it. It holds no lock while it waits. A large program holds and claims its keys while a helper evaluates it, so other
+//! commands rarely outdate its result; after a few evaluations the helper runs it under the locks. No request waits for
+//! ever: one that others have passed a few times goes ahead of them, a helper sleeps on a shard that stays taken, and
+//! the try of a woken client waits for no other program. The worker resumes a request whenever it is reminded.
 
 use std::mem;
 use std::sync::Arc;
@@ -125,6 +125,7 @@ pub(crate) struct Deferred {
     pub(crate) spent_ns: u64,
     /// Whether it has been too much work for its worker.
     pub(crate) is_large: bool,
+    is_cancelled: bool,
     /// Who has sent a program, for audit lines. The client may have left when it ends.
     pub(crate) actor: Option<Actor>,
 }
@@ -165,6 +166,7 @@ impl Deferred {
             arrived: engine.now,
             spent_ns: 0,
             is_large: false,
+            is_cancelled: false,
             actor: None,
         });
         deferred.queue(engine, hindrance);
@@ -189,15 +191,33 @@ impl Deferred {
         mem::take(&mut self.work.out)
     }
 
+    /// Has it make no further try, and releases its keys. A try that a helper is making may still succeed.
+    pub(crate) fn cancel(&mut self) {
+        if !mem::replace(&mut self.is_cancelled, true) {
+            self.shared.holds.leave(&mut self.ticket);
+            self.shared.remind_waiting();
+        }
+    }
+
+    pub(crate) const fn is_cancelled(&self) -> bool {
+        self.is_cancelled
+    }
+
+    /// Whether a helper has ended its try, and the worker has yet to take the result.
+    pub(crate) fn has_ended(&self) -> bool {
+        matches!(&self.state, State::Delegated(delegated) if delegated.has_ended())
+    }
+
     /// Goes on as far as it can, and returns its result if it has ended.
     pub(crate) fn resume(&mut self, engine: &mut Engine) -> Option<Result<Outcome, CommandError>> {
         loop {
             let tried = match &self.state {
+                &State::Hindered(hindrance) if self.is_cancelled => Err(hindrance),
                 &State::Hindered(hindrance) => self.try_after(engine, hindrance)?,
                 State::Delegated(delegated) => {
                     let ((work, tried), spent_ns) = delegated.take(engine)?;
                     (self.work, self.spent_ns) = (work, self.spent_ns + spent_ns);
-                    if self.work.claiming.is_some() {
+                    if self.work.claiming.is_some() && !self.is_cancelled {
                         self.evaluate_aside(engine);
                         return None;
                     }
@@ -208,6 +228,7 @@ impl Deferred {
             };
             match tried {
                 Ok(result) => return Some(self.store.check(&self.shared).and(result)),
+                Err(_) if self.is_cancelled => return Some(Err(Failure::Refused(Cause::NotOpen).into())),
                 Err(hindrance) => self.queue(engine, hindrance),
             }
             if matches!(self.state, State::Hindered(Hindrance::Taken)) {

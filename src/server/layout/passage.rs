@@ -18,7 +18,7 @@ use crate::shared::listing::Listing;
 use crate::shared::mirror::{PrimaryAddress, WorkerRole};
 use crate::shared::trunk_places::TrunkPlace;
 use annulus_cluster::link::{GrantedLease, HeldLease};
-use annulus_core::config::passing::{IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
+use annulus_core::config::passing::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
 use annulus_core::protocol::handshake::Handshake;
 use annulus_core::types::Timestamp;
 
@@ -46,6 +46,10 @@ pub(crate) struct Passing {
     /// The role that the worker acts on, and the number of the change that brought it.
     pub(super) role: WorkerRole,
     pub(super) change: u64,
+    /// When the worker has begun to act on it.
+    pub(super) role_since: Timestamp,
+    /// The bytes of the bulky sessions that it has handed back since.
+    pub(super) bulky_bytes: usize,
     /// The number of the last change that has closed the bound connections.
     pub(super) closed_in: u64,
     /// Whether the worker has yet to report that it has carried out this change.
@@ -77,6 +81,8 @@ impl Default for Passing {
         Self {
             role: WorkerRole::default(),
             change: 0,
+            role_since: Timestamp::default(),
+            bulky_bytes: 0,
             closed_in: 0,
             is_adopting: false,
             has_served: false,
@@ -108,6 +114,16 @@ impl Passing {
     /// Whether blocked clients must take nothing, because sessions are moving.
     pub(crate) const fn holds_tries(&self) -> bool {
         matches!(self.role, WorkerRole::HandsBack(_) | WorkerRole::Gathers(_))
+    }
+
+    /// Whether this node is a primary that hands over.
+    pub(crate) const fn hands_over(&self) -> bool {
+        matches!(self.role, WorkerRole::Drains | WorkerRole::HandsBack(_))
+    }
+
+    /// Whether the present step of a hand-over has waited long enough for single connections.
+    pub(super) fn is_overdue(&self, now: Timestamp) -> bool {
+        now >= self.role_since.after(CONNECTION_WAIT_MAX)
     }
 
     pub(super) fn attend_by(&mut self, at: Timestamp) {
@@ -231,4 +247,6 @@ pub(crate) struct Upstream {
     /// If this node ends the passage, since when the primary has been silent.
     pub(super) silent_since: Option<Timestamp>,
     pub(super) recall: Recall,
+    /// The bytes that have arrived since the recall.
+    pub(super) recalled_bytes: usize,
 }

@@ -1,6 +1,7 @@
 //! Writes the lines that wait for a worker's monitors, at the end of a turn.
 //!
-//! Invariant: lines stand between replies, and leave their backlog only when all earlier output is sent.
+//! Invariant: lines stand between replies, and leave their backlog only when all earlier output is sent, or when
+//! their session moves to another primary.
 
 use crate::execute::engine::Engine;
 use crate::monitor::shared::Backlog;
@@ -34,7 +35,10 @@ impl Connections {
                 self.monitors.forget(engine, slot);
                 self.queue(slot);
             } else if let Some(backlog) = backlog {
-                self.send_backlog(engine, slot, backlog);
+                if !backlog.is_empty() {
+                    self.send_backlog(engine, slot, backlog);
+                    self.settle(engine, slot);
+                }
             } else {
                 has_more |= !monitor.backlog().is_empty();
             }
@@ -42,10 +46,15 @@ impl Connections {
         has_more
     }
 
-    fn send_backlog(&mut self, engine: &mut Engine, slot: usize, backlog: Backlog) {
-        if backlog.is_empty() {
-            return;
+    /// Puts the lines that wait behind the output of a connection that is about to move, even if that is unread.
+    pub(crate) fn send_last_monitor_lines(&mut self, engine: &mut Engine, slot: usize) {
+        let backlog = self.monitors.0.get(&slot).map(|monitor| monitor.take()).unwrap_or_default();
+        if !backlog.is_empty() && may_monitor(&self.slab[slot].session) {
+            self.send_backlog(engine, slot, backlog);
         }
+    }
+
+    fn send_backlog(&mut self, engine: &mut Engine, slot: usize, backlog: Backlog) {
         let mut output = self.take_output(slot);
         output.give(backlog.lines);
         if backlog.dropped > 0 {
@@ -53,7 +62,6 @@ impl Connections {
             write_gap(output.bytes(), Origin { at_us, database: Space::DEFAULT, client }, backlog.dropped);
         }
         self.send_unless_held(engine, slot, output);
-        self.settle(engine, slot);
     }
 }
 

@@ -43,11 +43,6 @@ impl WorkerMonitors {
         self.0.get(&slot).map(|monitor| monitor.sample)
     }
 
-    /// Whether lines wait for a connection.
-    pub(crate) fn has_lines(&self, slot: usize) -> bool {
-        self.0.get(&slot).is_some_and(|monitor| !monitor.backlog().is_empty())
-    }
-
     /// Ends the monitoring of a connection, if it monitors.
     pub(crate) fn forget(&mut self, engine: &Engine, slot: usize) {
         if let Some(monitor) = self.0.remove(&slot) {

@@ -12,13 +12,14 @@ use crate::execute::flushes;
 use crate::execute::programs::{count_error, reply_with};
 use crate::execute::refusals::log_refusals;
 use crate::layout::Layout;
-use crate::session::ConnectionId;
 use crate::session::transaction::Stage;
+use crate::session::{ConnectionId, Presence};
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use crate::worker::dispatch::log_if_slow;
 use crate::worker::transactions::prepare_reply;
 use annulus_command::CommandError;
+use annulus_command::program_error::ProgramError;
 use annulus_core::config::work;
 use annulus_core::message::trace::Work;
 use annulus_program::Outcome;
@@ -97,7 +98,13 @@ impl Connections {
         if let (Ok(outcome), Some(actor)) = (&result, deferred.actor.take()) {
             flushes::audit(outcome, || actor);
         }
+        // Another worker's part in a hand-over may have killed the script before this one has cancelled it.
+        let is_killed = matches!(result, Err(CommandError::Program(ProgramError::Killed(_))));
+        let is_cut_off = deferred.is_cancelled() && result.is_err() || is_killed && self.passing.hands_over();
         drop(deferred);
+        if is_cut_off && self.presence(client) != Presence::Gone {
+            self.cut_off(engine, client.slot);
+        }
         // Each reply costs a write to a socket.
         engine.budget.charge(work::STEPS_PER_REPLY);
         // The worker then sends wake-ups and invalidations, and computes anew how long it may sleep.

@@ -37,12 +37,18 @@ impl Upstream {
             read_closed: false,
             silent_since: None,
             recall,
+            recalled_bytes: 0,
         }
     }
 
     /// Whether this node or the primary has begun to end the passage.
     pub(super) const fn is_ending(&self) -> bool {
         self.silent_since.is_some() || !matches!(self.recall, Recall::None)
+    }
+
+    /// Whether its session may still come back.
+    pub(super) const fn may_return(&self) -> bool {
+        !self.read_closed || !matches!(self.recall, Recall::None)
     }
 
     pub(super) fn note(&mut self, event: &Event) {
@@ -209,6 +215,9 @@ impl Connections {
             return true;
         }
         let Some(bytes) = upstream.receive(engine.now, space) else { return false };
+        if !matches!(upstream.recall, Recall::None) {
+            upstream.recalled_bytes += bytes.len();
+        }
         if let Recall::Returning(message) = &mut upstream.recall {
             message.extend(bytes);
         } else if !bytes.is_empty() {

@@ -9,7 +9,6 @@
 //! follower:                      └─► Finish ┘                                                             held ◄┘
 //! ```
 
-use std::mem;
 use std::time::Duration;
 
 use crate::execute::engine::Engine;
@@ -17,79 +16,147 @@ use crate::layout::passage::{Passage, Recall};
 use crate::net::input::Input;
 use crate::net::link::LinkError;
 use crate::net::transport::Transport;
+use crate::session::Session;
 use crate::session::binding::Binding;
 use crate::session::moved::MovedSession;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::shared::messages::ToWorker;
-use crate::worker::connection::Received;
+use crate::worker::connection::{Connection, Received};
 use crate::worker::connections::Connections;
+use annulus_core::config::passing::{BULKY_SESSION_BYTES, BULKY_SESSIONS_BYTES_MAX};
 use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::protocol::passed_session::encode_session;
 use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
 use annulus_core::seeded_bug::seeded_bug;
 
+/// The version of the protocol that all nodes must speak for a session to move, if it has last run in this term. A
+/// primary of version 25 continues a RESP session without its scripts, which its client would not notice in time.
+pub(super) fn protocol_to_move(session: &Session, term: Option<u64>) -> u8 {
+    if session.relies_on_scripts(term) { ProtocolVersions::V26 } else { ProtocolVersions::V25 }
+}
+
 impl Connections {
     /// Hands back the sessions of this term that can leave, and closes those that cannot move. The worker `is_quiet` if
     /// it will change and publish nothing more. Returns whether any session is left.
     pub(super) fn hand_back(&mut self, engine: &mut Engine, term: u64, is_quiet: bool) -> bool {
-        let Some(quiet) = engine.shared.mirror.as_ref().map(|mirror| &mirror.sessions.quiet) else {
-            return false;
-        };
+        let Some(mirror) = &engine.shared.mirror else { return false };
+        let quiet = &mirror.sessions.quiet;
         if is_quiet && quiet.set(self.index, term) && quiet.are_all(term) {
             // A worker whose mailbox is full is awake.
             engine.shared.mailboxes.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
+            mirror.wake();
         }
         let are_messages_written = quiet.are_all(term) && self.channels.has_taken_all(engine);
         seeded_bug!(SubscriberLeavesEarly => let are_messages_written = true);
         engine.publishing.set_due(true);
         let mut has_sessions = false;
         for slot in 0..self.slab.capacity() {
-            let Some(connection) = self.slab.get(slot) else { continue };
-            let session = &connection.session;
-            if !session.is_bound_to_primary() || connection.half_closed_since.is_some() {
-                continue;
-            }
-            let has_messages =
-                !are_messages_written || session.channels.holds_messages || self.monitors.has_lines(slot);
-            if !self.is_between_commands(slot) || session.listens() && has_messages {
-                has_sessions = true;
-            } else if self.can_move(engine, slot) {
-                self.detach(engine, slot, Some(term));
-            } else {
-                has_sessions = true;
-                self.close_after_replies(engine, slot);
+            let is_open =
+                |it: &Connection| it.session.is_bound_to_primary() && it.half_closed_since.is_none();
+            if self.slab.get(slot).is_some_and(is_open) {
+                has_sessions |= !self.try_to_leave(engine, slot, term, are_messages_written);
             }
         }
         has_sessions
     }
 
+    /// Hands a session back or closes it, if it is ready. Returns whether the hand-over is done with it.
+    fn try_to_leave(
+        &mut self,
+        engine: &mut Engine,
+        slot: usize,
+        term: u64,
+        are_messages_written: bool,
+    ) -> bool {
+        let Connection { session, unsaved, .. } = &self.slab[slot];
+        let awaits_all = (1..=engine.shared.store.journal().saved()).contains(unsaved);
+        if awaits_all && self.passing.is_overdue(engine.now) {
+            self.note_cut(
+                engine,
+                slot,
+                "not all members have confirmed its requests before a change of the primary",
+            );
+            self.close(engine, slot);
+            return true;
+        }
+        let has_messages = !are_messages_written || session.channels.holds_messages;
+        if !self.is_between_commands(slot) || session.listens() && !session.closing && has_messages {
+            return false;
+        }
+        seeded_bug!(MonitorDelaysHandOver => if session.monitoring.is_monitor && self.slab[slot].waiting_bytes() > 0 {
+            return false;
+        });
+        self.send_last_monitor_lines(engine, slot);
+        if self.can_move(engine, slot, Some(term)) && self.has_room_for(engine, slot) {
+            self.detach(engine, slot, Some(term));
+            return true;
+        }
+        self.close_after_replies(engine, slot)
+    }
+
     fn is_between_commands(&self, slot: usize) -> bool {
         let (session, is_committed) = (&self.slab[slot].session, self.slab[slot].unsaved == 0);
         let is_at_rest = match session.readiness {
-            Readiness::Ready | Readiness::AwaitsPrimary(_) => session.stage() != Stage::Replying,
+            Readiness::Ready | Readiness::AwaitsPrimary(_) => {
+                session.stage() != Stage::Replying || session.closing
+            }
             Readiness::Blocked(_) => self.blocked.is_at_rest(session.id),
             _ => false,
         };
         is_committed && is_at_rest
     }
 
-    /// Whether the session of a connection can go on at another primary.
-    pub(super) fn can_move(&self, engine: &Engine, slot: usize) -> bool {
+    /// Whether the session of a connection can go on at another primary. It has run its last request in this term.
+    pub(super) fn can_move(&self, engine: &Engine, slot: usize, term: Option<u64>) -> bool {
         let connection = &self.slab[slot];
         let has_way_back = connection.passage.is_none() || connection.stream.own().is_none();
-        engine.shared.programs.protocol.get() >= ProtocolVersions::V25
+        engine.shared.programs.protocol.get() >= protocol_to_move(&connection.session, term)
             && has_way_back
             && connection.session.can_move()
             && !connection.session.closing
     }
 
-    fn close_after_replies(&mut self, engine: &Engine, slot: usize) {
-        let session = &mut self.slab[slot].session;
-        if !mem::replace(&mut session.closing, true) {
-            self.blocked.stir(engine, session.id);
-            self.queue(slot);
+    /// Whether copying a session keeps the other ones waiting only briefly. If so, its bytes are counted.
+    fn has_room_for(&mut self, engine: &mut Engine, slot: usize) -> bool {
+        let Connection { session, stream, input, .. } = &self.slab[slot];
+        // The input of this node's own client stays where it is.
+        let input_bytes = if stream.own().is_some() { 0 } else { input.len() };
+        let bytes = input_bytes + session.transaction.as_ref().map_or(0, |it| it.held_bytes());
+        if bytes > BULKY_SESSION_BYTES {
+            if self.passing.bulky_bytes + bytes > BULKY_SESSIONS_BYTES_MAX {
+                self.note_cut(
+                    engine,
+                    slot,
+                    &format!("its {bytes} queued bytes would delay a change of the primary"),
+                );
+                return false;
+            }
+            self.passing.bulky_bytes += bytes;
         }
+        true
+    }
+
+    /// Has a connection closed when its client has read its replies, which the hand-over does not wait for. Returns
+    /// `false` if a blocked command must end first.
+    fn close_after_replies(&mut self, engine: &Engine, slot: usize) -> bool {
+        self.queue(slot);
+        let session = &mut self.slab[slot].session;
+        session.closing = true;
+        if session.readiness.is_blocked() {
+            self.blocked.stir(engine, session.id);
+            return false;
+        }
+        seeded_bug!(ClosingClientDelaysHandOver => return false);
+        session.set_binding(Binding::Unbound);
+        self.leave_features(engine, slot);
+        // The follower then takes the last replies even if its client does not, and sees that no session follows.
+        if let Transport::Circuit(circuit) = &self.slab[slot].stream
+            && engine.shared.programs.protocol.get() >= ProtocolVersions::V25
+        {
+            circuit.signal(TrunkFrame::Recall);
+        }
+        true
     }
 
     /// Takes the session out of this worker, and sends it on its way to the node of its client.

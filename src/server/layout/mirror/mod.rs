@@ -15,6 +15,7 @@ mod forwarding;
 mod gate;
 mod handing_back;
 mod kills;
+mod late_commands;
 mod listing;
 pub(super) mod monitoring;
 mod opening;

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::arriving::knows_user;
+use super::handing_back::protocol_to_move;
 use super::waiting::wait_max;
 use crate::execute::engine::Engine;
 use crate::layout::passage::{Passage, Side, Upstream};
@@ -19,10 +20,10 @@ use crate::shared::mirror::WorkerRole;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
 use annulus_core::config::mirror::DRAIN_MAX;
-use annulus_core::config::passing::ADOPTION_INTERVAL;
+use annulus_core::config::passing::{ADOPTION_INTERVAL, BULKY_SESSION_BYTES};
 use annulus_core::protocol::trunk::TrunkFrame;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::NodeNumber;
+use annulus_core::types::{NodeNumber, Timestamp};
 
 impl Connections {
     /// Continues the held sessions here, passes them on, or closes those that have waited too long.
@@ -41,6 +42,10 @@ impl Connections {
             let is_primary = matches!(self.passing.role, WorkerRole::Gathers(_) | WorkerRole::Serves);
             if is_stopping || engine.now >= deadline {
                 self.give_up(engine, slot, (!is_stopping).then_some("no primary has taken its session"));
+            } else if engine.shared.programs.protocol.get()
+                < protocol_to_move(&self.slab[slot].session, moved.term)
+            {
+                self.give_up(engine, slot, Some("its scripts cannot move until all nodes are upgraded"));
             } else if is_primary && knows_user(engine, &moved.passed) {
                 moved.pass_time(Duration::from_nanos(held));
                 self.slab[slot].session = self.slab[slot].session.emptied(Binding::Unbound);
@@ -125,11 +130,24 @@ impl Connections {
         self.queue(slot);
     }
 
+    /// Whether the next primary still waits for a session of which so many bytes have arrived.
+    fn is_awaited(&self, bytes: usize, now: Timestamp) -> bool {
+        seeded_bug!(BulkySessionAwaited => return true);
+        bytes <= BULKY_SESSION_BYTES || !self.passing.is_overdue(now)
+    }
+
+    /// Whether a session that the next primary waits for is still on its way from the last one.
+    fn awaits_returns(&self, now: Timestamp) -> bool {
+        let mut passages =
+            self.passing.ending.iter().filter_map(|it| self.slab.client(*it)?.passage.as_deref());
+        passages.any(|it| matches!(it, Passage::Open(it) if it.may_return() && self.is_awaited(it.recalled_bytes, now)))
+    }
+
     /// Tells a primary that gathers which workers have no further session for it.
     pub(super) fn report_gathered(&mut self, engine: &Engine) {
         let (Some(mirror), Some(cluster)) = (&engine.shared.mirror, &engine.shared.cluster) else { return };
         let (worker, workers) = (self.index as u16, engine.shared.mailboxes.len() as u16);
-        let has_passed_on = self.passing.ending.is_empty() && self.passing.held.is_empty();
+        let has_passed_on = self.passing.held.is_empty() && !self.awaits_returns(engine.now);
         if let Some((end, outbound)) = self.passing.outbound()
             && let Some(term) = outbound.gathers.take_if(|_| has_passed_on)
         {
@@ -138,7 +156,9 @@ impl Connections {
             mirror.wake();
         }
         let WorkerRole::Gathers(term) = self.passing.role else { return };
-        if self.slab.iter().any(|(_, it)| matches!(it.session.readiness, Readiness::AwaitsSession)) {
+        let mut arriving =
+            self.slab.iter().filter(|(_, it)| matches!(it.session.readiness, Readiness::AwaitsSession));
+        if arriving.any(|(_, it)| self.is_awaited(it.input.len(), engine.now)) {
             return self.passing.attend_by(engine.now.after(ADOPTION_INTERVAL));
         }
         let note = |term: u64, node: NodeNumber, worker: (u16, u16)| {

@@ -57,11 +57,15 @@ impl Connections {
 
     /// Whether a worker that has ceased to serve has yet to carry out its role.
     fn is_busy(&mut self, engine: &mut Engine, has_unfinished: bool) -> bool {
+        if self.passing.hands_over() {
+            self.end_late_commands(engine);
+        }
         // A helper may be removing expired fields.
         let runs_commands =
-            has_unfinished || !self.deferred.is_empty() || !engine.shared.helpers.revoke_permits(self.index);
+            has_unfinished || self.awaits_deferred() || !engine.shared.helpers.revoke_permits(self.index);
         // The rest of an EXEC may publish.
-        let is_replying = |(_, it): (usize, &Connection)| it.session.stage() == Stage::Replying;
+        let is_replying =
+            |(_, it): (usize, &Connection)| it.session.stage() == Stage::Replying && !it.session.closing;
         let is_quiet = !runs_commands && self.blocked.are_at_rest() && !self.slab.iter().any(is_replying);
         match self.passing.role {
             WorkerRole::Serves | WorkerRole::Gathers(_) => false,
@@ -90,6 +94,8 @@ impl Connections {
         self.take_arrivals(engine);
         let passing = &mut self.passing;
         (passing.role, passing.change, passing.is_adopting) = (role, change, true);
+        passing.role_since = engine.now;
+        passing.bulky_bytes = 0;
         if matches!(role, WorkerRole::Waits | WorkerRole::Passes(_)) {
             passing.closed_in = change;
         } else {

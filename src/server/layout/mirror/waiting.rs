@@ -81,7 +81,7 @@ impl Connections {
                 && matches!(connection.passage.as_deref(), Some(Passage::Arrived { .. }))
                 && matches!(self.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
             // A client is never passed on twice in a row. It goes back to its follower, or reconnects.
-            if is_misplaced && self.can_move(engine, client.slot) {
+            if is_misplaced && self.can_move(engine, client.slot, None) {
                 self.detach(engine, client.slot, None);
                 continue;
             }

@@ -8,6 +8,7 @@ mod commits;
 mod copies;
 mod disks;
 mod large_values;
+mod late_clients;
 mod leases;
 mod level_all;
 mod notifications;
