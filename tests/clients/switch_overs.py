@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import hashlib
 import itertools
 import random
 import statistics
@@ -14,6 +15,7 @@ from local_mirror import NODES, PASSWORD, PORT, Mirror, host
 PAUSE_MS_MAX = 50
 PIPELINE = 16
 DRAIN_SECONDS = 2
+LEVELS = ["one", "quorum", "linearizable", "all", "quorum DURABLE", "all DURABLE"]
 
 
 class Connection:
@@ -82,6 +84,17 @@ class Load:
             assert [await connection.read() for _ in range(3)] == ["OK", "QUEUED", [count]]
             self.commands += 3
 
+    async def promise(self, connection: Connection, number: int) -> None:
+        """Sends its script once, and then calls that at every level."""
+        source = f"return redis.call('INCR', KEYS[1]) -- {number}"
+        assert await connection.call(f'EVAL "{source}" 1 count:{number}') == 1
+        call = f"EVALSHA {hashlib.sha1(source.encode()).hexdigest()} 1 count:{number}"
+        for count, level in enumerate(itertools.cycle(LEVELS), 2):
+            await asyncio.sleep(random.uniform(0, 1))
+            connection.send(f"AT {level} {call}", "WAIT 2 0", "WAITAOF 1 1 0")
+            assert [await connection.read() for _ in range(3)] == [count, 2, [1, 1]]
+            self.commands += 3
+
     async def pop(self, connection: Connection, _: int) -> None:
         while True:
             job = int((await connection.call("BLPOP jobs 0"))[1])
@@ -116,6 +129,7 @@ async def run(mirror: Mirror, clients: int, changes: int) -> tuple[Load, list[fl
     """Returns the load, and the longest wait of a probe in each switch-over."""
     load, pauses, primary = Load(), list[float](), mirror.settle()[0]
     mix = [load.pipeline] * 8 + [load.transact] * 5 + [load.pop] * 4 + [load.subscribe] * 2 + [load.read_stream]
+    mix += [load.promise] * 2
     kinds: list[Callable[[Connection, int], Awaitable[None]]] = [load.probe] * len(NODES)
     kinds += itertools.islice(itertools.cycle(mix), clients - len(kinds) - 1)
     connections = [await connect(number) for number in range(clients)]
