@@ -179,7 +179,7 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory for dead cells."
           action: No new keys are made at the limit. Raise --dead-max.
       - alert: AnnulusConnectionsNearLimit
-        expr: annulus_connections / annulus_connections_max > 0.9
+        expr: (annulus_connections - annulus_connections_passed or annulus_connections) / annulus_connections_max > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:

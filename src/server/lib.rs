@@ -421,6 +421,7 @@ fn share(
             buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
             pause: Default::default(),
             loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
+            passed: AtomicUsize::new(0),
             moves: shared::moves::Moves::new(count),
             next_id: AtomicU64::new(mirror.as_ref().and(cluster.as_ref()).map_or(1, |it| first_id(&it.own))),
         },

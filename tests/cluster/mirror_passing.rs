@@ -143,15 +143,24 @@ fn a_list_of_clients_has_each_connection_of_all_members_once() {
 }
 
 #[test]
-fn the_primarys_limit_of_connections_counts_the_clients_of_followers() {
+fn a_passed_client_counts_toward_the_limit_of_its_follower_and_not_of_the_primary() {
     let mirror = Mirror::start(&[]);
     let mut direct = mirror.direct();
     wait_until("the others have left", || direct.info("connected_clients") == 1);
     assert_eq!(call(&mut direct, "CONFIG SET maxclients 2"), Reply::ok());
     let (mut first, mut second) = (mirror.passed(), mirror.passed());
     assert_eq!(call(&mut first, "INCR counter"), Reply::Integer(1));
-    assert_eq!(call(&mut second, "INCR counter").error(), "ERR max number of clients reached");
-    assert_eq!((second.rest(), call(&mut first, "GET counter")), (Vec::new(), Reply::bulk("1")));
+    assert_eq!(call(&mut second, "INCR counter"), Reply::Integer(2));
+    let mut own = mirror.direct();
+    assert_eq!(call(&mut own, "INCR counter"), Reply::Integer(3));
+    assert_eq!(direct.info("connected_clients"), 4);
+    assert_eq!(mirror.direct().reply().error(), "ERR max number of clients reached");
+    assert_eq!(call(&mut first, "CONFIG SET maxclients 2"), Reply::ok());
+    assert_eq!(mirror.passed().reply().error(), "ERR max number of clients reached");
+
+    drop((first, second));
+    wait_until("the passed clients have left", || direct.info("connected_clients") == 2);
+    assert_eq!(mirror.direct().reply().error(), "ERR max number of clients reached");
 }
 
 #[test]
@@ -248,6 +257,10 @@ fn a_client_keeps_its_user_and_never_gets_one_from_its_followers_certificate() {
     let long = "v".repeat(8 << 20);
     assert_eq!(guest.says(&format!("SET app:1 {long}")), "+OK");
     assert!(guest.says("GET app:1") == long && guest.says("GET c:1").starts_with("-NOPERM"));
+    assert!(
+        guest.says("CLIENT INFO").contains(&format!(" laddr={address} ")),
+        "it has used the port for TLS"
+    );
     assert_eq!(guest.says("RESET"), "+RESET");
     assert!(guest.says("GET app:1").starts_with("-NOAUTH"));
 

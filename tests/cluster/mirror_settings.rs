@@ -3,6 +3,7 @@
 
 use rustix::process::Signal;
 use support::harness::{Client, Reply, call, wait_until};
+use support::scratch::Scratch;
 
 use crate::cluster::mirror_operations::{mirror, primary, roles, settle};
 use crate::cluster::nodes::{Cluster, name};
@@ -112,6 +113,75 @@ fn the_own_settings_are_those_of_the_member_that_a_client_has_connected_to() {
     assert_eq!(format!("{replies:?}"), r#"[+OK, :1, ["maxmemory", "67108864"]]"#);
     assert_eq!(of_each("maxmemory"), ["67108864", "134217728", "134217728"]);
     cluster.logs(primary, &["audit: config done", &format!("maxmemory 64mb (through {})", name(follower))]);
+}
+
+/// The fields of the client's own line in CLIENT LIST.
+fn own_fields<const N: usize>(client: &mut Client, names: [&str; N]) -> [String; N] {
+    let line = call(client, "CLIENT INFO").text();
+    names
+        .map(|name| line.split(' ').find_map(|field| field.strip_prefix(&format!("{name}="))).unwrap().into())
+}
+
+#[test]
+fn an_idle_client_is_closed_after_the_timeout_of_its_own_member_under_every_primary() {
+    let cluster = mirror(3, &[]);
+    let [old, strict, lenient] = roles(&cluster);
+    let set_timeout = |node, seconds| {
+        converse(&mut cluster.resp(node), &[(&format!("CONFIG SET timeout {seconds}"), "+OK")]);
+    };
+    let [mut closed, mut blocked, mut subscriber] = [strict; 3].map(|node| passed_on(&cluster, node));
+    let (mut of_old, mut of_lenient) = (passed_on(&cluster, old), passed_on(&cluster, lenient));
+    call(&mut subscriber, "SUBSCRIBE news");
+    blocked.send(b"BLPOP jobs 0\r\n");
+    wait_until("it is blocked", || of_old.info("blocked_clients") == 1);
+    set_timeout(strict, 2);
+    assert_eq!(closed.rest(), b"");
+    assert_eq!(call(&mut of_old, "PUBLISH news a"), Reply::Integer(1));
+
+    exits(&cluster, old, &format!("switch-over {}", name(lenient)), 0);
+    assert_eq!(passed_on(&cluster, strict).rest(), b"");
+    assert_eq!(call(&mut of_lenient, "PING"), call(&mut of_old, "PING"));
+    // The client of the former primary is idle for longer than two that the present one closes.
+    set_timeout(lenient, 2);
+    assert_eq!((of_lenient.rest(), passed_on(&cluster, lenient).rest()), (Vec::new(), Vec::new()));
+    converse(&mut of_old, &[("PUBLISH news b", ":1"), ("RPUSH jobs j", ":1")]);
+    assert_eq!(blocked.reply().items()[1], Reply::bulk("j"));
+}
+
+#[test]
+fn a_client_keeps_the_address_the_descriptor_and_the_age_of_its_connection_under_every_primary() {
+    let home = Scratch::new();
+    std::fs::create_dir_all(&home).unwrap();
+    let socket = |name: &str| home.join(name).to_str().unwrap().to_owned();
+    let cluster = mirror(3, &["--unix-listen", &socket("%")]);
+    let [old, follower, heir] = roles(&cluster);
+    let mut clients = [cluster.resp(old), cluster.resp(follower), Client::unix(socket(&name(follower)))];
+    converse(&mut clients[1], &[("CLIENT SETNAME early", "+OK")]);
+    let mut lister = cluster.resp(old);
+    let mut early = String::new();
+    wait_until("it has been idle on its follower", || {
+        early = call(&mut lister, "CLIENT LIST NAME early IDLE 2").text();
+        !early.is_empty()
+    });
+    let shown = clients.each_mut().map(|client| own_fields(client, ["addr", "laddr", "fd"]));
+    let [of_old, of_follower] = [old, follower].map(|node| cluster.nodes[node].address.to_string());
+    let path = format!("{}:0", socket(&name(follower)));
+    assert_eq!(
+        [&shown[0][1], &shown[1][1], &shown[2][0], &shown[2][1]],
+        [&of_old, &of_follower, &path, &path]
+    );
+    assert!(early.contains(&format!(" fd={} ", shown[1][2])), "{early} {shown:?}");
+    assert!(own_fields(&mut clients[1], ["age"])[0].parse::<u64>().unwrap() >= 2);
+
+    let is_idle = |lister: &mut Client| !call(lister, "CLIENT LIST NAME early IDLE 3").text().is_empty();
+    wait_until("it has been idle on the primary", || is_idle(&mut lister));
+    exits(&cluster, old, &format!("switch-over {}", name(heir)), 0);
+    assert!(is_idle(&mut lister), "a switch-over is no activity of a client");
+    assert_eq!(clients.each_mut().map(|client| own_fields(client, ["addr", "laddr", "fd"])), shown);
+    for (client, local) in clients.iter_mut().zip([of_old, of_follower, path]) {
+        assert_eq!(lister.call(&["CLIENT", "KILL", "LADDR", &local]), Reply::Integer(1), "{local}");
+        assert_eq!(client.rest(), b"");
+    }
 }
 
 #[test]

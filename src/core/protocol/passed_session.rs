@@ -5,6 +5,7 @@
 //! known fields are skipped, so that a later version can add some.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use super::codec::{Malformed, Reader, put_counted, wire_length};
 use super::preamble::{level_from_number, level_number};
@@ -59,6 +60,19 @@ impl Switches {
     }
 }
 
+/// What CLIENT LIST shows of a connection, and only the node that has accepted it knows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PassedConnection<'a> {
+    /// The address that the client has connected to.
+    pub local: &'a str,
+    /// The file descriptor of its socket.
+    pub descriptor: i32,
+    /// The time since it was accepted.
+    pub age: Duration,
+    /// The time since its last request or reply; zero if a request waits.
+    pub idle: Duration,
+}
+
 /// The session of a client that is authenticated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PassedSession<'a> {
@@ -94,6 +108,8 @@ pub struct PassedSession<'a> {
     pub id: Option<u64>,
     /// They follow the id, so they are all off without one, and from a follower before protocol 25.
     pub switches: Switches,
+    /// It follows the switches; `None` from a node before protocol 26.
+    pub connection: Option<PassedConnection<'a>>,
 }
 
 /// Encodes a session.
@@ -123,6 +139,13 @@ pub fn encode_session(session: &PassedSession<'_>) -> Vec<u8> {
     session.certificate_names.iter().for_each(|name| put_counted(name.as_bytes(), &mut body));
     body.extend(session.id.into_iter().flat_map(u64::to_le_bytes));
     body.extend(session.id.map(|_| session.switches.bits()));
+    if let Some(connection) = session.id.and(session.connection) {
+        put_counted(connection.local.as_bytes(), &mut body);
+        body.extend(connection.descriptor.to_le_bytes());
+        for time in [connection.age, connection.idle] {
+            body.extend(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX).to_le_bytes());
+        }
+    }
     let mut message = Vec::with_capacity(size_of::<u32>() + body.len());
     put_counted(&body, &mut message);
     message
@@ -182,6 +205,18 @@ fn decode_body(mut reader: Reader<'_>) -> Result<PassedSession<'_>, Malformed> {
             .collect::<Result<_, _>>()?,
         id: reader.u64(Field::Operands).ok(),
         switches: Switches::of_bits(reader.u8(Field::Flags).unwrap_or(0)),
+        connection: connection(&mut reader),
+    })
+}
+
+/// An address that would break a line of CLIENT LIST counts as missing.
+fn connection<'a>(reader: &mut Reader<'a>) -> Option<PassedConnection<'a>> {
+    let local = reader.counted_text(Field::Operands).ok();
+    Some(PassedConnection {
+        local: local.filter(|it| it.len() <= CLIENT_NAME_BYTES_MAX && !it.contains(char::is_control))?,
+        descriptor: reader.u32(Field::Operands).ok()?.cast_signed(),
+        age: Duration::from_nanos(reader.u64(Field::Operands).ok()?),
+        idle: Duration::from_nanos(reader.u64(Field::Operands).ok()?),
     })
 }
 
@@ -229,6 +264,7 @@ mod tests {
             certificate_names: vec!["c"],
             id: None,
             switches: Switches::default(),
+            connection: None,
         }
     }
 
@@ -244,6 +280,25 @@ mod tests {
             assert!((0..bytes.len()).all(|end| decode_session(&bytes[..end]) == Ok(None)));
             assert_eq!(decode_session(&[&bytes[..], b"PING\r\n"].concat()), Ok(Some((session, bytes.len()))));
         }
+    }
+
+    #[test]
+    fn the_connection_follows_the_fields_that_earlier_versions_know() {
+        let earlier = PassedSession { id: Some(3), ..sample() };
+        let connection = PassedConnection {
+            local: "/s:0",
+            descriptor: 9,
+            age: Duration::from_nanos(258),
+            idle: Duration::from_nanos(1),
+        };
+        let session = PassedSession { connection: Some(connection), ..earlier.clone() };
+        let (bytes, added) =
+            (encode_session(&session), b"\x04\0\0\0/s:0\x09\0\0\0\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0");
+        assert_eq!(bytes[4..], [&encode_session(&earlier)[4..], added].concat());
+        assert_eq!(decode_session(&bytes), Ok(Some((session, bytes.len()))));
+        let connection = Some(PassedConnection { local: "a\nb", ..connection });
+        let bytes = encode_session(&PassedSession { connection, ..earlier.clone() });
+        assert_eq!(decode_session(&bytes), Ok(Some((earlier, bytes.len()))));
     }
 
     #[test]

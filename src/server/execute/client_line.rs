@@ -38,8 +38,8 @@ pub(crate) struct Traffic {
 impl Traffic {
     /// That of a connection whose request is running, without its buffers.
     pub(crate) fn of(session: &Session, peer: Option<SocketAddr>, now: Timestamp, shared: &Shared) -> Self {
-        let age_s = now.nanos_since(session.details.connected_at) / 1_000_000_000;
-        Self { ends: shared.clients.ends_of(peer), is_unix: peer.is_none(), age_s, ..Self::default() }
+        let ends = shared.clients.ends_of(peer, session.details.local.as_deref());
+        Self { ends, is_unix: peer.is_none(), age_s: session.details.age(now).as_secs(), ..Self::default() }
     }
 }
 

@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 134] = [
+pub(super) static FAMILIES: [Family; 135] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -77,6 +77,10 @@ pub(super) static FAMILIES: [Family; 134] = [
     ),
     // Connections.
     gauge("connections", "Open connections of clients."),
+    gauge(
+        "connections_passed",
+        "Those that other members of a mirror have passed on, which count toward their limits.",
+    ),
     gauge("connections_max", "Maximum number of connections of clients."),
     counter("connections_accepted", "Connections of clients that were accepted."),
     counter("connections_refused", "Connections of clients that were refused because of the limit."),

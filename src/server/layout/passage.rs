@@ -171,6 +171,8 @@ pub(super) struct Outbound {
     pub(super) gathers: Option<u64>,
     /// It is there while the primary has a monitor.
     pub(super) monitor_relay: Option<MonitorRelay>,
+    /// The timeout of idle clients that the primary was last sent.
+    pub(super) idle_timeout_s: Option<u64>,
 }
 
 pub(super) struct Inbound {
@@ -187,6 +189,8 @@ pub(super) struct Inbound {
     pub(super) listings: VecDeque<Arc<Listing>>,
     /// Whether the follower was told that this node has a monitor.
     pub(super) is_monitored: bool,
+    /// The follower's timeout of idle clients, where 0 means never; `None` if its release does not send it.
+    pub(super) idle_timeout_s: Option<u64>,
     /// Until when replies for its clients may be on their way.
     pub(super) used_until: Timestamp,
     pub(super) _place: TrunkPlace,

@@ -178,10 +178,12 @@ impl Layout {
         }
     }
 
-    /// Ends the waits for other nodes that have no timer of their own.
+    /// Does the periodic work for passed clients: it ends overdue waits for other nodes, and sends a changed timeout.
     pub(crate) fn meet_deadlines(&self, engine: &mut Engine, connections: &mut Connections) {
-        if let Self::Ring(_) = self {
-            connections.attend_relays(engine);
+        match self {
+            Self::Standalone => {}
+            Self::Ring(_) => connections.attend_relays(engine),
+            Self::Mirror(_) => connections.send_idle_timeout(engine),
         }
     }
 

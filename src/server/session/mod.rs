@@ -13,6 +13,7 @@ pub(crate) mod readiness;
 pub(crate) mod transaction;
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use crate::capture::session::SessionCapture;
 use crate::channels::session::SessionChannels;
@@ -78,6 +79,10 @@ pub(crate) struct ClientDetails {
     pub(crate) library_name: Box<[u8]>,
     pub(crate) library_version: Box<[u8]>,
     pub(crate) connected_at: Timestamp,
+    /// How long it had been connected to another node when this process started.
+    earlier_ns: u64,
+    /// The address that it has connected to, unless that is the one which this node listens on.
+    pub(crate) local: Option<Box<str>>,
     /// The file descriptor of its connection.
     pub(crate) descriptor: i32,
     /// The last command.
@@ -85,6 +90,20 @@ pub(crate) struct ClientDetails {
     /// The last command that has subcommands, and the one that it named.
     pub(crate) subcommand: Option<(CommandId, Action)>,
     pub(crate) switches: Switches,
+}
+
+impl ClientDetails {
+    /// The time since the client has connected.
+    pub(crate) fn age(&self, now: Timestamp) -> Duration {
+        Duration::from_nanos(now.nanos_since(self.connected_at).saturating_add(self.earlier_ns))
+    }
+
+    /// Takes over the age that another node has counted.
+    pub(crate) fn set_age(&mut self, age: Duration, now: Timestamp) {
+        let age_ns = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
+        self.connected_at = Timestamp(now.0.saturating_sub(age_ns));
+        self.earlier_ns = age_ns.saturating_sub(now.0);
+    }
 }
 
 /// One client's session.

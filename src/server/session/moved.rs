@@ -152,7 +152,7 @@ impl Session {
         seeded_bug!(MovedWatchHolds => let has_watches = false);
         MovedSession {
             passed,
-            age: Duration::from_nanos(now.nanos_since(self.details.connected_at)),
+            age: self.details.age(now),
             last_command: self.details.command.map(|id| entry(id).name.to_owned()),
             is_logged_out: !self.is_authenticated(),
             refuses_transaction: self.refuses_transaction,
@@ -180,8 +180,7 @@ impl Session {
 
     /// Takes that part over, after [`Self::continue_passed`].
     pub(crate) fn continue_moved(&mut self, moved: &mut MovedSession, now: Timestamp) {
-        let age_ns = u64::try_from(moved.age.as_nanos()).unwrap_or(u64::MAX);
-        self.details.connected_at = Timestamp(now.0.saturating_sub(age_ns));
+        self.details.set_age(moved.age, now);
         self.details.command = moved.last_command.as_ref().and_then(|name| find(name.as_bytes()));
         self.refuses_transaction = moved.refuses_transaction;
         if moved.is_logged_out {

@@ -9,7 +9,7 @@ use crate::session::binding::Binding;
 use crate::session::{Protocol, Replies, Session};
 use crate::users::password::Account;
 use annulus_core::protocol::handshake::Handshake;
-use annulus_core::protocol::passed_session::{PassedSession, WantedReplies};
+use annulus_core::protocol::passed_session::{PassedConnection, PassedSession, WantedReplies};
 
 /// How a client has connected, which decides who it is without a login.
 #[derive(Clone, Debug)]
@@ -32,6 +32,7 @@ impl Session {
         peer: Option<SocketAddr>,
         credentials: &'s Credentials,
         users_revision: u64,
+        connection: PassedConnection<'s>,
     ) -> PassedSession<'s> {
         PassedSession {
             resp: (self.protocol != Protocol::Native).then_some(self.resp),
@@ -54,6 +55,7 @@ impl Session {
             certificate_names: credentials.certificate_names.iter().map(String::as_str).collect(),
             id: Some(self.id),
             switches: self.details.switches,
+            connection: Some(connection),
         }
     }
 

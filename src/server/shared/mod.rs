@@ -84,6 +84,8 @@ pub(crate) struct Clients {
     pub(crate) pause: client_pause::ClientPause,
     /// Number of connections of each worker, including those that are being passed to it.
     pub(crate) loads: Box<[AtomicUsize]>,
+    /// How many of them are circuits, whose sockets other members of a mirror have.
+    pub(crate) passed: AtomicUsize,
     pub(crate) moves: moves::Moves,
     /// The id of the next connection.
     pub(crate) next_id: AtomicU64,
@@ -98,8 +100,12 @@ impl Clients {
         }
     }
 
-    /// Both ends of a client's connection as CLIENT LIST shows them: the client's, and the node's.
-    pub(crate) fn ends_of(&self, peer: Option<SocketAddr>) -> [String; 2] {
+    /// Both ends of a client's connection as CLIENT LIST shows them: the client's, and the node's. The latter is
+    /// `local` if the client has not connected to the address that this node listens on.
+    pub(crate) fn ends_of(&self, peer: Option<SocketAddr>, local: Option<&str>) -> [String; 2] {
+        if let Some(local) = local {
+            return [peer.map_or_else(|| local.into(), |peer| peer.to_string()), local.into()];
+        }
         match self.origin_of(peer) {
             Address::Tcp(peer) => [peer, self.address].map(|end| end.to_string()),
             Address::Unix(path) => [path; 2].map(|end| format!("{end}:0")),
@@ -109,6 +115,11 @@ impl Clients {
     /// Number of connections.
     pub(crate) fn count(&self) -> usize {
         self.loads.iter().map(|load| load.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Number of connections that count toward this node's limit. A passed client counts on its follower.
+    pub(crate) fn own_count(&self) -> usize {
+        self.count().saturating_sub(self.passed.load(Ordering::Relaxed))
     }
 }
 

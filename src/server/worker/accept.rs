@@ -13,7 +13,7 @@ use mio::{Interest, Token};
 
 use crate::execute::engine::Engine;
 use crate::machine::process::spares_files_and_links;
-use crate::machine::sockets::{Registry, TcpListener, TcpStream};
+use crate::machine::sockets::{Registry, TcpListener, TcpStream, real};
 use crate::net::stream::Stream;
 use crate::net::transport::Transport;
 use crate::net::unix::UnixListener;
@@ -139,7 +139,7 @@ impl Acceptor {
         engine.recorder.totals.connections_accepted += 1;
         let most = connections_max_for(engine.shared.settings.connections_max(), host_of(peer));
         let has_descriptor = spares_files_and_links(&stream);
-        let is_full = engine.shared.clients.count() >= most || !has_descriptor;
+        let is_full = engine.shared.clients.own_count() >= most || !has_descriptor;
         let has_place = !is_full || close_silent(engine, connections, host_of(peer));
         if !has_descriptor {
             let why =
@@ -185,6 +185,7 @@ pub(super) fn serve(
 ) {
     let entry = connections.slab.vacant_entry();
     let (slot, tuned) = (entry.key(), if port == PortKind::Unix { Ok(()) } else { socket.set_nodelay(true) });
+    let local = local_address(engine, &socket, port);
     let opened = tuned.and_then(|()| {
         let stream = match engine.shared.clients.identity.get().filter(|_| port == PortKind::Tls) {
             Some(identity) => Stream::serve(socket, identity)?,
@@ -202,11 +203,20 @@ pub(super) fn serve(
             return;
         }
     };
+    connection.session.details.local = local;
     connection.begin_session(&engine.shared);
     entry.insert(connection);
     if engine.shared.traces.is_on() {
         connections.trace(engine, slot);
     }
+}
+
+/// The address that a client has connected to, if it can differ from that of `--listen`. Members that listen on all
+/// interfaces would otherwise have the same one.
+fn local_address(engine: &Engine, socket: &TcpStream, port: PortKind) -> Option<Box<str>> {
+    let is_wildcard = port == PortKind::Plain && engine.shared.clients.address.ip().is_unspecified();
+    let socket = real(socket).filter(|_| is_wildcard || port == PortKind::Tls)?;
+    Some(socket.local_addr().ok()?.to_string().into())
 }
 
 impl Connection {
@@ -250,6 +260,7 @@ fn close_silent(engine: &mut Engine, connections: &mut Connections, address: IpA
     let silent = |connection: &Connection| {
         let session = &connection.session;
         connection.half_closed_since.is_none()
+            && connection.stream.own().is_some()
             && !matches!(session.readiness, Readiness::AwaitsSession)
             && may_take_place(address, host_of(connection.peer))
             && (session.protocol == Protocol::Unknown || !session.is_authenticated())

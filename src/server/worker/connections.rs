@@ -424,6 +424,9 @@ impl Connections {
         }
         self.buffered_bytes -= connection.charged_bytes;
         engine.shared.clients.loads[self.index].fetch_sub(1, Ordering::Relaxed);
+        if connection.stream.own().is_none() {
+            engine.shared.clients.passed.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     /// Closes a connection that cannot be read. A client that TLS has refused sees only an alert, so the log says why.

@@ -196,13 +196,14 @@ impl Housekeeping {
 
     /// Closes those of the next connections that have exceeded a timeout.
     fn meet_deadlines(&mut self, engine: &mut Engine, connections: &mut Connections) {
-        let idle_timeout = engine.shared.settings.idle_timeout();
+        let own_timeout = engine.shared.settings.idle_timeout();
         let slots = connections.slab.capacity();
         let first = if self.deadline_slot < slots { self.deadline_slot } else { 0 };
         let end = slots.min(first + slots.div_ceil(turn::DEADLINE_ROUNDS));
         for slot in first..end {
             connections.charge_anew(slot);
             let Some(connection) = connections.slab.get_mut(slot) else { continue };
+            let idle_timeout = connections.passing.idle_timeout(&connection.stream, own_timeout);
             if connection.may_close(engine.now) {
                 connections.close(engine, slot);
             } else if connection.awaits_commit() {

@@ -16,9 +16,10 @@ use annulus_core::protocol::resp::{RespVersion, reply};
 
 impl Connection {
     pub(crate) fn matches(&self, engine: &Engine, filter: &ClientFilter) -> bool {
-        let (session, ends) = (&self.session, &|| engine.shared.clients.ends_of(self.peer));
-        let [age_s, idle_s] = [session.details.connected_at, self.active_at]
-            .map(|since| engine.now.nanos_since(since) / 1_000_000_000);
+        let session = &self.session;
+        let ends = &|| engine.shared.clients.ends_of(self.peer, session.details.local.as_deref());
+        let age_s = session.details.age(engine.now).as_secs();
+        let idle_s = engine.now.nanos_since(self.active_at) / 1_000_000_000;
         self.half_closed_since.is_none()
             && !matches!(session.readiness, Readiness::PassedOn | Readiness::AwaitsSession)
             && filter.matches(&Candidate { session, age_s, idle_s, is_unix: self.peer.is_none(), ends })

@@ -391,8 +391,8 @@ fn answer(
             let entries = entries.take(engine.shared.settings.slow_entries_max());
             let Some(count) = *count else { return reply::integer(out, entries.count() as i64) };
             let entries = entries.take(count);
-            let entries =
-                entries.map(|entry| slow_log::describe(entry, engine.shared.clients.ends_of(entry.peer)));
+            let entries = entries
+                .map(|entry| slow_log::describe(entry, engine.shared.clients.ends_of(entry.peer, None)));
             write_resp(&Reply::array(entries), version, out);
         }
         (Query::Clients(_), _) => {

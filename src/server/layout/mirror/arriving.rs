@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use mio::Token;
 
@@ -30,7 +31,7 @@ use annulus_command::CommandError;
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::passing::ENDING_MAX;
 use annulus_core::protocol::handshake::Handshake;
-use annulus_core::protocol::passed_session::decode_session;
+use annulus_core::protocol::passed_session::{PassedConnection, decode_session, encode_session};
 use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
 use annulus_core::types::Timestamp;
 
@@ -75,6 +76,7 @@ impl Connections {
             gathered: None,
             listings: VecDeque::new(),
             is_monitored: false,
+            idle_timeout_s: None,
             used_until: Timestamp::default(),
             _place: place,
         };
@@ -122,6 +124,7 @@ impl Connections {
         let (Trunk { end, peer, side, .. }, slot) = (&self.passing.trunks[key], self.slab.vacant_key());
         let circuit = end.accept(id, slot)?;
         if matches!(side, Side::Primary(inbound) if inbound.is_present) {
+            engine.shared.clients.passed.fetch_add(1, Ordering::Relaxed);
             engine.shared.clients.loads[self.index].fetch_add(1, Ordering::Relaxed);
             self.await_session(engine, Transport::Circuit(circuit), *peer, self.last_answered_kill(key));
             if has_moved {
@@ -192,7 +195,7 @@ impl Connections {
         Ok(true)
     }
 
-    /// The same for a session that has moved. Its first primary has counted it against the limit of connections.
+    /// The same for a session that has moved.
     fn receive_moved(&mut self, engine: &mut Engine, slot: usize) -> Result<bool, String> {
         let input = self.slab[slot].input.bytes();
         let length = MovedSession::length(input).unwrap_or_default();
@@ -209,15 +212,16 @@ impl Connections {
         Ok(true)
     }
 
-    /// Holds a client that is now known to the kills on its way, and to the limit of connections, which has counted it.
+    /// Holds a client that is now known to the kills on its way, and to the limit of connections if it takes a socket.
     fn admit_passed(&mut self, engine: &mut Engine, slot: usize) {
         let (peer, protocol) = (self.slab[slot].peer, self.slab[slot].session.protocol);
         if let Some(Passage::Arrived { last_kill, .. }) = self.slab[slot].passage.as_deref()
             && self.has_escaped_kill(engine, slot, *last_kill)
         {
             self.slab[slot].broken = true;
-        } else if engine.shared.clients.count()
-            > connections_max_for(engine.shared.settings.connections_max(), host_of(peer))
+        } else if self.slab[slot].stream.own().is_some()
+            && engine.shared.clients.own_count()
+                > connections_max_for(engine.shared.settings.connections_max(), host_of(peer))
         {
             engine.recorder.totals.connections_refused += 1;
             self.slab[slot].session.closing = true;
@@ -245,6 +249,21 @@ impl Passage {
 }
 
 impl Connection {
+    /// Encodes its session for another node. It must be authenticated, and between two commands.
+    pub(super) fn encode_passed(&self, engine: &Engine) -> Vec<u8> {
+        let details = &self.session.details;
+        let [_, local] = engine.shared.clients.ends_of(self.peer, details.local.as_deref());
+        let is_idle = !self.session.readiness.waits() && self.input.is_empty();
+        let connection = PassedConnection {
+            local: &local,
+            descriptor: details.descriptor,
+            age: details.age(engine.now),
+            idle: Duration::from_nanos(if is_idle { engine.now.nanos_since(self.active_at) } else { 0 }),
+        };
+        let revision = engine.shared.users.current().table.revision;
+        encode_session(&self.session.to_passed(self.peer, &self.credentials(), revision, connection))
+    }
+
     /// Continues the session at the beginning of `bytes`. Returns its length, or why the connection must be closed.
     pub(super) fn continue_passed(&mut self, engine: &Engine, bytes: &[u8]) -> Result<usize, String> {
         let users = engine.shared.users.current();
@@ -264,6 +283,13 @@ impl Connection {
         self.session.continue_passed(&passed, account);
         self.session.readiness = Readiness::Ready;
         (self.active_at, self.received_at) = (engine.now, engine.now);
+        if let Some(PassedConnection { local, descriptor, age, idle }) = passed.connection {
+            let details = &mut self.session.details;
+            details.local = Some(local.into());
+            details.descriptor = descriptor;
+            details.set_age(age, engine.now);
+            self.active_at = Timestamp(engine.now.0.saturating_sub(idle.as_nanos() as u64));
+        }
         Ok(length)
     }
 }

@@ -26,7 +26,6 @@ use crate::worker::connection::{Connection, Received};
 use crate::worker::connections::Connections;
 use annulus_core::config::passing::{BULKY_SESSION_BYTES, BULKY_SESSIONS_BYTES_MAX};
 use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::protocol::passed_session::encode_session;
 use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
 use annulus_core::seeded_bug::seeded_bug;
 
@@ -162,10 +161,7 @@ impl Connections {
     /// Takes the session out of this worker, and sends it on its way to the node of its client.
     pub(super) fn detach(&mut self, engine: &mut Engine, slot: usize, term: Option<u64>) {
         let (wait, connection, now) = (self.take_wait(engine, slot), &self.slab[slot], engine.time.now());
-        let (credentials, revision) =
-            (connection.credentials(), engine.shared.users.current().table.revision);
-        let passed = connection.session.to_passed(connection.peer, &credentials, revision);
-        let mut moved = Box::new(connection.session.to_moved(encode_session(&passed), now));
+        let mut moved = Box::new(connection.session.to_moved(connection.encode_passed(engine), now));
         (moved.term, moved.wait, moved.is_recipient) = (term, wait, self.tracking.is_recipient(slot));
         moved.subscriptions = self.channels.subscribers.names(slot);
         moved.monitor_sample = self.monitors.sample(slot);

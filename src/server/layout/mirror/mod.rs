@@ -14,6 +14,7 @@ mod committing;
 mod forwarding;
 mod gate;
 mod handing_back;
+mod idle_timeout;
 mod kills;
 mod late_commands;
 mod listing;

@@ -28,7 +28,6 @@ use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::protocol::handshake::{
     Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
 };
-use annulus_core::protocol::passed_session::encode_session;
 use annulus_core::protocol::trunk::TrunkFrame;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
@@ -140,10 +139,12 @@ impl Connections {
             lease: GrantedLease::default(),
             gathers: None,
             monitor_relay: None,
+            idle_timeout_s: None,
         };
         let key = self.add_trunk(stream, Side::Follower(outbound));
         self.passing.trunks[key].end.send(&TrunkFrame::Knock(now));
         self.send_kept_kills(engine, key);
+        self.send_idle_timeout(engine);
         Ok(())
     }
 
@@ -237,9 +238,7 @@ impl Connections {
         primary: PrimaryAddress,
     ) {
         let connection = &mut self.slab[slot];
-        let (credentials, revision) =
-            (connection.credentials(), engine.shared.users.current().table.revision);
-        let session = encode_session(&connection.session.to_passed(connection.peer, &credentials, revision));
+        let session = connection.encode_passed(engine);
         connection.passage = Some(Box::new(Passage::Open(Upstream::new(transport, primary, session))));
         connection.session.readiness = Readiness::PassedOn;
     }

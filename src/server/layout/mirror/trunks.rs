@@ -118,6 +118,9 @@ impl Connections {
                 outbound.monitor_relay = is_monitored.then(|| MonitorRelay::new(&engine.shared));
             }
             (TrunkFrame::Shown { dropped, line }, Side::Primary(_)) => show_relayed(engine, dropped, line),
+            (TrunkFrame::IdleTimeout(seconds), Side::Primary(inbound)) => {
+                inbound.idle_timeout_s = Some(seconds)
+            }
             (TrunkFrame::Killed(count), _) => self.handle_killed(key, count)?,
             _ => return Err(LinkError::Misplaced),
         }

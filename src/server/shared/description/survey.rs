@@ -107,7 +107,10 @@ pub(crate) fn own_report(shared: &Shared, now: Timestamp) -> NodeReport {
         memory_bytes: Usage { used: store.used_bytes(), max: store.memory_bytes_max().unwrap_or(0) },
         memory_policy: store.evictor().policy().name().into(),
         dead_bytes: Usage { used: dead_bytes, max: store.dead_bytes_max().unwrap_or(0) },
-        connections: Usage { used: shared.clients.count() as u64, max: settings.connections_max() as u64 },
+        connections: Usage {
+            used: shared.clients.own_count() as u64,
+            max: settings.connections_max() as u64,
+        },
         workers: shared.mailboxes.len() as u64,
         durability: durability_in_effect(shared),
         durability_wanted: wanted,
