@@ -315,8 +315,8 @@ pub enum WrongWord {
 pub enum NotAsked {
     #[error("too many clients request it")]
     TooManyClients,
-    #[error("a later change of the same setting replaced it")]
-    Replaced,
+    #[error("an earlier change of the same setting is still in progress")]
+    BehindEarlier,
     #[error("too many changes are in progress")]
     TooMuch,
     #[error("no leader can be reached; most of the voters ({voters}) have to run and reach each other")]

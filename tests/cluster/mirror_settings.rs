@@ -185,6 +185,30 @@ fn a_client_keeps_the_address_the_descriptor_and_the_age_of_its_connection_under
 }
 
 #[test]
+fn racing_changes_of_a_setting_all_succeed_and_leave_one_of_their_values_everywhere() {
+    let cluster = mirror(3, &[]);
+    let [primary, follower, other] = roles(&cluster);
+    let mut round = 0;
+    for (name, count) in [("slowlog-max-len", 90), ("cluster-drift-max-ms", 9)] {
+        for nodes in [&[primary][..], &[follower], &[primary, follower, other]] {
+            round += 1;
+            let values: Vec<String> =
+                (0..count).map(|number| (500 + 100 * round + number).to_string()).collect();
+            let mut clients: Vec<Client> =
+                nodes.iter().cycle().take(count).map(|it| cluster.resp(*it)).collect();
+            for (client, value) in clients.iter_mut().zip(&values) {
+                client.send(format!("CONFIG SET {name} {value}\r\n").as_bytes());
+            }
+            clients.iter_mut().for_each(|client| assert_eq!(client.reply(), Reply::ok(), "{name} {nodes:?}"));
+            wait_until("all members have one of the values", || {
+                let found = [0, 1, 2].map(|node| setting(&mut cluster.resp(node), name));
+                values.contains(&found[0]) && found.iter().all(|value| *value == found[0])
+            });
+        }
+    }
+}
+
+#[test]
 fn acl_log_has_the_refusals_of_all_members() {
     let cluster = mirror(3, &[]);
     let [old, follower, other] = roles(&cluster);

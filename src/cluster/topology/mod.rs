@@ -79,6 +79,8 @@ pub struct TopologyLog {
     leaving: Option<(Epoch, Timestamp)>,
     /// The nodes of a mirror that this leader has been asked to let leave, and until when each request stands.
     departing: BTreeMap<NodeNumber, Timestamp>,
+    /// See [`Self::take_applied_settings`].
+    applied_settings: Vec<TopologyChange>,
     /// See [`Self::clocks_at_least`].
     clocks_at_least: WallTime,
     unconfirmed: Vec<Unconfirmed>,
@@ -127,6 +129,7 @@ impl TopologyLog {
             ending: None,
             leaving: None,
             departing: BTreeMap::new(),
+            applied_settings: Vec::new(),
             clocks_at_least: WallTime(0),
             unconfirmed: Vec::new(),
         };
@@ -456,11 +459,23 @@ impl TopologyLog {
             } else if let Change::Topology(command) = change {
                 // A denied command was checked against an older state when it was proposed, and has no effect.
                 let done = applied.topology.apply(&command).is_ok();
-                if let (true, TopologyChange::StepClocks { to, .. }) = (done, command) {
-                    self.clocks_at_least = to;
+                if let (true, TopologyChange::StepClocks { to, .. }) = (done, &command) {
+                    self.clocks_at_least = *to;
+                }
+                if done
+                    && command.is_setting()
+                    && self.applied_settings.len() < UNCOMMITTED_ENTRIES_MAX as usize
+                {
+                    self.applied_settings.push(command);
                 }
             }
         }
+    }
+
+    /// The changes of settings that were applied since the last call, up to a bound. The topology does not show one
+    /// that a later entry has overwritten.
+    pub fn take_applied_settings(&mut self) -> Vec<TopologyChange> {
+        std::mem::take(&mut self.applied_settings)
     }
 
     /// As the leader, whether a node is alive and has answered recently.

@@ -496,6 +496,12 @@ impl std::fmt::Display for TopologyChange {
 }
 
 impl TopologyChange {
+    /// Whether it only gives values to settings.
+    #[must_use]
+    pub const fn is_setting(&self) -> bool {
+        matches!(self, Self::Set(_) | Self::SetForced(_) | Self::Share(_))
+    }
+
     /// The version of the protocol that a cluster must use before this may be sent or logged.
     #[must_use]
     pub fn protocol(&self) -> u8 {

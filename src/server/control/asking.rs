@@ -2,7 +2,7 @@
 //!
 //! Invariant: the number of requests is bounded, and those of clients have a timeout. Each client gets one outcome:
 //! done, refused or unknown; after that the request is not sent again, and a leader ignores copies that arrive late. A
-//! newer value of a setting replaces an older one, so that the older one is never applied after it. What a starting
+//! newer value of a setting waits for an older one, so that the older one is never applied after it. What a starting
 //! node has allowed is sent only when the node has joined, and only if the users are still those that it started with.
 //! What the primary of a mirror carries out is sent only when there is one. A change of users that has
 //! certainly not been applied, because this node lacked an earlier one, is made again when the node has that.
@@ -38,6 +38,8 @@ struct Pending {
     requesters: Vec<Requester>,
     /// Whether a leader may have received it.
     sent: bool,
+    /// Whether it waits for an earlier change of the same setting.
+    is_behind: bool,
     /// Whether a denial was logged, after which it is still repeated.
     was_denied: bool,
     /// Whether it is unknown if the users that have allowed it are those of the cluster.
@@ -70,7 +72,7 @@ impl Pending {
 
     /// Continues if it may be sent. Otherwise it breaks with its outcome, or with `None` while it waits.
     fn admit(&mut self, core: &Core, left: Option<Duration>) -> ControlFlow<Option<ChangeStatus>> {
-        if self.is_provisional {
+        if self.is_provisional || self.is_behind {
             return ControlFlow::Break(None);
         }
         let topology = core.log.topology();
@@ -97,6 +99,18 @@ impl Pending {
     /// The error if it is given up: `reason`, unless it was sent.
     fn unconfirmed(&self, reason: NotAsked) -> CommandError {
         if self.sent { CommandError::Unconfirmed } else { CommandError::NotAsked(reason) }
+    }
+}
+
+/// Whether two commands give a value to the same setting.
+fn overlap(one: &TopologyChange, other: &TopologyChange) -> bool {
+    use TopologyChange::{Set, SetForced, Share};
+    match (one, other) {
+        (Share(one), Share(other)) => one.keys().any(|setting| other.contains_key(setting)),
+        (Set(one) | SetForced(one), Set(other) | SetForced(other)) => {
+            discriminant(one) == discriminant(other)
+        }
+        _ => false,
     }
 }
 
@@ -158,28 +172,28 @@ impl Wanted {
         requester: Requester,
         again: Option<Box<UserTask>>,
     ) {
-        let setting = |command: &TopologyChange| match command {
-            TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => Some(discriminant(setting)),
-            _ => None,
-        };
-        if let Some(same) = self.pending.iter_mut().find(|pending| pending.command == command)
+        let has_room = |pending: &Pending| pending.requesters.len() < REQUESTERS_MAX;
+        if let Some(same) = self.pending.iter_mut().rfind(|pending| pending.command == command)
             && same.until.is_some()
         {
-            if same.requesters.len() < REQUESTERS_MAX {
-                same.requesters.push(requester);
-            } else {
-                self.answer(&[requester], &Err(CommandError::NotAsked(NotAsked::TooManyClients)));
+            if has_room(same) {
+                return same.requesters.push(requester);
+            } else if !command.is_setting() {
+                return self.answer(&[requester], &Err(CommandError::NotAsked(NotAsked::TooManyClients)));
             }
-            return;
         }
-        let replaces = |other: &mut Pending| match (&other.command, &command) {
-            (TopologyChange::Share(earlier), TopologyChange::Share(later)) => {
-                earlier.keys().any(|setting| later.contains_key(setting))
-            }
-            (earlier, later) => setting(earlier).is_some() && setting(earlier) == setting(later),
-        };
-        for earlier in self.pending.extract_if(.., replaces).collect::<Vec<_>>() {
-            self.answer(&earlier.requesters, &Err(earlier.unconfirmed(NotAsked::Replaced)));
+        // Values that wait for an earlier one share an entry, in which the last one wins. The log judges no shared
+        // setting by its value, so they also share their outcome.
+        if let TopologyChange::Share(later) = &command
+            && let Some(last) = self.pending.iter_mut().rfind(|pending| overlap(&pending.command, &command))
+            && !last.sent
+            && has_room(last)
+            && last.is_provisional == requester.is_provisional
+            && let TopologyChange::Share(earlier) = &mut last.command
+            && earlier.keys().eq(later.keys())
+        {
+            earlier.clone_from(later);
+            return last.requesters.push(requester);
         }
         if self.pending.len() >= WANTED_MAX {
             return self.answer(&[requester], &Err(CommandError::NotAsked(NotAsked::TooMuch)));
@@ -203,6 +217,7 @@ impl Wanted {
             until,
             requesters,
             sent: false,
+            is_behind: false,
             was_denied: false,
             is_provisional,
             arrival: None,
@@ -253,6 +268,13 @@ impl Wanted {
             self.were_users_right
                 .get_or_insert(core.log.topology().users.revision == self.first_users_revision);
         }
+        for applied in core.log.take_applied_settings() {
+            // To send it again would apply it a second time, after changes that have followed it.
+            if let Some(place) = self.pending.iter().position(|it| it.sent && it.command == applied) {
+                let pending = self.pending.remove(place);
+                self.answer(&pending.requesters, &Ok(()));
+            }
+        }
         let due = now >= self.ask_at;
         if self.pending.is_empty() || !due && !core.changed {
             return Ok(());
@@ -270,9 +292,13 @@ impl Wanted {
                 None => {}
             }
             let left = pending.until.map(|until| Duration::from_nanos(until.nanos_since(now)));
+            let was_behind = pending.is_behind;
+            pending.is_behind =
+                self.pending.iter().any(|earlier| overlap(&earlier.command, &pending.command));
             let admission = pending.admit(core, left);
             let left = left.map(|left| left.saturating_sub(LAST_REQUEST_BEFORE));
-            let asks = due && left != Some(Duration::ZERO) || core.log.topology().has(&pending.command);
+            let asks = (due || was_behind) && left != Some(Duration::ZERO)
+                || core.log.topology().has(&pending.command);
             let verdict = match admission {
                 ControlFlow::Continue(()) if asks => {
                     Some(core.act(|log, out| log.ask_in_time(now, &pending.command, out))?)
@@ -323,6 +349,7 @@ impl Wanted {
             voters.filter_map(|voter| topology.nodes.get(voter).map(|node| node.name.text())).collect();
         let reason = match core.log.leadership().leader {
             Some(_) if pending.is_provisional => NotAsked::Starting,
+            Some(_) if pending.is_behind => NotAsked::BehindEarlier,
             _ => NotAsked::NoLeader { voters: names.join(", ") },
         };
         self.answer(&pending.requesters, &Err(pending.unconfirmed(reason)));

@@ -147,8 +147,16 @@ impl Errands {
         let mut answers = own_answer.into_iter().chain(found.into_values());
         let client = running.requester.client;
         match (question, silent) {
-            (question @ MemberQuestion::Has(_), _) if !behind.is_empty() && engine.now < until => {
-                self.ask(engine, connections, running, (behind, question), until);
+            (MemberQuestion::Has(mut settings), _) if !behind.is_empty() && engine.now < until => {
+                // Later changes may have overwritten the values. This node has them, and a member that has the same
+                // ones is not behind.
+                let snapshot = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
+                if let Some(mirror) = snapshot.as_ref().and_then(|it| it.topology.mirror.as_ref()) {
+                    for (setting, number) in &mut settings {
+                        *number = mirror.settings.get(setting).copied().unwrap_or(*number);
+                    }
+                }
+                self.ask(engine, connections, running, (behind, MemberQuestion::Has(settings)), until);
             }
             // A member that is silent gets the settings from the log before it can become the primary.
             (MemberQuestion::Has(_), _) => self.take_step(engine, connections, running),
