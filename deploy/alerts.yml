@@ -129,6 +129,13 @@ groups:
         annotations:
           summary: "The disk of a member of {{ $labels.job }} saves nothing."
           action: "`annulus cluster status` names the member. Repair its disk, or replace the node."
+      - alert: AnnulusWorkerStuck
+        expr: max by (job) (annulus_health_problem{problem="worker_stuck"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A worker of a node of {{ $labels.job }} is stuck, and its clients get no replies."
+          action: "`annulus cluster status` names the node. Restart it."
       - alert: AnnulusMembersEven
         expr: max by (job) (annulus_health_problem{problem="members_even"}) == 1
         for: 1h

@@ -21,3 +21,4 @@ pub mod scan;
 pub mod tombstone_pace;
 pub mod topology;
 pub mod view;
+pub mod worker_watch;

@@ -502,6 +502,12 @@ pub enum SeededBug {
     ResignationIgnored,
     /// A member that has failed as the primary reports at once.
     FailedPrimaryReportsFirst,
+    /// A primary with a stuck worker does not ask to be replaced.
+    StuckPrimaryStays,
+    /// The time in which a whole process was suspended counts against its workers.
+    SuspensionIsStuck,
+    /// A member that was chosen although a worker is stuck waits for that worker before it follows the next primary.
+    StuckMemberNeverFollows,
     /// A disk that saves nothing counts as healthy.
     HangingDiskIgnored,
     /// A follower whose own disk hangs doubts the primary that has resigned because of that.

@@ -147,6 +147,7 @@ impl RunningNode {
         let (file, users) = users(config, membership.as_ref())?;
         let (mirror_poll, mirror) = mirror_of(cluster.as_deref(), count)?.unzip();
         let shared = Arc::new(share(config, address, membership.as_ref(), mirror, mailboxes, users));
+        sentinel.iter().for_each(|port| port.watch_workers(&shared.turns));
         let agreed = shared.cluster.as_ref().map(|it| it.snapshot().topology.settings.notify_keyspace_events);
         shared.set_notifications(agreed.unwrap_or(config.notify_keyspace_events));
         let (time, threads) = (Clock::start(), Vec::with_capacity(count + 1));
@@ -176,6 +177,12 @@ impl RunningNode {
         if let Some((cluster, beginning)) = membership {
             let control = Control::new(beginning, cluster, Arc::clone(&node.shared), time);
             node.control = Some(node.thread("control", move || control.run())?);
+        } else {
+            let shared = Arc::clone(&node.shared);
+            node.spawn("turns", move || {
+                shared::turn_observer::TurnObserver::default().run(&shared, time);
+                Ok(())
+            })?;
         }
         Ok(node)
     }
@@ -437,6 +444,7 @@ fn share(
         channels: channels::shared::Channels::new(count),
         waiters: blocking::shared::Waiters::default(),
         time: Default::default(),
+        turns: Arc::new(shared::turns::Turns::new(count)),
         traces: trace::shared::Traces::default(),
         stalls: Default::default(),
         frequent_keys: Default::default(),

@@ -56,6 +56,7 @@ mod sentinel;
 mod serving;
 mod sickness;
 mod strangers;
+mod stuck_workers;
 mod topology;
 mod tracking;
 mod upgrade;

@@ -57,7 +57,7 @@ impl Home {
     }
 }
 
-fn sentinel_of(cluster: &Cluster, node: usize) -> Client {
+pub(super) fn sentinel_of(cluster: &Cluster, node: usize) -> Client {
     Client::connect(logged_address(&cluster.log(node), SENTINEL).unwrap())
 }
 
@@ -78,7 +78,7 @@ fn fields(reply: Reply) -> BTreeMap<String, String> {
 }
 
 /// The address that a Sentinel names. One that knows none closes the connection.
-fn named(sentinel: &mut Client) -> Option<SocketAddr> {
+pub(super) fn named(sentinel: &mut Client) -> Option<SocketAddr> {
     sentinel.send(b"SENTINEL get-master-addr-by-name mymaster\r\n");
     sentinel.next_reply().map(|reply| texts(reply).join(":").parse().unwrap())
 }

@@ -1,6 +1,7 @@
 //! Stops a thread at whichever instruction it has reached, as a system does that takes its core away.
 //!
-//! Invariant: a process stops one thread at a time. The handler of the signal only writes and reads a socket.
+//! Invariant: a process stops one of its own threads at a time. The handler of the signal only writes and reads a
+//! socket.
 #![allow(unsafe_code)]
 
 use std::io::{Read, Write};
@@ -47,4 +48,39 @@ pub fn while_stopped<T, R>(
         theirs.read_exact(&mut [0]).expect("its release is still there");
     }
     (result, said == [1])
+}
+
+/// A thread of a child process that stands still until this is dropped, while the other threads go on.
+pub struct StoppedThread {
+    id: libc::pid_t,
+    /// Only the thread that traces it can release it.
+    _stays: std::marker::PhantomData<*const ()>,
+}
+
+impl StoppedThread {
+    /// Stops the thread with this name. That needs the right to trace.
+    #[must_use]
+    pub fn new(child: &std::process::Child, name: &str) -> Self {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", child.id())).expect("the child runs");
+        let has_name = |task: &std::fs::DirEntry| {
+            std::fs::read_to_string(task.path().join("comm")).is_ok_and(|comm| comm.trim_end() == name)
+        };
+        let task = tasks.flatten().find(has_name).expect("the child has this thread");
+        let id: libc::pid_t = task.file_name().to_string_lossy().parse().expect("a task is named by its id");
+        // SAFETY: these requests read and write no memory, and `waitpid` accepts a null pointer.
+        let is_stopped = unsafe {
+            libc::ptrace(libc::PTRACE_SEIZE, id, 0_usize, 0_usize) == 0
+                && libc::ptrace(libc::PTRACE_INTERRUPT, id, 0_usize, 0_usize) == 0
+                && libc::waitpid(id, std::ptr::null_mut(), libc::__WALL) == id
+        };
+        assert!(is_stopped, "{name} cannot be stopped: {}", std::io::Error::last_os_error());
+        Self { id, _stays: std::marker::PhantomData }
+    }
+}
+
+impl Drop for StoppedThread {
+    fn drop(&mut self) {
+        // SAFETY: this request reads and writes no memory.
+        unsafe { libc::ptrace(libc::PTRACE_DETACH, self.id, 0_usize, 0_usize) };
+    }
 }

@@ -54,7 +54,7 @@ impl PrimaryHealth {
         }
     }
 
-    /// Whether a member says that its disk hangs.
+    /// Whether a member says that its disk hangs, or that a worker is stuck.
     #[must_use]
     pub fn is_unfit(&self, node: NodeNumber) -> bool {
         self.unfit.contains(&node)

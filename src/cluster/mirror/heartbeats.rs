@@ -30,6 +30,8 @@ pub struct Heartbeats {
     turned_at: Timestamp,
     is_whole: bool,
     is_unfit: bool,
+    /// Whether a worker is stuck. The thread `mirror` may be waiting for it, and so cannot say that.
+    is_stuck: bool,
     signs: BTreeMap<NodeNumber, Signs>,
 }
 
@@ -49,7 +51,7 @@ impl Heartbeats {
             (matches!(self.duty, Duty::None), "a member takes part in one term at a time"),
             (term >= self.term, "a member never returns to an earlier term"),
         ]));
-        *self = Self { term, duty, turned_at: self.turned_at, ..Self::default() };
+        *self = Self { term, duty, turned_at: self.turned_at, is_stuck: self.is_stuck, ..Self::default() };
     }
 
     /// Ceases to send or to answer heartbeats.
@@ -60,6 +62,12 @@ impl Heartbeats {
     /// Records a complete turn of the thread `mirror`.
     pub const fn note_turn(&mut self, began_at: Timestamp, is_whole: bool, is_unfit: bool) {
         (self.turned_at, self.is_whole, self.is_unfit) = (began_at, is_whole, is_unfit);
+    }
+
+    /// Records whether a worker is stuck. A primary then resigns, and a follower is no heir.
+    pub fn set_stuck(&mut self, is_stuck: bool) {
+        seeded_bug!(StuckPrimaryStays => return);
+        self.is_stuck = is_stuck;
     }
 
     /// Whether this member answers that primary in that term.
@@ -122,7 +130,7 @@ impl Heartbeats {
             term,
             beat,
             is_busy: now > self.turned_at.after(TURN_GAP_MAX),
-            is_unfit: self.is_unfit,
+            is_unfit: self.is_unfit || self.is_stuck,
         }
     }
 }

@@ -44,12 +44,12 @@ pub const DISK_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 /// A member that would be a bad primary reports so much later, so that the others can choose without it.
 pub const REPORT_DELAY: Duration = Duration::from_millis(500);
 
+/// A former primary with a stuck worker can neither lead nor follow, so it waits longer.
+pub const STUCK_REPORT_DELAY: Duration = Duration::from_secs(4);
+
 /// A node that has no contact with a majority or with its primary for so long closes the connections of its clients,
 /// so that they try other nodes. A long `primary-timeout-ms` extends this time.
 pub const ISOLATION_MAX: Duration = Duration::from_secs(3);
-
-/// A primary hands over if one of its workers has stood still for so much longer than a program may run.
-pub const WORKER_STUCK_MIN: Duration = Duration::from_secs(10);
 
 /// The pause before a follower connects to its primary again.
 pub const RECONNECT_PAUSE: Duration = Duration::from_millis(25);

@@ -27,6 +27,10 @@ pub const INPUT_BYTES: usize = 512 << 10;
 pub const EVENTS: usize = 256;
 /// Interval at which deadlines are checked and expired cells removed.
 pub const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(100);
+/// A worker whose loop has made no turn for so long is stuck.
+pub const STUCK_AFTER: Duration = Duration::from_secs(10);
+/// The workers are looked at at least this often. Of a longer gap, only twice this time counts.
+pub const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of requests of all connections that are collected before they are executed.
 pub const REQUESTS_MAX: usize = 512;
 /// Maximum size of the keys in a page of a scan, approximately.

@@ -15,7 +15,7 @@ pub struct MirrorHeartbeat {
     pub beat: Option<Beat>,
     /// Whether long work keeps the sender from its stream.
     pub is_busy: bool,
-    /// Whether the sender cannot do its part: a follower saves nothing, or a primary asks to be replaced.
+    /// Whether the sender cannot do its part: a follower saves nothing or is stuck, or a primary asks to be replaced.
     pub is_unfit: bool,
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{STALLED, UNREACHABLE, percent};
+use super::{STALLED, STUCK, UNREACHABLE, percent};
 use crate::config::metrics::{
     AT_LIMIT_SHARE, CLOCK_OFFSET_MS_MAX, LOSS_SHOWN_FOR, NEAR_LIMIT_SHARE, SNAPSHOT_ROOM_FACTOR,
 };
@@ -114,7 +114,7 @@ const DIFFERING: ProblemKind = warning(
 /// A problem of single nodes: its kind, its text before their names, and whether a report shows it.
 type NodeCheck = (ProblemKind, &'static str, fn(&NodeReport) -> bool);
 
-const NODE_CHECKS: [NodeCheck; 10] = [
+const NODE_CHECKS: [NodeCheck; 11] = [
     (
         critical("disk_full", "Writes are refused: free space, or enlarge the disk."),
         "The disk is full",
@@ -142,6 +142,11 @@ const NODE_CHECKS: [NodeCheck; 10] = [
         ),
         "The disk hangs",
         |report| report.state == STALLED,
+    ),
+    (
+        warning("worker_stuck", "The clients of that worker get no replies: restart the node."),
+        "A worker is stuck",
+        |report| report.state == STUCK,
     ),
     (
         warning("disk_near_limit", "Writes are refused when the disk is full: free space, or enlarge it."),
@@ -376,8 +381,9 @@ impl Survey {
         let lacking = members(&|_, member| self.cluster.open && !member.is_whole());
         add(NOT_WHOLE, lacking, "does not have all keys yet", "do not have all keys yet");
         if let Some(primary) = self.serving_primary() {
-            let cut_off =
-                members(&|node, member| node != primary && member.is_whole() && !self.follows(node));
+            let cut_off = members(&|node, member| {
+                node != primary && member.is_whole() && !self.follows(node) && self.state_of(node) != STUCK
+            });
             add(LAGGING, cut_off, "does not follow the primary", "do not follow the primary");
             let lagging = members(&|node, _| self.follows(node) && self.lags(node));
             add(LAGGING, lagging, "lags behind the primary", "lag behind the primary");

@@ -40,8 +40,10 @@ impl Survey {
     #[must_use]
     pub fn why_out_of_step(&self, node: &ClusterNode) -> Option<String> {
         let (name, state) = (&node.name, self.state_of(node));
-        let member =
-            self.members.get(name).filter(|_| !["starting", "stopping", super::STALLED].contains(&state));
+        let member = self
+            .members
+            .get(name)
+            .filter(|_| !["starting", "stopping", super::STALLED, super::STUCK].contains(&state));
         let Some(member) = member else { return Some(format!("{name} is {state}")) };
         let why = match self.serving_primary() {
             _ if !member.is_whole() => "does not have all keys yet",

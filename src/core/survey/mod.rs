@@ -26,6 +26,9 @@ pub const UNREACHABLE: &str = "unreachable";
 /// The state of a mirror's member whose disk hangs.
 pub const STALLED: &str = "stalled";
 
+/// The state of a node with a worker that makes no turn.
+pub const STUCK: &str = "stuck";
+
 impl Survey {
     /// The state to show for a node. It is `active` only if the log says so and the node has just confirmed it.
     #[must_use]

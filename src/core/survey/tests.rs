@@ -168,7 +168,8 @@ fn member<'s>(survey: &'s mut Survey, name: &str) -> &'s mut MemberDescription {
 #[test]
 fn no_member_of_three_may_stop_while_another_is_out_of_step_in_any_way() {
     type Trouble = (&'static str, fn(&mut Survey));
-    let troubles: [Trouble; 9] = [
+    let troubles: [Trouble; 10] = [
+        ("worker_stuck", |survey| report(survey, "n2").state = super::STUCK.into()),
         ("disk_hanging", |survey| report(survey, "n2").state = super::STALLED.into()),
         ("node_unreachable", |survey| _ = (survey.reports.remove("n2"), survey.members.remove("n2"))),
         ("node_not_serving", |survey| report(survey, "n2").state = "stopping".into()),

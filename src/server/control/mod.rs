@@ -53,6 +53,7 @@ use crate::shared::Shared;
 use crate::shared::callers::give_to_worker;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::messages::{ToControl, Whole};
+use crate::shared::turn_observer::TurnObserver;
 use annulus_cluster::membership::Input;
 use annulus_cluster::topology::ChangeStatus;
 use annulus_core::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
@@ -128,6 +129,7 @@ pub(crate) struct Control {
     stop_at: Option<Timestamp>,
     /// Until when a stopping node waits for its workers.
     departs_until: Option<Timestamp>,
+    observer: TurnObserver,
 }
 
 impl Control {
@@ -167,6 +169,7 @@ impl Control {
             flushing: Flushing::default(),
             mirror_wishes: MirrorWishes::default(),
             port_notices: PortNotices::default(),
+            observer: TurnObserver::default(),
             next_tick_at: Timestamp::default(),
             departs_until: None,
             stop_at: None,
@@ -240,6 +243,7 @@ impl Control {
 
     /// Does what only the nodes of a ring need: their recoveries, rebalances and collections.
     fn attend_ring(&mut self, now: Timestamp) {
+        self.observer.look(&self.core.shared, now);
         self.reports.report_whole(&self.core, &mut self.clock_bound, &mut self.wanted, now);
         self.reports.report_streamed(&self.core, &mut self.wanted, now);
         self.reports.report_kept(&self.core, &mut self.wanted, now);

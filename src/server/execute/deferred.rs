@@ -90,7 +90,8 @@ impl Work {
             Ok(_) => tried,
             Err(_) if is_last => {
                 let manner = Manner::Whole { locks_all: hashes.is_none() };
-                self.try_permitted(engine, permit, manner, Outcome::default())
+                let turns = Arc::clone(&engine.shared.turns);
+                turns.excusing(|| self.try_permitted(engine, permit, manner, Outcome::default()))
             }
             Err(_) => {
                 self.claiming = Some(claiming);

@@ -3,6 +3,7 @@
 //! Invariant: a node is live while all its event loops run, whatever its cluster does: a restart would not help it. It
 //! is ready while it is active, its cluster is open and a majority of the nodes that own keys is alive. Some keys may
 //! still lack a quorum. A node of a mirror is ready while it is the primary, or a whole follower that hears it.
+//! A node with a stuck worker is neither ready nor the primary, and says so without a lock that this worker may hold.
 
 use hyper::{Response, StatusCode};
 
@@ -42,6 +43,9 @@ pub(super) fn started(shared: &Shared) -> Checks {
 
 /// Whether the node can serve requests.
 pub(super) fn ready(shared: &Shared, now: Timestamp) -> Checks {
+    if shared.turns.is_any_stuck() {
+        return live(false);
+    }
     let mut checks = vec![("not-stopping", !shared.is_told_to_stop())];
     let Some(cluster) = shared.described(now) else { return Checks(checks) };
     if let Some(mirror) = &cluster.mirror {
@@ -66,6 +70,7 @@ pub(super) fn ready(shared: &Shared, now: Timestamp) -> Checks {
 /// Whether the node runs requests itself. In a mirror only the primary does.
 pub(super) fn primary(shared: &Shared, now: Timestamp) -> Checks {
     match &shared.mirror {
+        Some(_) if shared.turns.is_any_stuck() => live(false),
         Some(mirror) => Checks(vec![("primary", mirror.role().0 == WorkerRole::Serves)]),
         None => ready(shared, now),
     }

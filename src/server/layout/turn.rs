@@ -160,13 +160,6 @@ impl Layout {
         }
     }
 
-    /// Shows that the worker is not stuck, on which a primary's heartbeats depend.
-    pub(crate) fn report_progress(&self, worker: usize, now: Timestamp) {
-        if let Self::Mirror(mirror) = self {
-            mirror.handle().note_turn(worker, now);
-        }
-    }
-
     /// What the worker may free of expired cells.
     pub(crate) fn frees(&self, engine: &Engine, connections: &Connections) -> Frees {
         match self {

@@ -131,7 +131,7 @@ impl Following {
         let signs = host.heartbeats().signs(self.primary.node);
         self.contact.attend(signs, now);
         // A member that would be of no use to the next primary does not help to depose this one.
-        let is_fit = history.standing() == Standing::Whole && !host.disk_hangs();
+        let is_fit = history.standing() == Standing::Whole && !host.disk_hangs() && !host.is_stuck();
         seeded_bug!(UnfitFollowerDoubts => let is_fit = true);
         self.fit_since = is_fit.then(|| self.fit_since.unwrap_or(now));
         self.accepts_resignation =

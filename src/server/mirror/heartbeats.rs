@@ -1,7 +1,8 @@
 //! The thread `heartbeats`: it sends a primary's heartbeats and answers them, on links that carry nothing else.
 //!
 //! Invariant: nothing that clients cause delays it. It gets its links after their handshakes, and takes neither the
-//! member's lock nor one of the store. `cluster::mirror::Heartbeats` decides what it says.
+//! member's lock nor one of the store. So it also observes the workers, of which a stuck one may hold
+//! those locks. `cluster::mirror::Heartbeats` decides what it says.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +17,7 @@ use crate::mirror::host::Host;
 use crate::mirror::link::StreamEnd;
 use crate::net::link::LinkError;
 use crate::net::stream::Stream;
+use crate::shared::turn_observer::TurnObserver;
 use annulus_cluster::mirror::Timeouts;
 use annulus_core::config::mirror::BEAT_INTERVAL;
 use annulus_core::message::topology::Topology;
@@ -62,6 +64,7 @@ pub(super) fn hand_over(host: &Host, stream: Stream, peer: Peer) -> Weak<()> {
 pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<()> {
     let (mut events, mut links) = (Events::with_capacity(16), Slab::<Link>::new());
     let mut due_at = Timestamp::default();
+    let mut observer = TurnObserver::default();
     while !ends.load(Ordering::SeqCst) {
         let has_more = links.iter().any(|(_, link)| link.end.is_readable());
         let idle = Duration::from_nanos(if has_more { 0 } else { due_at.nanos_since(host.clock.now()) });
@@ -75,6 +78,8 @@ pub(super) fn run(host: &Host, mut poll: Poll, ends: &AtomicBool) -> io::Result<
         let (now, mut heartbeat) = (host.clock.now(), None);
         adopt_links(host, &mut links, poll.registry(), now);
         if now >= due_at {
+            observer.look(&host.shared, now);
+            host.heartbeats().set_stuck(host.is_stuck());
             (heartbeat, due_at) = (host.next_heartbeat(), now.after(BEAT_INTERVAL));
         }
         let snapshot = host.cluster.snapshot();

@@ -97,6 +97,10 @@ impl Host {
         self.mirror().disk_hangs.load(Ordering::Relaxed)
     }
 
+    pub(super) fn is_stuck(&self) -> bool {
+        self.shared.turns.is_any_stuck()
+    }
+
     pub(super) fn set_readable(&self, is_readable: bool) {
         if self.mirror().is_readable.load(Ordering::Relaxed) != is_readable {
             self.mirror().is_readable.store(is_readable, Ordering::SeqCst);

@@ -31,6 +31,7 @@ use crate::shared::mirror::{MemberStatus, PrimaryAddress, WorkerRole};
 use annulus_cluster::mirror::{DiskWatch, Heartbeats, Timeouts};
 use annulus_core::config::mirror::{
     BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, FREEING_TIME, ISOLATION_MAX, REPORT_DELAY,
+    STUCK_REPORT_DELAY,
 };
 use annulus_core::message::topology::{
     MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession,
@@ -269,8 +270,10 @@ impl Member {
             self.set_role(host, WorkerRole::Waits);
             self.part = Part::Deposed(term);
         }
+        let is_harmless = !host.mirror().has_served();
+        seeded_bug!(StuckMemberNeverFollows => let is_harmless = false);
         if let Part::Deposed(term) = self.part
-            && host.mirror().is_adopted()
+            && (is_harmless || host.mirror().is_adopted())
         {
             self.history.cut(host, term);
             host.wake_saver();
@@ -398,8 +401,10 @@ impl Member {
         let is_settled = self.history.stage() != Some(Replacement::Loading);
         // A seal by doubts has no wishes, and would choose the last primary again if that were among the first.
         let is_free_choice = mirror.primary.is_none() && mirror.succession == Succession::default();
-        let stands_back =
-            is_free_choice && (self.has_failed || host.disk_hangs()) && !has_lasted(REPORT_DELAY);
+        let is_unfit = self.has_failed || host.disk_hangs() || host.is_stuck();
+        let delay =
+            if host.is_stuck() && host.mirror().has_served() { STUCK_REPORT_DELAY } else { REPORT_DELAY };
+        let stands_back = is_free_choice && is_unfit && !has_lasted(delay);
         seeded_bug!(FailedPrimaryReportsFirst => let stands_back = false);
         if mirror.awaits_report(process) && is_settled && !stands_back && !self.waits_for_clock(host) {
             let (position, standing) = (self.history.reported_position(), self.history.standing());

@@ -6,16 +6,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use crate::mirror::history::MemberGroups;
 use crate::mirror::host::Host;
 use crate::mirror::leading::Leading;
 use crate::mirror::server_state::StateFeed;
 use crate::shared::mirror::WorkerRole;
-use annulus_core::config::mirror::{
-    CHANGE_WAIT_MAX, DRAIN_MAX, HAND_BACK_MIN, MEMBERS_MAX, PREPARATION_MAX, WORKER_STUCK_MIN,
-};
+use annulus_core::config::mirror::{CHANGE_WAIT_MAX, DRAIN_MAX, HAND_BACK_MIN, MEMBERS_MAX, PREPARATION_MAX};
 use annulus_core::message::topology::{Mirror, MirrorChange, Succession};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Timestamp};
@@ -55,8 +52,8 @@ impl Abdication {
         }
         let own = host.cluster.own.node;
         let leaves = mirror.leaving.contains(&own) && mirror.changing.is_none();
-        let stuck_after = host.shared.settings.program_time_max().saturating_add(WORKER_STUCK_MIN);
-        let is_stuck = Duration::from_nanos(now.nanos_since(host.mirror().oldest_turn())) > stuck_after;
+        // One that has served could not follow its heir. It resigns, which needs a majority without it.
+        let is_stuck = host.is_stuck() && !host.mirror().has_served();
         let must_go = leaves || is_stuck || host.cluster.is_told_to_stop.load(Ordering::Relaxed);
         let is_sick = host.journal().is_full() || leading.health.is_overtaken;
         if !must_go && !is_sick && mirror.switch_over.is_none() || !leading.is_open() {

@@ -26,6 +26,7 @@ use crate::machine::threads::{self, JoinHandle};
 use crate::net::handshakes::HandshakeBudget;
 use crate::net::stream::Stream;
 use crate::shared::cluster::{ClusterHandle, ClusterSnapshot};
+use crate::shared::turns::Turns;
 use crate::users::password::{NodePassword, WrongPasswords};
 use annulus_core::config::sentinel::{
     CONNECTIONS_MAX, EVENTS_PER_TURN, SWEEP_INTERVAL, SentinelConfig, WATCH_INTERVAL,
@@ -48,6 +49,8 @@ struct Inputs {
     password: NodePassword,
     /// The cluster, once the node has found it.
     cluster: OnceLock<Arc<ClusterHandle>>,
+    /// The progress of the node's workers, once it has some.
+    turns: OnceLock<Arc<Turns>>,
     is_stopping: AtomicBool,
 }
 
@@ -77,6 +80,7 @@ impl SentinelPort {
         let inputs = Arc::new(Inputs {
             password: NodePassword::new(sentinel.password.clone()),
             cluster: OnceLock::new(),
+            turns: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
         });
         let subject = match (&config.cluster, &sentinel.advertise) {
@@ -115,6 +119,11 @@ impl SentinelPort {
     pub(crate) fn serve_cluster(&self, cluster: &Arc<ClusterHandle>) {
         cluster.sentinels.set_own(self.address);
         self.inputs.cluster.get_or_init(|| Arc::clone(cluster));
+    }
+
+    /// Sends no client to this node while one of these workers is stuck.
+    pub(crate) fn watch_workers(&self, turns: &Arc<Turns>) {
+        self.inputs.turns.get_or_init(|| Arc::clone(turns));
     }
 
     /// Returns a function that replaces the password, if the port has one.
@@ -304,6 +313,8 @@ impl Sentinel {
     fn step_connections(&mut self, now: Timestamp) {
         let cluster = self.inputs.cluster.get().filter(|_| !self.due.is_empty());
         let sentinels = cluster.map_or_else(Vec::new, |cluster| other_sentinels(cluster));
+        let own = cluster.map(|cluster| cluster.own.node);
+        let is_stuck = self.inputs.turns.get().is_some_and(|turns| turns.is_any_stuck());
         for id in std::mem::take(&mut self.due) {
             let connections = self.connections.len();
             let Some(connection) = self.connections.get_mut(&id) else { continue };
@@ -315,6 +326,8 @@ impl Sentinel {
                     Ok(&standalone)
                 }
             };
+            let service = service
+                .and_then(|it| if is_stuck && it.master.node == own { Err(NoMaster::Stuck) } else { Ok(it) });
             let next = connection.step(&Facts {
                 name: self.name.text(),
                 id: &self.id,

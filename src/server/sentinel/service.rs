@@ -57,6 +57,8 @@ pub(crate) enum NoMaster {
     /// The others may have chosen another primary without this node.
     #[error("this node reaches only {} of {} nodes", .0.usable, .0.members)]
     CutOff(Quorum),
+    #[error("a worker of this node is stuck")]
+    Stuck,
 }
 
 impl Service {

@@ -78,8 +78,8 @@ pub(crate) struct MirrorHandle {
     role_changes: AtomicU64,
     /// The number of changes that each worker has carried out.
     adopted: Box<[AtomicU64]>,
-    /// When each worker has last done its housekeeping, in nanoseconds since the start.
-    turned_at: Box<[AtomicU64]>,
+    /// Whether the workers have had a role of a primary since they last passed clients on.
+    has_served: AtomicBool,
     /// The parts of the [`Lease`].
     lease_until_ns: AtomicU64,
     lease_uptime_ns: AtomicU64,
@@ -135,7 +135,7 @@ impl MirrorHandle {
             role: Mutex::default(),
             role_changes: AtomicU64::new(0),
             adopted: (0..workers).map(|_| AtomicU64::new(0)).collect(),
-            turned_at: (0..workers).map(|_| AtomicU64::new(0)).collect(),
+            has_served: AtomicBool::new(false),
             lease_until_ns: AtomicU64::new(0),
             lease_uptime_ns: AtomicU64::new(0),
             lease_time_ms: AtomicU64::new(0),
@@ -219,6 +219,9 @@ impl MirrorHandle {
     pub(crate) fn set_role(&self, new: WorkerRole, workers: &[Mailbox<ToWorker>]) {
         let mut role = lock(&self.role);
         *role = new;
+        if new != WorkerRole::Waits {
+            self.has_served.store(!matches!(new, WorkerRole::Passes(_)), Ordering::Relaxed);
+        }
         self.role_changes.fetch_add(1, Ordering::AcqRel);
         drop(role);
         // A worker whose mailbox is full is awake.
@@ -237,13 +240,9 @@ impl MirrorHandle {
         self.adopted.iter().all(|adopted| adopted.load(Ordering::Acquire) == self.role_changes())
     }
 
-    pub(crate) fn note_turn(&self, worker: usize, now: Timestamp) {
-        self.turned_at[worker].store(now.0, Ordering::Relaxed);
-    }
-
-    /// When the worker that has been silent for the longest time was last heard of.
-    pub(crate) fn oldest_turn(&self) -> Timestamp {
-        Timestamp(self.turned_at.iter().map(|at| at.load(Ordering::Relaxed)).min().unwrap_or(0))
+    /// Whether a worker that has not adopted its role may still change the store, so that this node cannot follow.
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served.load(Ordering::Relaxed)
     }
 
     /// Whether no other node can have become the primary by now, or will begin before the store's `time`.

@@ -32,6 +32,8 @@ pub(crate) mod snapshot_requests;
 mod stopping;
 pub(crate) mod time;
 pub(crate) mod trunk_places;
+pub(crate) mod turn_observer;
+pub(crate) mod turns;
 pub(crate) mod until_saved;
 
 use std::net::SocketAddr;
@@ -149,6 +151,7 @@ pub(crate) struct Shared {
     pub(crate) kills: kills::Kills,
     pub(crate) trunk_places: trunk_places::TrunkPlaces,
     pub(crate) time: time::NodeTime,
+    pub(crate) turns: Arc<turns::Turns>,
     /// The cluster, unless the node is standalone.
     pub(crate) cluster: Option<Arc<ClusterHandle>>,
     /// The mirror, if that is the cluster's layout.

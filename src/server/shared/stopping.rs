@@ -29,6 +29,7 @@ impl Shared {
             let _ = mailbox.send(ToWorker::Stop);
         }
         self.users.send(UserTask::Stop);
+        self.turns.wake_observer();
         if let Some(cluster) = &self.cluster {
             let _ = cluster.control.send(ToControl::Stop);
         }

@@ -155,7 +155,10 @@ impl Acceptor {
         }
         let shared = &engine.shared;
         let load = |worker: &usize| shared.clients.loads[*worker].load(Ordering::Relaxed);
-        let least = (0..shared.clients.loads.len()).min_by_key(load).unwrap_or(self.index);
+        let least = (0..shared.clients.loads.len())
+            .filter(|it| !shared.turns.is_stuck(*it))
+            .min_by_key(load)
+            .unwrap_or(self.index);
         let target = if load(&least) < load(&self.index) { least } else { self.index };
         shared.clients.loads[target].fetch_add(1, Ordering::Relaxed);
         if target == self.index {

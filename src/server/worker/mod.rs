@@ -366,7 +366,7 @@ impl Worker {
     fn run_housekeeping(&mut self) {
         self.attend_aside();
         let Self { engine, connections, layout, .. } = self;
-        layout.report_progress(self.index, engine.now);
+        engine.shared.turns.note(self.index);
         info::sample(engine);
         self.balancing.measure(engine, self.index);
         self.housekeeping.keep(engine, connections, layout);

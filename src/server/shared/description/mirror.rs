@@ -38,9 +38,11 @@ pub(crate) fn describe_member(shared: &Shared) -> Option<MemberDescription> {
         })
     };
     let status = mirror.status();
+    // The thread `mirror` may be waiting for a stuck worker, and then renews neither the role nor the status.
+    let turns = !shared.turns.is_any_stuck();
     Some(MemberDescription {
-        is_primary: mirror.role().0 == WorkerRole::Serves,
-        is_ready: snapshot.admitted && status.is_ready,
+        is_primary: turns && mirror.role().0 == WorkerRole::Serves,
+        is_ready: turns && snapshot.admitted && status.is_ready,
         standing: status.standing.to_string(),
         position_term: status.position.term,
         position: status.position.number,

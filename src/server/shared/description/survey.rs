@@ -16,8 +16,8 @@ use annulus_core::config::metrics::COLLECTION_TIMEOUT;
 use annulus_core::message::control::ControlMessage;
 use annulus_core::message::description::ClusterNode;
 use annulus_core::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
-use annulus_core::survey::STALLED;
 use annulus_core::survey::health::Health;
+use annulus_core::survey::{STALLED, STUCK};
 use annulus_core::types::{NodeNumber, Timestamp};
 
 /// A survey that waits for the answers of the other nodes.
@@ -125,6 +125,9 @@ pub(crate) fn own_report(shared: &Shared, now: Timestamp) -> NodeReport {
     }
     if shared.is_told_to_stop() {
         report.state = "stopping".into();
+    }
+    if shared.turns.is_any_stuck() {
+        report.state = STUCK.into();
     }
     report
 }

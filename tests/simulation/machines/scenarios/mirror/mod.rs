@@ -16,6 +16,7 @@ mod operations;
 mod passing;
 mod server_state;
 mod stalls;
+mod stuck_workers;
 mod switch_overs;
 mod taken_shards;
 mod undo;
