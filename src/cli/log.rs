@@ -3,12 +3,19 @@
 //! Invariant: text from other machines cannot break a log line or control the terminal: control characters and
 //! characters that reorder text are escaped in every message. This happens only here.
 
+mod queue;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::{self, Debug, Write};
 use std::io::{self, IsTerminal};
+use std::panic::{self, PanicHookInfo};
+use std::thread;
+use std::time::Duration;
 
 use tracing::field::Field;
 use tracing::{Level, Metadata};
 use tracing_subscriber::filter::dynamic_filter_fn;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -16,11 +23,21 @@ use tracing_subscriber::util::SubscriberInitExt;
 use super::options::LogFormat;
 use annulus_core::config::LogLevel;
 use annulus_server::log_level;
+use annulus_server::machine::log_queue::AUDIT_OF_CHANGE;
+use queue::Priority;
 
-/// Starts logging to standard error, with the level that [`log_level`] has at the time of each message.
-pub(crate) fn begin(format: LogFormat) {
-    // A log that cannot be written must not stop the node.
-    let log = tracing_subscriber::fmt().with_writer(io::stderr).log_internal_errors(false);
+/// How long a node that starts or ends waits for a program that does not read its output.
+pub(crate) const READER_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The name of the event that stands for dropped lines. It is logged at every level.
+const GAP: &str = "gap";
+
+/// Starts logging to standard error, with the level that [`log_level`] has at the time of each message. The process
+/// must call [`drain`] before it ends.
+pub(crate) fn begin(format: LogFormat) -> io::Result<()> {
+    thread::Builder::new().name("log".into()).spawn(|| queue::write_all(report_gap))?;
+    panic::set_hook(Box::new(report_panic));
+    let log = tracing_subscriber::fmt().with_writer(Queued(format)).log_internal_errors(false);
     let log = log.with_target(false).with_max_level(Level::DEBUG);
     match format {
         LogFormat::Text => {
@@ -28,14 +45,76 @@ pub(crate) fn begin(format: LogFormat) {
             log.finish().with(dynamic_filter_fn(|line, _| is_logged(line))).init();
         }
         LogFormat::Json => {
-            let log = log.with_writer(|| JsonLines(io::stderr())).json().flatten_event(true);
+            let log = log.json().flatten_event(true);
             log.finish().with(dynamic_filter_fn(|line, _| is_logged(line))).init();
         }
+    }
+    Ok(())
+}
+
+/// Waits until all lines are written, for at most [`READER_TIME_MAX`].
+pub(crate) fn drain() {
+    queue::drain(READER_TIME_MAX);
+}
+
+fn report_gap(dropped: u64) {
+    tracing::warn!(name: GAP, dropped, "lines of the log were dropped, because standard error did not take them");
+}
+
+/// Takes the place of Rust's own report, which would overtake the queue, and wait for standard error without end.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    let mut report = format!("thread '{}' {panic}\n", thread::current().name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        let _ = writeln!(report, "stack backtrace:\n{backtrace}");
+    }
+    queue::push(Priority::Kept, report.into_bytes());
+    drain();
+}
+
+/// Puts the lines of this format into the queue.
+struct Queued(LogFormat);
+
+impl MakeWriter<'_> for Queued {
+    type Writer = QueuedLine;
+
+    fn make_writer(&self) -> QueuedLine {
+        QueuedLine { format: self.0, priority: Priority::Ordinary }
+    }
+
+    fn make_writer_for(&self, line: &Metadata<'_>) -> QueuedLine {
+        let priority = match line.name() {
+            AUDIT_OF_CHANGE | GAP => Priority::Kept,
+            _ if *line.level() == Level::ERROR => Priority::Error,
+            _ => Priority::Ordinary,
+        };
+        QueuedLine { format: self.0, priority }
+    }
+}
+
+/// Gets a whole line in one write.
+struct QueuedLine {
+    format: LogFormat,
+    priority: Priority,
+}
+
+impl io::Write for QueuedLine {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let line = match self.format {
+            LogFormat::Text => bytes.to_vec(),
+            LogFormat::Json => escaped_json(&String::from_utf8_lossy(bytes)).into_bytes(),
+        };
+        queue::push(self.priority, line);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
 fn is_logged(line: &Metadata<'_>) -> bool {
-    *line.level() <= severity(log_level())
+    *line.level() <= severity(log_level()) || line.name() == GAP
 }
 
 const fn severity(level: LogLevel) -> Level {
@@ -73,29 +152,17 @@ impl<W: Write> Write for Escaping<W> {
     }
 }
 
-/// Escapes JSON lines, in which only ASCII control characters are escaped already.
-struct JsonLines<W>(W);
-
-impl<W: io::Write> io::Write for JsonLines<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(bytes);
-        if !text.contains(|character| character != '\n' && is_escaped(character)) {
-            return self.0.write_all(bytes).map(|()| bytes.len());
+/// Escapes a line of JSON, in which only ASCII control characters are escaped already.
+fn escaped_json(line: &str) -> String {
+    let mut escaped = String::with_capacity(line.len());
+    for character in line.chars() {
+        if character != '\n' && is_escaped(character) {
+            let _ = write!(escaped, "\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
         }
-        let mut escaped = String::with_capacity(text.len() + 16);
-        for character in text.chars() {
-            match character {
-                '\n' => escaped.push('\n'),
-                _ if is_escaped(character) => escaped.push_str(&format!("\\u{:04x}", u32::from(character))),
-                _ => escaped.push(character),
-            }
-        }
-        self.0.write_all(escaped.as_bytes()).map(|()| bytes.len())
     }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
+    escaped
 }
 
 /// Control characters, line and paragraph separators, and characters that reorder text.
@@ -120,10 +187,7 @@ mod tests {
         assert_eq!(written("\u{1b}[2J\u{7}\u{9b}31m"), "\\u{1b}[2J\\u{7}\\u{9b}31m");
         assert_eq!(written("x\u{202e}y\u{2028}"), "x\\u{202e}y\\u{2028}");
         assert_eq!(written("\0"), "\\u{0}");
-        let mut lines = JsonLines(Vec::new());
-        io::Write::write_all(&mut lines, "{\"a\":\"x\u{9b}31m\u{202e}y\u{7f}ö\"}\n".as_bytes())
-            .expect("it takes it");
-        let line = String::from_utf8(lines.0).expect("text");
+        let line = escaped_json("{\"a\":\"x\u{9b}31m\u{202e}y\u{7f}ö\"}\n");
         assert_eq!(line, "{\"a\":\"x\\u009b31m\\u202ey\\u007fö\"}\n");
         let read: serde_json::Value = serde_json::from_str(&line).expect("it is JSON still");
         assert_eq!(read["a"], "x\u{9b}31m\u{202e}y\u{7f}ö");

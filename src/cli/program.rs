@@ -5,15 +5,17 @@
 
 use std::error::Error;
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
 
 use clap::{CommandFactory, FromArgMatches};
 use sd_notify::NotifyState;
 use signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
-use signal_hook::iterator::Signals;
+use signal_hook::iterator::{Handle, Signals};
 
 use super::options::renewal::Renewal;
 use super::{Cli, CliError, Command, Configuration, log, wants_json};
@@ -60,7 +62,10 @@ pub fn main() -> ExitCode {
     };
     let Configuration { options, problems, .. } = configuration;
     set_log_level(options.log_level());
-    log::begin(options.log_format());
+    if let Err(error) = log::begin(options.log_format()) {
+        CliError::NotDone(format!("cannot start the thread that writes the log: {error}")).report();
+        return ExitCode::FAILURE;
+    }
     problems.iter().for_each(|problem| tracing::warn!("{problem}"));
     renewal.begin(&config);
     if config.huge_pages != HugePages::Always
@@ -68,7 +73,7 @@ pub fn main() -> ExitCode {
     {
         tracing::debug!(%error, "the kernel keeps its setting of huge pages");
     }
-    match run(&mut config, renewal, node.stops_at_eof()) {
+    let code = match run(&mut config, renewal, node.stops_at_eof()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error}");
@@ -78,7 +83,9 @@ pub fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         }
-    }
+    };
+    log::drain();
+    code
 }
 
 /// Whether a node has ended for a reason that only an operator can remove. Some are found only when the node runs.
@@ -97,13 +104,9 @@ const IGNORED: [i32; 3] = [SIGUSR1, SIGUSR2, SIGALRM];
 
 fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), Box<dyn Error>> {
     fit_descriptors(config);
-    // Before any thread starts, so that no signal is missed.
+    // Before any thread of the node starts, so that no signal is missed.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP].iter().chain(&IGNORED))?;
-    // Until the node runs, a signal ends the process: the node may be waiting to join a cluster.
-    let starting = Arc::new(AtomicBool::new(true));
-    for signal in [SIGTERM, SIGINT] {
-        signal_hook::flag::register_conditional_shutdown(signal, 0, Arc::clone(&starting))?;
-    }
+    let (early_signals, early_thread) = exit_at_signal()?;
     let started = stops_at_eof.then(stop_at_eof).transpose()?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -119,11 +122,9 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
     locked(&renewal).begin_serving(&node);
     // If the thread has ended, so does the process.
     let _ = started.as_ref().map(|started| started.send(node.stopper()));
-    starting.store(false, Ordering::SeqCst);
-    // The only line on standard output. Scripts read the port from it if the system chose it.
-    if let Err(error) = writeln!(io::stdout(), "listening on {}", node.address()) {
-        tracing::warn!("cannot say on standard output where this node listens: {error}");
-    }
+    early_signals.close();
+    drop((early_signals, early_thread.join()));
+    announce(node.address());
     tracing::info!(
         "serving RESP and the native protocol with {} workers; try: redis-cli -p {}",
         config.workers.get(),
@@ -169,6 +170,54 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
     Ok(())
 }
 
+/// Starts a thread that ends the process at SIGTERM or SIGINT, until the handle is closed. A node that starts may be
+/// waiting to join a cluster.
+fn exit_at_signal() -> io::Result<(Handle, JoinHandle<()>)> {
+    let mut signals = Signals::new([SIGTERM, SIGINT])?;
+    let handle = signals.handle();
+    let thread = std::thread::Builder::new().name("signals".into()).spawn(move || {
+        if signals.forever().next().is_some() {
+            log::drain();
+            // A node that has begun to serve meanwhile gets the signal too, and stops in order.
+            if !signals.is_closed() {
+                std::process::exit(0);
+            }
+        }
+    })?;
+    Ok((handle, thread))
+}
+
+/// Writes the only line on standard output. Scripts read the port from it, and then the other addresses from the log.
+fn announce(address: SocketAddr) {
+    log::drain();
+    tell_reader(move || {
+        if let Err(error) = writeln!(io::stdout(), "listening on {address}") {
+            tracing::warn!("cannot say on standard output where this node listens: {error}");
+        }
+    });
+}
+
+/// Writes to another program on a thread of its own, and waits for that only for a while: the program may not read.
+fn tell_reader(write: impl FnOnce() + Send + 'static) {
+    /// Further messages are left out while so many threads wait.
+    const WAITING_MAX: usize = 16;
+    static WAITING: AtomicUsize = AtomicUsize::new(0);
+    if WAITING.load(Ordering::Relaxed) >= WAITING_MAX {
+        return;
+    }
+    let (done, is_done) = mpsc::channel::<()>();
+    let spawned = std::thread::Builder::new().name("report".into()).spawn(move || {
+        WAITING.fetch_add(1, Ordering::Relaxed);
+        write();
+        WAITING.fetch_sub(1, Ordering::Relaxed);
+        drop(done);
+    });
+    match spawned {
+        Ok(_) => _ = is_done.recv_timeout(log::READER_TIME_MAX),
+        Err(error) => tracing::warn!("cannot start a thread to report the state of this node: {error}"),
+    }
+}
+
 /// Starts the thread that stops the node when standard input ends; returns where it expects the node's stopper.
 fn stop_at_eof() -> io::Result<Sender<Stopper>> {
     let (started, node_started) = mpsc::channel::<Stopper>();
@@ -179,17 +228,26 @@ fn stop_at_eof() -> io::Result<Sender<Stopper>> {
         match node_started.try_recv() {
             Ok(stopper) => stopper.stop(),
             // The node does not run yet.
-            Err(_) => std::process::exit(0),
+            Err(_) => {
+                log::drain();
+                std::process::exit(0)
+            }
         }
     })?;
     Ok(started)
 }
 
 /// Tells systemd the state of this service, if it started this process.
-fn notify(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!("cannot send {state:?} to $NOTIFY_SOCKET: {error}");
+fn notify(state: &[NotifyState<'static>]) {
+    if std::env::var_os("NOTIFY_SOCKET").is_none() {
+        return;
     }
+    let state = state.to_vec();
+    tell_reader(move || {
+        if let Err(error) = sd_notify::notify(&state) {
+            tracing::warn!("cannot send {state:?} to $NOTIFY_SOCKET: {error}");
+        }
+    });
 }
 
 /// Starts the thread that notices renewed files, if the node has any.

@@ -36,7 +36,7 @@ struct Local {
 }
 
 /// A port such that it and the two behind it are free, and the same eight further on.
-fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     let free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let fits = |base: &u16| (0..3).all(|node| free(base + node) && free(base + 8 + node));
     let drawn = std::iter::repeat_with(|| fastrand::u16(1024..3000) * 10).take(1000);

@@ -23,6 +23,7 @@ mod http;
 pub(crate) mod info;
 pub(crate) mod large_commands;
 mod limits;
+mod log;
 mod long_commands;
 pub(crate) mod long_programs;
 pub(crate) mod messages;

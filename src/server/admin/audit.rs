@@ -14,6 +14,11 @@ type Command = fn(&mut Context<'_>, &Arguments<'_>) -> Result<(), CommandError>;
 const CHANGES_OF_CLUSTER: [&str; 10] =
     ["cancel", "leave", "pause", "rebalance", "recover", "remove", "resume", "switch-over", "weight", "zone"];
 
+/// Whether this subcommand of CLUSTER is audited.
+pub(crate) fn changes_cluster(subcommand: &[u8]) -> bool {
+    CHANGES_OF_CLUSTER.iter().any(|name| subcommand.eq_ignore_ascii_case(name.as_bytes()))
+}
+
 /// Runs CLUSTER.
 pub(super) fn cluster(
     context: &mut Context<'_>,
@@ -21,9 +26,7 @@ pub(super) fn cluster(
     run: Command,
 ) -> Result<(), CommandError> {
     let outcome = run(context, arguments);
-    if outcome.is_err()
-        && CHANGES_OF_CLUSTER.iter().any(|name| arguments[1].eq_ignore_ascii_case(name.as_bytes()))
-    {
+    if outcome.is_err() && changes_cluster(&arguments[1]) {
         let mut words = excerpt(arguments).split_off(1);
         words[0].make_ascii_lowercase();
         log(context, "cluster", &words, &outcome);

@@ -12,6 +12,7 @@ use crate::execute::context::Context;
 use crate::execute::engine::Engine;
 use crate::execute::query::Query;
 use crate::machine::clock::Clock;
+use crate::machine::log_queue::dropped_lines;
 use crate::machine::memory;
 use crate::machine::process::CpuTime;
 use crate::shared::Shared;
@@ -285,6 +286,7 @@ pub(crate) fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder)
         ("connections_cut", totals.connections_cut),
         ("wrong_passwords", totals.wrong_passwords),
         ("foreign_connections", totals.foreign_connections),
+        ("log_lines_dropped", dropped_lines()),
         ("requests", merged.requests()),
         ("read_bytes", totals.bytes_read),
         ("written_bytes", totals.bytes_written),
@@ -343,6 +345,7 @@ fn stats(text: &mut String, node: &Facts<'_>) {
     line(text, "wrong_passwords", totals.wrong_passwords);
     node.shared.users.refusal_counts().into_iter().for_each(|(name, count)| line(text, name, count));
     line(text, "foreign_connections", totals.foreign_connections);
+    line(text, "log_lines_dropped", dropped_lines());
     line(text, "total_commands_processed", merged.requests());
     line(text, "instantaneous_ops_per_sec", totals.requests_per_second);
     line(text, "total_net_input_bytes", totals.bytes_read);

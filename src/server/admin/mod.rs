@@ -30,6 +30,7 @@ use annulus_command::CommandError;
 use annulus_command::spec::NodeCommand;
 use annulus_core::protocol::resp::request::Arguments;
 
+pub(crate) use audit::changes_cluster;
 pub(crate) use clients::{HelloOptions, answer_login, checked_name, concerns_all_clients, ends_pause};
 pub use redis_settings::is_tuning;
 pub(crate) use slow_commands::resets_slow_log;

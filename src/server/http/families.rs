@@ -93,6 +93,7 @@ pub(super) static FAMILIES: [Family; 135] = [
     ),
     counter("wrong_passwords", "Failed authentications of clients."),
     counter("foreign_connections", "Connections closed because they spoke another protocol, such as HTTP."),
+    counter("log_lines_dropped", "Lines of the log that standard error did not take."),
     counter("read_bytes", "Bytes read from clients."),
     counter("written_bytes", "Bytes written to clients."),
     gauge("buffered_bytes", "Bytes in the buffers of all connections of clients."),

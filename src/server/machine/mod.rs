@@ -1,8 +1,9 @@
-//! The computer: its clocks, sockets, threads, files and memory, the limit of open files, and the log level.
+//! The computer: its clocks, sockets, threads, files and memory, the limit of open files, and the log.
 
 pub mod clock;
 pub(crate) mod files;
 pub(crate) mod huge_pages;
+pub mod log_queue;
 pub mod memory;
 pub(crate) mod process;
 pub mod purge;

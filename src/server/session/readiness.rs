@@ -18,7 +18,7 @@ pub(crate) enum Readiness {
     BehindReplies(Until),
     /// Its next request must wait until one of its held replies has left.
     BehindSaving,
-    /// Its next request waits for the end of CLIENT PAUSE.
+    /// Its next request waits for the end of CLIENT PAUSE, or for room in the log.
     HeldBack,
     /// Its next request has stopped at the gate of a mirror, and its worker is about to decide on it.
     AtGate,

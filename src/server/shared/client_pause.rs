@@ -1,4 +1,4 @@
-//! The state of CLIENT PAUSE on this node.
+//! The state of CLIENT PAUSE on this node, and of the pause of changes for which the log has no room.
 //!
 //! Invariant: after each change, every worker reviews its sessions before it runs another request. Only the sessions
 //! of a node with a pause look at this state, so other requests pay nothing for it.
@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::machine::log_queue::{AuditRoom, audit_room};
 use annulus_core::config::capture::HOLD_INTERVAL;
 use annulus_core::message::trace::Culprit;
 use annulus_core::types::Timestamp;
@@ -24,6 +25,8 @@ pub(crate) struct ClientPause {
     state: Mutex<Option<(Paused, Timestamp)>>,
     /// Since when, and who has begun it. It is locked after `state`.
     cause: Mutex<Option<(Timestamp, Culprit)>>,
+    /// The room in the log, as the workers were last told.
+    audit_room: Mutex<AuditRoom>,
     /// Number of the connections that wait.
     pub(crate) waiting: AtomicU64,
     /// The time from which a backup may hold writes again, in nanoseconds since the start.
@@ -37,7 +40,18 @@ impl ClientPause {
 
     /// Whether sessions must look at the pause. Its time may be over.
     pub(crate) fn is_present(&self) -> bool {
-        self.state().is_some()
+        self.audit_room() != AuditRoom::Enough || self.state().is_some()
+    }
+
+    pub(crate) fn audit_room(&self) -> AuditRoom {
+        *self.audit_room.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes over the present room in the log; returns whether it has changed.
+    pub(super) fn adopt_audit_room(&self) -> bool {
+        let mut adopted = self.audit_room.lock().unwrap_or_else(PoisonError::into_inner);
+        let present = audit_room();
+        std::mem::replace(&mut *adopted, present) != present
     }
 
     /// What waits at `now`, and until when.

@@ -295,6 +295,13 @@ impl Shared {
         }
     }
 
+    /// Tells the workers if the room in the log has changed.
+    pub(crate) fn attend_audit_room(&self) {
+        if self.clients.pause.adopt_audit_room() {
+            self.announce_pause();
+        }
+    }
+
     fn announce_pause(&self) {
         self.users.review_sessions();
         // A worker whose mailbox is full is awake.

@@ -263,7 +263,6 @@ struct Records {
 struct AuditLog {
     refusals: LimitedLog,
     logins: LimitedLog,
-    changes: LimitedLog,
 }
 
 /// The users of a node.
@@ -475,7 +474,7 @@ impl UserRegistry {
         self.audit(now, &Audit { category: "login", user, peer, what: "", outcome: "granted" });
     }
 
-    /// Logs a login or a change of users.
+    /// Logs a login or a refusal.
     pub(crate) fn audit(&self, now: Timestamp, line: &Audit<'_>) {
         self.records.lock().unwrap_or_else(PoisonError::into_inner).lines.write(now, line);
     }
@@ -503,7 +502,7 @@ pub(crate) fn refused(forbidden: &Forbidden) -> (&'static str, &[u8]) {
     }
 }
 
-/// A log line about a login, a refusal or a change of users.
+/// A log line about a login or a refusal.
 pub(crate) struct Audit<'a> {
     pub(crate) category: &'static str,
     pub(crate) user: &'a str,
@@ -515,11 +514,7 @@ pub(crate) struct Audit<'a> {
 impl AuditLog {
     /// Returns the number of suppressed lines of this kind before this one; `None` if this one is suppressed too.
     fn admit(&mut self, now: Timestamp, line: &Audit<'_>) -> Option<u64> {
-        let of_its_kind = match (line.outcome, line.category) {
-            ("refused", _) => &mut self.refusals,
-            (_, "login") => &mut self.logins,
-            _ => &mut self.changes,
-        };
+        let of_its_kind = if line.outcome == "refused" { &mut self.refusals } else { &mut self.logins };
         of_its_kind.admit(now)
     }
 
@@ -653,12 +648,10 @@ mod tests {
     }
 
     #[test]
-    fn refusals_leave_out_no_logins_and_logins_no_changes() {
+    fn refusals_leave_out_no_logins() {
         let (mut log, now) = (AuditLog::default(), Timestamp(1_000_000_000));
         let line = |category, outcome| Audit { category, user: "a", peer: None, what: "", outcome };
-        for (category, outcome) in
-            [("login", "refused"), ("key", "refused"), ("login", "granted"), ("setuser", "requested")]
-        {
+        for (category, outcome) in [("login", "refused"), ("key", "refused"), ("login", "granted")] {
             let line = line(category, outcome);
             // Wrong passwords and other refusals are of one kind.
             assert_eq!(log.admit(now, &line).is_some(), category != "key", "{category} {outcome}");

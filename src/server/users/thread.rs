@@ -14,6 +14,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::machine::clock::Clock;
 use crate::shared::Shared;
+use crate::shared::events::audit::AuditedChange;
 use crate::shared::messages::{Requester, ToControl, ToWorker};
 use crate::users::file::UserFile;
 use crate::users::shared::{Actor, Audit, Login, UserCommand, UserTask, Users};
@@ -123,9 +124,13 @@ impl UserThread {
         let (are_up_to_date, current) = (self.shared.users.are_up_to_date(), self.shared.users.current());
         seeded_bug!(MissedUserNotDeleted => let are_up_to_date = true);
         let (since, changes) = (current.table.revision, Self::changes(&current, &command));
-        let outcome = if changes.is_ok() { "requested" } else { "refused" };
-        let line = Audit { category, user: &actor.user, peer: actor.peer, what: &what, outcome };
-        self.shared.users.audit(self.clock.now(), &line);
+        if changes.is_ok() {
+            AuditedChange { category, user: actor.user.clone(), client: actor.peer, what }.requested();
+        } else {
+            let line =
+                Audit { category, user: &actor.user, peer: actor.peer, what: &what, outcome: "refused" };
+            self.shared.users.audit(self.clock.now(), &line);
+        }
         let changed = changes.map(|changes| {
             let is_deletion = matches!(command, UserCommand::Delete { .. });
             let deleted = changes.iter().filter(|change| change.rules.is_none()).count();

@@ -52,7 +52,7 @@ pub(crate) enum Later {
     Replies(Until),
     /// It has stopped at the gate, where the layout decides on which node it runs.
     Gate,
-    /// CLIENT PAUSE holds it back.
+    /// CLIENT PAUSE holds it back, or a log without room for its audit line.
     ClientPause,
 }
 
@@ -124,8 +124,8 @@ impl Ran<'_> {
         let admission = self.judge_by_session(engine, session, request);
         if session.is_under_pause()
             && !matches!(admission, Admission::Refuse(_))
-            && layout.serves_here(session)
-            && self.is_held_back(engine, session, request)
+            && (layout.serves_here(session) && self.is_held_back(engine, session, request)
+                || self.waits_for_log(engine, session, request))
         {
             return Admission::Wait(Later::ClientPause);
         }

@@ -132,9 +132,11 @@ impl Connections {
         self.release_if(engine, |_| true);
     }
 
-    /// Ends a pause whose time is over. A request whose client has left, or whose node stops, is dropped.
+    /// Ends a pause whose time is over, and looks at the room in the log. A request whose client has left, or whose
+    /// node stops, is dropped.
     pub(super) fn attend_client_pause(&mut self, engine: &Engine) {
         engine.shared.end_client_pause(engine.time, engine.now);
+        engine.shared.attend_audit_room();
         let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
         self.release_if(engine, |connection| {
             let owes_replies = connection.pending_replies.as_ref().is_some_and(|it| !it.is_empty());

@@ -11,6 +11,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod admission;
+mod audit_room;
 mod balancing;
 pub(crate) mod batch;
 mod client_pause;

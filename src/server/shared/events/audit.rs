@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 
+use crate::machine::log_queue::AUDIT_OF_CHANGE;
 use crate::net::link::client_name;
 use annulus_command::CommandError;
 use annulus_core::metrics::ErrorKind;
@@ -38,11 +39,13 @@ impl AuditedChange {
         let (category, user, what) = (self.category, self.user.as_str(), self.what.as_str());
         let client = tracing::field::display(client_name(self.client));
         match error.map(ToString::to_string).as_deref() {
-            None => {
-                tracing::info!(target: "audit", category, user, client, what, outcome, "audit: {category} {outcome}");
-            }
+            None => tracing::info!(
+                name: AUDIT_OF_CHANGE, target: "audit",
+                category, user, client, what, outcome, "audit: {category} {outcome}"
+            ),
             Some(reason) => tracing::warn!(
-                target: "audit", category, user, client, what, outcome, reason, "audit: {category} {outcome}"
+                name: AUDIT_OF_CHANGE, target: "audit",
+                category, user, client, what, outcome, reason, "audit: {category} {outcome}"
             ),
         }
     }
