@@ -103,7 +103,7 @@ use shared::mirror::MirrorHandle;
 use shared::saving::Saving;
 pub use start_error::StartError;
 use users::file::UserFile;
-pub use users::file::UserFileError;
+pub use users::file::{UserFileError, read_users};
 use users::shared::UserRegistry;
 use users::thread::UserThread;
 use worker::{Listener, WAKER, Worker};

@@ -3,29 +3,30 @@
 //! Invariant: both use ACL commands, so the node checks the permission and the rules. Passwords travel as hashes. The
 //! user of this connection is changed last, because the change may take away its right to change the others.
 
-use std::fs::{self, File};
-use std::io::Read;
+use std::fs;
 use std::path::PathBuf;
 
-use super::source::unreadable;
 use crate::output::CliError;
 use crate::target::Target;
 use annulus_backup::SavedUsers;
 use annulus_client::{CommandClient, CommandReply};
 use annulus_command::users::{DEFAULT_RULES, DEFAULT_USER};
 use annulus_core::message::topology::UserRules;
-
-/// No node writes a longer file of users.
-const USER_FILE_BYTES_MAX: u64 = 4 << 20;
+use annulus_server::read_users;
 
 /// What stands for `reset` for the default user, who keeps its password unless the source has one.
 const RESET_DEFAULT: &str = "resetkeys resetchannels -@all clearselectors levels=one,quorum,all,linearizable";
 
-/// A line of ACL LIST. Whether the default user needs no password depends on the node, and is left out.
+/// A line of ACL LIST.
 fn parse_line(line: &str) -> Option<(String, UserRules)> {
     let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
+    Some(saved(name, rules))
+}
+
+/// Whether the default user needs no password depends on the node, and is left out.
+fn saved(name: &str, rules: &str) -> (String, UserRules) {
     let rules = if name == DEFAULT_USER { rules.replacen(" nopass ", " ", 1) } else { rules.into() };
-    Some((name.into(), UserRules(rules.into())))
+    (name.into(), UserRules(rules.into()))
 }
 
 /// The users of a cluster; `None` if this user may not list them.
@@ -46,15 +47,15 @@ pub(super) fn list(client: &mut CommandClient) -> Result<Option<SavedUsers>, Cli
 
 /// The users of standalone nodes, from the file that was changed last.
 pub(super) fn read_user_file(directories: &[PathBuf]) -> Result<Option<SavedUsers>, CliError> {
-    let dated = |path: PathBuf| Some((fs::metadata(&path).ok()?.modified().ok()?, path));
-    let Some((_, path)) = directories.iter().map(|directory| directory.join("users")).filter_map(dated).max()
-    else {
+    let written_at = |directory: &PathBuf| {
+        let path = directory.join("users");
+        fs::metadata(&path).or_else(|_| fs::symlink_metadata(&path)).ok()?.modified().ok()
+    };
+    let Some(directory) = directories.iter().max_by_key(|directory| written_at(directory)) else {
         return Ok(None);
     };
-    let mut text = String::new();
-    let read = File::open(&path).and_then(|file| file.take(USER_FILE_BYTES_MAX).read_to_string(&mut text));
-    read.map_err(|error| unreadable(&path, &error))?;
-    Ok(Some(text.lines().filter_map(parse_line).collect()))
+    let table = read_users(directory).map_err(|error| CliError::NotDone(error.to_string()))?;
+    Ok(table.map(|table| table.users.iter().map(|(name, user)| saved(name, &user.rules.0)).collect()))
 }
 
 /// Whether a source has no users but the default one with its first rules.

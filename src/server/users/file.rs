@@ -2,6 +2,7 @@
 //!
 //! Invariant: a directory that is started with `--id` added or left out keeps its users as it keeps its values, or the
 //! node does not start. If both the file and the metadata exist, the one that was written last has the present users.
+//! A file that cannot be read, or that may have lost what locks the default user, never counts as one without users.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -11,7 +12,7 @@ use std::time::SystemTime;
 
 use crate::control::{MetadataFileError, read_metadata};
 use crate::machine::files::{VALUES, check_format, create_directory};
-use annulus_command::users::User;
+use annulus_command::users::{DEFAULT_USER, User};
 use annulus_core::config::ClusterConfig;
 use annulus_core::config::topology::USERS_BYTES_MAX;
 use annulus_core::message::consensus::Metadata;
@@ -166,30 +167,63 @@ impl UserFile {
         ["metadata", "metadata.copy"].iter().filter_map(|copy| written_at(&self.directory().join(copy))).max()
     }
 
-    /// The users in the file; `None` if it does not exist.
-    fn read(&self) -> Result<Option<UserTable>, UserFileError> {
-        let mut text = String::new();
-        match File::open(&self.0).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(self.failed(error)),
-            Ok(bytes) if bytes as u64 > FILE_BYTES_MAX => {
-                return Err(self.failed(io::ErrorKind::FileTooLarge.into()));
-            }
+    fn damaged(&self, why: &str) -> UserFileError {
+        let remedy = "correct or restore it; without this file, the node starts with no users";
+        self.failed(io::Error::new(io::ErrorKind::InvalidData, format!("{why}: {remedy}")))
+    }
+
+    /// The text of the file; `None` if it does not exist.
+    fn text(&self) -> Result<Option<String>, UserFileError> {
+        match fs::metadata(&self.0) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(self.failed(error)),
+            Err(_) if self.0.is_symlink() => return Err(self.damaged("it is a link to a missing file")),
+            Err(_) => return Ok(None),
+            // Opening a pipe would wait for ever.
+            Ok(found) if !found.is_file() => return Err(self.damaged("it is not a regular file")),
             Ok(_) => {}
         }
-        let mut table = UserTable::default();
+        let mut bytes = Vec::new();
+        let read = File::open(&self.0).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        if read.map_err(|error| self.failed(error))? as u64 > FILE_BYTES_MAX {
+            return Err(self.failed(io::ErrorKind::FileTooLarge.into()));
+        }
+        let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+        let text = text.ok_or_else(|| self.damaged("it is not a text in UTF-8"))?;
         let text = text.trim_start_matches('\u{feff}');
+        Ok(Some(if text.contains('\n') { text.into() } else { text.replace('\r', "\n") }))
+    }
+
+    /// The users in the file; `None` if it does not exist.
+    fn read(&self) -> Result<Option<UserTable>, UserFileError> {
+        let Some(text) = self.text()? else { return Ok(None) };
         let header = text.lines().next().and_then(|line| line.strip_prefix('#'));
-        check_format(NAME, header.unwrap_or_default(), FORMAT).map_err(|error| self.failed(error))?;
+        let words = header.unwrap_or_default();
+        check_format(NAME, words, FORMAT).map_err(|error| self.failed(error))?;
+        let has_format = words.contains("format=");
+        if words.trim().contains('\r') || has_format && words.contains("user ") {
+            return Err(self.damaged("its first line runs into the next one"));
+        }
+        let mut table = UserTable::default();
+        let mut is_open = true;
         let lines = text.lines().zip(1..).skip(usize::from(header.is_some()));
         for (text, line) in lines.filter(|(text, _)| !text.trim().is_empty()) {
             let wrong = |reason| UserFileError::Line { path: self.0.display().to_string(), line, reason };
             let parts = text.strip_prefix("user ").and_then(|text| text.split_once(' '));
             let (name, rules) = parts.ok_or_else(|| wrong("expected: user NAME RULES".into()))?;
-            User::parse(name, rules)
+            let user = User::parse(name, rules)
                 .map_err(|error| wrong(String::from_utf8_lossy(&error.text("")).into()))?;
+            if name == DEFAULT_USER {
+                is_open = user.is_enabled() && user.has_nopass();
+            }
             let rules = UserRules(rules.into());
             table.users.insert(name.into(), StoredUser { rules, created_at: 0, changed_at: 0 });
+        }
+        // A node whose last user was deleted has written the first line alone.
+        if table.users.is_empty() && !words.trim().starts_with("format=") {
+            return Err(self.damaged("it has no users"));
+        }
+        if is_open && !text.ends_with('\n') {
+            return Err(self.damaged("its last line lacks a line break, so the file may be cut off"));
         }
         Ok(Some(table))
     }
@@ -206,11 +240,23 @@ impl UserFile {
         File::open(self.directory())?.sync_all()
     }
 }
-fn written_at(path: &Path) -> Option<SystemTime> {
-    fs::metadata(path).and_then(|file| file.modified()).ok()
+
+/// The users in the file of a standalone node with this directory; `None` if it has no such file. Changes nothing.
+///
+/// # Errors
+/// [`UserFileError`].
+pub fn read_users(directory: &Path) -> Result<Option<UserTable>, UserFileError> {
+    UserFile::in_directory(directory).read()
 }
 
-/// The lines of the file for these users.
+/// A link to a missing file counts as a file, so that reading it fails.
+fn written_at(path: &Path) -> Option<SystemTime> {
+    fs::metadata(path).or_else(|_| fs::symlink_metadata(path)).and_then(|file| file.modified()).ok()
+}
+
+/// The lines of the file for these users. The default user comes first, so that a file that is cut off keeps it.
 fn lines(table: &UserTable) -> String {
-    table.users.iter().map(|(name, user)| format!("user {name} {}\n", user.rules.0)).collect()
+    let mut users = Vec::from_iter(&table.users);
+    users.sort_by_key(|(name, _)| *name != DEFAULT_USER);
+    users.iter().map(|(name, user)| format!("user {name} {}\n", user.rules.0)).collect()
 }

@@ -72,3 +72,58 @@ fn the_file_of_users_opens_without_a_version_and_not_with_a_newer_one() {
     assert_ne!(bench.begin(STANDALONE).ends(), 0);
     assert_eq!(bench.read("data/users"), newer.as_bytes());
 }
+
+#[test]
+fn no_form_of_the_file_of_users_opens_the_node() {
+    let bench = Bench::new();
+    locked(&bench, STANDALONE).stop();
+    let text = String::from_utf8(bench.read("data/users")).unwrap();
+    let readable =
+        [text.replace('\n', "\r"), text.replace('\n', "\r\n"), format!("\u{feff}{text}"), text.trim().into()];
+    for form in readable {
+        bench.write("data/users", form);
+        admin(&bench.start(STANDALONE), "first");
+    }
+    let without_last_line = &text[..=text.trim().rfind('\n').unwrap()];
+    bench.write("data/users", without_last_line);
+    assert!(bench.start(STANDALONE).call("GET k").error().starts_with("NOAUTH"));
+
+    let utf16: Vec<u8> = text.replace('\n', "\r").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let damaged: [(Vec<u8>, &str); 11] = [
+        (Vec::new(), "it has no users"),
+        (" \n\n".into(), "it has no users"),
+        ("# the users\n".into(), "it has no users"),
+        ("# format=1".into(), "may be cut off"),
+        ("# format=1\nuser default on".into(), "may be cut off"),
+        ("# format=1\nuser admin on".into(), "may be cut off"),
+        (text.replacen('\n', "\r", 1).into(), "runs into the next one"),
+        (text.replace('\n', " ").into(), "runs into the next one"),
+        (text.replace('\n', "\u{2028}").into(), "runs into the next one"),
+        ([b"#".to_vec(), vec![0; 200]].concat(), "UTF-8"),
+        (utf16, "UTF-8"),
+    ];
+    for (form, why) in damaged {
+        bench.write("data/users", form);
+        bench.assert_refused(STANDALONE, why);
+    }
+    for (command, why) in [
+        ("ln -s missing", "a missing file"),
+        ("ln -s /dev/null", "regular"),
+        ("mkfifo", "regular"),
+        ("mkdir", "regular"),
+    ] {
+        assert_eq!(bench.run(&format!("rm data/users && {command} data/users")).0, 0);
+        bench.assert_refused(STANDALONE, why);
+        bench.assert_refused(MEMBER, why);
+    }
+}
+
+#[test]
+fn a_node_whose_last_user_was_deleted_starts_again() {
+    let bench = Bench::new();
+    let node = bench.start(STANDALONE);
+    node.until("ACL SETUSER a", &Reply::ok());
+    assert_eq!(node.call("ACL DELUSER a"), Reply::Integer(1));
+    node.stop();
+    bench.start(STANDALONE).until("SET k v", &Reply::ok());
+}
