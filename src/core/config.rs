@@ -148,20 +148,42 @@ pub const WRONG_PASSWORD_ADDRESSES_MAX: usize = 4096;
 pub const LOOPBACK_CONNECTIONS: usize = 16;
 
 /// The password of clients: 1 to [`PASSWORD_BYTES_MAX`] bytes. Its `Debug` output does not contain it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Password(Box<[u8]>);
+#[derive(Clone, Eq)]
+pub struct Password {
+    bytes: Box<[u8]>,
+    line_break: &'static [u8],
+}
 
 impl Password {
     /// Returns `None` if it is empty or too long.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Option<Self> {
-        (1..=PASSWORD_BYTES_MAX).contains(&bytes.len()).then(|| Self(bytes.into()))
+        (1..=PASSWORD_BYTES_MAX).contains(&bytes.len()).then(|| Self { bytes: bytes.into(), line_break: b"" })
+    }
+
+    /// Records the line break with which the file of the password ends. A client may send it behind the password.
+    #[must_use]
+    pub fn of_file(self, text: &[u8]) -> Self {
+        let line_break = [&b"\r\n"[..], b"\n"].into_iter().find(|end| text.ends_with(end));
+        Self { line_break: line_break.unwrap_or_default(), ..self }
+    }
+
+    /// That line break; empty if there is none.
+    #[must_use]
+    pub const fn line_break(&self) -> &[u8] {
+        self.line_break
     }
 
     /// The password itself.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
-        &self.0
+        &self.bytes
+    }
+}
+
+impl PartialEq for Password {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
     }
 }
 

@@ -156,3 +156,16 @@ fn another_password_takes_effect_when_its_file_is_read_again() {
     node.signal(Signal::HUP);
     assert!(takes("latter"));
 }
+
+#[test]
+fn a_client_may_send_the_line_break_of_the_file_and_no_other() {
+    let file = Scratch::unused();
+    for (text, wrong) in [("secret\n", "secret\n\n"), ("secret\r\n", "secret\r"), ("secret", "secret\n")] {
+        std::fs::write(&file, text).unwrap();
+        let process = Process::start(&["--password-file", file.to_str().unwrap()]);
+        let mut client = Client::connect(process.address);
+        assert_eq!(client.call(&["AUTH", text]), Reply::ok(), "{text:?}");
+        assert_eq!(client.call(&["AUTH", "secret"]), Reply::ok(), "{text:?}");
+        assert!(client.call(&["AUTH", wrong]).error().starts_with("WRONGPASS"), "{wrong:?}");
+    }
+}

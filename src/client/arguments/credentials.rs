@@ -65,7 +65,8 @@ pub fn password(path: &Path) -> Result<Password, UnusableFile> {
 
 /// Reads the password that `option` names.
 pub fn password_of(option: &'static str, path: &Path) -> Result<Password, UnusableFile> {
-    let password = only_secret(option, path)?.and_then(|line| Password::new(&line));
+    let text = read_file(option, path)?;
+    let password = secret_in(&text).and_then(Password::new).map(|password| password.of_file(&text));
     let (path, remedy) = (path.display(), "`head -c 24 /dev/urandom | base64` makes one");
     let problem = format!("{path} must hold 1 to {PASSWORD_BYTES_MAX} bytes and one line: {remedy}");
     password.ok_or(UnusableFile { option, problem })
@@ -73,9 +74,12 @@ pub fn password_of(option: &'static str, path: &Path) -> Result<Password, Unusab
 
 /// The secret in a file; `None` unless there is exactly one.
 pub fn only_secret(option: &'static str, path: &Path) -> Result<Option<Vec<u8>>, UnusableFile> {
-    let text = read_file(option, path)?;
-    let mut secrets = input::secrets(&text);
-    Ok(secrets.next().filter(|_| secrets.next().is_none()).map(<[u8]>::to_vec))
+    Ok(secret_in(&read_file(option, path)?).map(<[u8]>::to_vec))
+}
+
+fn secret_in(text: &[u8]) -> Option<&[u8]> {
+    let mut secrets = input::secrets(text);
+    secrets.next().filter(|_| secrets.next().is_none())
 }
 
 /// Reads an identity from the files that the options in [`CERTIFICATE`] name.

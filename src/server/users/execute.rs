@@ -22,8 +22,8 @@ pub(crate) fn log_in(
     guess: &[u8],
     reply: LoginReply,
 ) -> Result<LoginReply, Box<Pause>> {
-    // What is longer than any password is wrong, whatever follows.
-    let guess = &guess[..guess.len().min(PASSWORD_BYTES_MAX + 1)];
+    // What is longer than any password and its line break is wrong, whatever follows.
+    let guess = &guess[..guess.len().min(PASSWORD_BYTES_MAX + 3)];
     let users @ UserRegistry { password, wrong_passwords, .. } = &shared.users;
     let current = users.current();
     let account = current.get(user).filter(|account| account.user.is_enabled());

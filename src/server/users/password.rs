@@ -180,6 +180,8 @@ pub(crate) fn source(address: Option<SocketAddr>) -> IpAddr {
 
 /// Whether `guess` is the password. One that is longer than any password is wrong.
 fn is_right(password: &Password, guess: &[u8]) -> bool {
+    // Kubernetes gives an application every byte of the file from which a Secret was made.
+    let guess = guess.strip_suffix(password.line_break()).unwrap_or(guess);
     let same_length = (password.bytes().len() as u64).ct_eq(&(guess.len() as u64));
     bool::from(block(password.bytes()).ct_eq(&block(guess)) & same_length)
 }
