@@ -195,7 +195,8 @@ groups:
 
       # The disk.
       - alert: AnnulusDiskNearLimit
-        expr: annulus_disk_free_bytes < 1.5 * annulus_memory_used_bytes + 2 ^ 30 and annulus_commit_log_bytes > 0
+        # A file system without a size reports 0. A full one raises AnnulusFailing.
+        expr: (annulus_disk_free_bytes > 0) < 1.5 * annulus_memory_used_bytes + 2 ^ 30 and annulus_commit_log_bytes > 0
         for: 15m
         labels: {severity: warning}
         annotations:

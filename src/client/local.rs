@@ -359,7 +359,7 @@ pub fn ask<T>(within: Duration, mut asked: impl FnMut() -> Option<T>) -> Option<
 #[must_use]
 pub fn workers_each(nodes: usize) -> usize {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get);
-    (cores / nodes.max(1)).max(1)
+    annulus_core::config::WorkerCount::nearest(cores / nodes.max(1)).get()
 }
 
 /// Ports outside the range for outgoing connections, so that none is taken meanwhile.

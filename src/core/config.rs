@@ -113,6 +113,12 @@ impl WorkerCount {
         NonZeroUsize::new(workers).filter(|workers| workers.get() <= WORKERS_MAX as usize).map(Self)
     }
 
+    /// The possible number that is nearest to `workers`.
+    #[must_use]
+    pub fn nearest(workers: usize) -> Self {
+        Self(NonZeroUsize::new(workers.min(WORKERS_MAX as usize)).unwrap_or(NonZeroUsize::MIN))
+    }
+
     /// The number of workers.
     #[must_use]
     pub const fn get(self) -> usize {
@@ -121,10 +127,9 @@ impl WorkerCount {
 }
 
 impl Default for WorkerCount {
-    /// One worker for each core that the process may run on.
+    /// One worker for each core that the process may run on, up to [`WORKERS_MAX`].
     fn default() -> Self {
-        let cores = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-        Self::new(cores.get()).unwrap_or(Self(NonZeroUsize::MIN))
+        Self::nearest(std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
     }
 }
 

@@ -36,8 +36,8 @@ impl Snapshots {
 
     /// Refuses new values if the disk has little space, and takes them again otherwise.
     pub(crate) fn attend_space(&mut self, store: &Store) {
-        if let Ok(system) = rustix::fs::statvfs(&self.directory.values) {
-            self.free_bytes = system.f_bavail.saturating_mul(system.f_frsize);
+        if let Ok(free) = annulus_store::durability::layout::free_bytes(&self.directory.values) {
+            self.free_bytes = free.unwrap_or(u64::MAX);
         }
         store.set_disk_full(self.free_bytes < FREE_BYTES_MIN);
     }

@@ -98,3 +98,9 @@ fn a_service_manager_is_told_what_a_node_does() {
     std::fs::remove_file(&path).unwrap();
     std::fs::remove_dir_all(path.with_extension("data")).unwrap();
 }
+
+#[test]
+fn more_cores_than_a_node_can_have_workers_give_the_most_workers() {
+    let workers = [0, 24, 512, 513, 768].map(|cores| annulus::config::WorkerCount::nearest(cores).get());
+    assert_eq!(workers, [1, 24, 512, 512, 512]);
+}

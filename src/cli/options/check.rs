@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use rustix::fs::{Access, access, statvfs};
+use rustix::fs::{Access, access};
 use rustix::process::{getegid, getgroups};
 use rustls::CertificateError;
 use rustls::Error::InvalidCertificate;
@@ -301,7 +301,7 @@ fn check_access(directory: &Path, must_write: bool) -> Option<Found> {
             format!("this user cannot write to {}: {}", existing.display(), io::Error::from(reason));
         return Some(Found { option: OPTION, is_error: must_write, message: about(&message) });
     }
-    let free = statvfs(existing).ok().map(|system| system.f_bavail.saturating_mul(system.f_frsize))?;
+    let free = annulus_store::durability::layout::free_bytes(existing).ok()??;
     (free < FREE_BYTES_MIN).then(|| {
         warning(OPTION, about(&format!("only {} are free: make room", ByteSize(free).display().iec())))
     })

@@ -29,8 +29,8 @@ pub(super) struct Space {
 
 impl Space {
     pub(super) fn look_up(disk: &Directory, store: &Store, log: u64) -> io::Result<Self> {
-        let (free, used) =
-            (disk.free_bytes()? + disk.reserve().bytes(), store.used_bytes() + store.dead_bytes());
+        let free = disk.free_bytes()?.saturating_add(disk.reserve().bytes());
+        let used = store.used_bytes() + store.dead_bytes();
         if free > used + 2 * FREE_BYTES_MIN {
             return Ok(Self { free, is_ample: free > 2 * (used + FREE_BYTES_MIN), ..Self::default() });
         }

@@ -136,7 +136,10 @@ pub(super) static FAMILIES: [Family; 135] = [
         "Unix time of the last snapshot; 0 if this process has written none.",
     ),
     counter("scrubs_failed", "Checks of the saved files that have found damage; a snapshot replaces them."),
-    gauge("disk_free_bytes", "Bytes that are free on the disk of the commit log; 0 without one."),
+    gauge(
+        "disk_free_bytes",
+        "Bytes that are free on the disk of the commit log; 0 without one, or if it has no size.",
+    ),
     // The cluster, as this node sees it.
     gauge("leader_known", "1 if this node knows a leader of the cluster, else 0."),
     gauge("leader", "1 if this node is the leader of the cluster, else 0."),

@@ -9,9 +9,12 @@ use std::path::{Path, PathBuf};
 use annulus_core::config::settings::PROGRAM_BYTES_LEAST;
 use annulus_core::config::{BUFFERED_SHARE, Limits, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT};
 
-/// Where control groups are mounted: version 2, and the memory controller of version 1.
-const MOUNTS: [(&str, &str); 2] =
-    [("/sys/fs/cgroup", "memory.max"), ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")];
+/// Where control groups are mounted: version 2, and the memory controller of version 1; and the files with their
+/// limits. Above `memory.high`, the kernel slows a process down until it hardly runs.
+const MOUNTS: [(&str, &[&str]); 2] = [
+    ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
+    ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
+];
 
 /// The default limit of values, which is a share of what the process may use.
 #[must_use]
@@ -35,7 +38,7 @@ pub fn default_limits(value_bytes_max: usize) -> Limits {
 /// Total memory of the machine in bytes.
 #[must_use]
 pub fn machine_bytes() -> Option<u64> {
-    field_kib(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
+    field_kib(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:").filter(|bytes| *bytes > 0)
 }
 
 /// The memory that this process may use: the lowest limit of its control groups, or that of the machine.
@@ -64,8 +67,8 @@ fn field_kib(text: &str, name: &str) -> Option<u64> {
 
 /// Parses the file of a limit; `None` if there is no limit.
 fn limit(text: &str) -> Option<u64> {
-    // Version 1 reports the highest number of whole pages if there is no limit.
-    text.trim().parse().ok().filter(|bytes| *bytes < u64::MAX >> 2)
+    // Version 1 reports the highest number of whole pages if there is no limit. No process runs within 0 bytes.
+    text.trim().parse().ok().filter(|bytes| (1..u64::MAX >> 2).contains(bytes))
 }
 
 /// The files with the limits of these groups, from `/proc/self/cgroup`. A container sees its own group as the root of
@@ -75,13 +78,15 @@ fn limit_files(groups: &str) -> Vec<PathBuf> {
     for line in groups.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { continue };
-        let (mount, file) = match controllers {
+        let (mount, names) = match controllers {
             "" => MOUNTS[0],
             several if several.split(',').any(|name| name == "memory") => MOUNTS[1],
             _ => continue,
         };
         let within = Path::new(group.trim_start_matches('/'));
-        files.extend(within.ancestors().map(|group| Path::new(mount).join(group).join(file)));
+        for name in names {
+            files.extend(within.ancestors().map(|group| Path::new(mount).join(group).join(name)));
+        }
     }
     files
 }
@@ -100,10 +105,13 @@ mod tests {
             [
                 "/sys/fs/cgroup/system.slice/annulus.service/memory.max",
                 "/sys/fs/cgroup/system.slice/memory.max",
-                "/sys/fs/cgroup/memory.max"
+                "/sys/fs/cgroup/memory.max",
+                "/sys/fs/cgroup/system.slice/annulus.service/memory.high",
+                "/sys/fs/cgroup/system.slice/memory.high",
+                "/sys/fs/cgroup/memory.high"
             ]
         );
-        assert_eq!(paths("0::/\n"), ["/sys/fs/cgroup/memory.max"]);
+        assert_eq!(paths("0::/\n"), ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory.high"]);
         let first = "12:cpu,cpuacct:/a\n11:memory:/docker/b\n0::/\n";
         assert_eq!(
             paths(first),
@@ -111,7 +119,8 @@ mod tests {
                 "/sys/fs/cgroup/memory/docker/b/memory.limit_in_bytes",
                 "/sys/fs/cgroup/memory/docker/memory.limit_in_bytes",
                 "/sys/fs/cgroup/memory/memory.limit_in_bytes",
-                "/sys/fs/cgroup/memory.max"
+                "/sys/fs/cgroup/memory.max",
+                "/sys/fs/cgroup/memory.high"
             ]
         );
         assert_eq!(paths("nonsense\n\n1:memory"), [""; 0]);
@@ -120,7 +129,7 @@ mod tests {
     #[test]
     fn what_is_no_limit_limits_nothing() {
         assert_eq!(limit("536870912\n"), Some(512 << 20));
-        for none in ["max\n", "", "-1", "9223372036854771712\n"] {
+        for none in ["max\n", "", "0\n", "-1", "9223372036854771712\n"] {
             assert_eq!(limit(none), None, "{none:?}");
         }
         assert_eq!(

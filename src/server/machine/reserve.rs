@@ -6,20 +6,22 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::machine::files::open_private;
 use annulus_core::config::durability::RESERVE_STEP_BYTES;
-use annulus_store::durability::is_full;
+use annulus_store::durability::{is_full, layout};
 
 /// The name of the file in the directory of a node.
 pub(crate) const RESERVE: &str = "reserve";
 
+/// Stands for the free space of a disk that reports no size. Only a write that fails shows that such a disk is full.
+pub(crate) const FREE_BYTES_UNKNOWN: u64 = u64::MAX;
+
 /// Space that is free for this process on the disk of `path`, in bytes.
 pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
     super::simulate!(kernel => Ok(kernel.free_bytes()));
-    let system = statvfs(path)?;
-    Ok(system.f_bavail.saturating_mul(system.f_frsize))
+    Ok(layout::free_bytes(path)?.unwrap_or(FREE_BYTES_UNKNOWN))
 }
 
 /// The reserve of a node.
@@ -36,10 +38,12 @@ impl Reserve {
         fs::symlink_metadata(&self.0).map_or(0, |file| file.len())
     }
 
-    /// Grows to `bytes`, unless that would take more than half of the free space.
+    /// Grows to `bytes`, unless that would take more than half of the free space, or that is unknown.
     pub(crate) fn fill(&self, bytes: u64) {
         let missing = bytes.saturating_sub(self.bytes());
-        let has_room = |directory| free_bytes(directory).is_ok_and(|free| free / 2 >= missing);
+        let has_room = |directory| {
+            free_bytes(directory).is_ok_and(|free| free != FREE_BYTES_UNKNOWN && free / 2 >= missing)
+        };
         if missing > 0
             && self.0.parent().is_some_and(has_room)
             && let Ok(file) = open_private(&self.0, true)

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
+use crate::machine::reserve::FREE_BYTES_UNKNOWN;
 use crate::machine::threads::Thread;
 use crate::net::mailbox::Mailbox;
 use crate::shared::messages::ToWorker;
@@ -158,9 +159,14 @@ impl Saving {
             ("snapshot_bytes", &self.snapshot_bytes),
             ("snapshot_timestamp_seconds", &self.snapshot_at_s),
             ("scrubs_failed", &self.scrubs_failed),
-            ("disk_free_bytes", &self.free_bytes),
+            ("disk_free_bytes", &AtomicU64::new(self.known_free_bytes())),
         ]
         .map(|(name, value)| (name, value.load(Ordering::Relaxed)))
+    }
+
+    /// The free space on the disk as it is reported, with 0 for unknown.
+    pub(crate) fn known_free_bytes(&self) -> u64 {
+        Some(self.free_bytes.load(Ordering::Relaxed)).filter(|free| *free != FREE_BYTES_UNKNOWN).unwrap_or(0)
     }
 
     /// Records that a snapshot of this length is complete.

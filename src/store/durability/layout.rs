@@ -109,6 +109,17 @@ pub fn check_formats(path: &Path) -> io::Result<()> {
     [MARK, VOID, PAUSED].into_iter().try_for_each(check)
 }
 
+/// Space that is free for this process on the disk of `path`, in bytes; `None` if the file system reports no size, as
+/// ramfs and many in user space do.
+pub fn free_bytes(path: &Path) -> io::Result<Option<u64>> {
+    let system = match rustix::fs::statvfs(path) {
+        Err(rustix::io::Errno::NOSYS) => return Ok(None),
+        system => system?,
+    };
+    let has_size = system.f_blocks > 0 && system.f_frsize > 0;
+    Ok(system.f_bavail.checked_mul(system.f_frsize).filter(|_| has_size))
+}
+
 /// The identity of the directory with this lock file, which a copy does not share.
 pub fn identity_of(lock: &File) -> io::Result<String> {
     let lock = lock.metadata()?;

@@ -83,3 +83,14 @@ fn a_flush_works_when_removals_have_used_up_the_reserve() {
     });
     wait_until("the space is free", || client.info("disk_free_bytes") > 80 << 20);
 }
+
+#[test]
+fn a_disk_without_a_size_is_not_full() {
+    // A tmpfs of this size has no limit, and reports no blocks.
+    let Some(disk) = small_disk(0) else { return };
+    let (_process, mut client) = start(&disk);
+    assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok());
+    assert_eq!(client.call(&["SAVE"]), Reply::ok());
+    assert_eq!(client.call(&["SET", "k", "w"]), Reply::ok());
+    assert_eq!([client.info("disk_full"), client.info("disk_free_bytes")], [0, 0]);
+}

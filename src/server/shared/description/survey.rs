@@ -95,7 +95,7 @@ pub(crate) fn own_report(shared: &Shared, now: Timestamp) -> NodeReport {
     let wanted = saving.wanted();
     let disk = (wanted != Durability::None).then(|| DiskReport {
         used_bytes: saving.snapshot_bytes.load(Ordering::Relaxed) + saving.log_bytes.load(Ordering::Relaxed),
-        free_bytes: saving.free_bytes.load(Ordering::Relaxed),
+        free_bytes: saving.known_free_bytes(),
         full: store.journal().is_full(),
     });
     let dead_bytes = store.dead_bytes() + store.reserved_dead_bytes();
