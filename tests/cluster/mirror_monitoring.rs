@@ -58,6 +58,18 @@ fn the_primary_audits_flushes_through_any_member() {
 }
 
 #[test]
+fn info_names_the_memory_of_the_backlog() {
+    let cluster = mirror(3, &[]);
+    let [primary, follower, _] = roles(&cluster);
+    assert_eq!(cluster.resp(primary).call(&["SET", "k", &"v".repeat(100_000)]), Reply::ok());
+    for node in [primary, follower] {
+        for field in ["mem_replication_backlog", "mem_total_replication_buffers"] {
+            wait_until(field, || cluster.resp(node).info(field) >= 100_000);
+        }
+    }
+}
+
+#[test]
 fn a_ring_audits_flushes_also_in_programs() {
     let cluster = Cluster::start(3);
     assert_audited(cluster.resp(1), &FLUSHES, || cluster.log(1));

@@ -504,8 +504,9 @@ impl Member {
                 _ => Vec::new(),
             };
             host.mirror().set_status(MemberStatus { standing, position, is_ready, followers });
-            let bytes = self.history.backlog.bytes_after(0)
-                + (stream_bytes + host.mirror().handover.queued_bytes()) as u64;
+            let backlog_bytes = self.history.backlog.bytes_after(0);
+            host.mirror().backlog_bytes.store(backlog_bytes, Ordering::Relaxed);
+            let bytes = backlog_bytes + (stream_bytes + host.mirror().handover.queued_bytes()) as u64;
             // The allocator rounds each group up by as much as an eighth.
             let bytes = bytes + bytes / 8;
             if bytes >= self.most_held.0 || now >= self.most_held.1.after(FREEING_TIME) {

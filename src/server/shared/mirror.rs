@@ -103,6 +103,8 @@ pub(crate) struct MirrorHandle {
     pub(crate) clock_stepped_ms: AtomicI64,
     /// A time up to which earlier processes of this node may have let a primary count, until that no longer matters.
     pub(crate) earlier_time_ms: AtomicU64,
+    /// Bytes of the groups in the backlog.
+    pub(crate) backlog_bytes: AtomicU64,
     /// Bytes of memory in the backlog and in the buffers of streams.
     pub(crate) held_bytes: AtomicU64,
     /// How many more they were a moment ago. The allocator may not have returned those yet.
@@ -149,6 +151,7 @@ impl MirrorHandle {
             may_stop: AtomicBool::new(false),
             clock_stepped_ms: AtomicI64::new(0),
             earlier_time_ms: AtomicU64::new(0),
+            backlog_bytes: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
             freed_bytes: AtomicU64::new(0),
             copies: AtomicU64::new(0),

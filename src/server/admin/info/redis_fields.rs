@@ -87,6 +87,9 @@ pub(super) fn memory(node: &Facts<'_>, Sizes { used, tables, resident, scripts }
     let shared = node.shared;
     let (peak, values) = (shared.run.note_used(used), used.saturating_sub(tables));
     let links = shared.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
+    let [backlog, replication] = shared.mirror.as_ref().map_or([0; 2], |mirror| {
+        [&mirror.backlog_bytes, &mirror.held_bytes].map(|bytes| bytes.load(Ordering::Relaxed))
+    });
     let mut fields = vec![
         ("used_memory_human", human(used)),
         ("used_memory_rss_human", human(resident)),
@@ -100,6 +103,8 @@ pub(super) fn memory(node: &Facts<'_>, Sizes { used, tables, resident, scripts }
         ("maxmemory_human", human(shared.store.memory_bytes_max().unwrap_or(0))),
         ("mem_fragmentation_ratio", format!("{:.2}", resident as f64 / used.max(1) as f64)),
         ("mem_fragmentation_bytes", (i128::from(resident) - i128::from(used)).to_string()),
+        ("mem_replication_backlog", backlog.to_string()),
+        ("mem_total_replication_buffers", replication.to_string()),
         ("mem_clients_normal", shared.clients.buffers.total().to_string()),
         ("mem_cluster_links", links.to_string()),
         ("active_defrag_running", u8::from(shared.freeing.defragmentation.is_running()).to_string()),
