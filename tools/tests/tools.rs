@@ -5,3 +5,4 @@ mod compare;
 mod deploy;
 mod load;
 mod servers;
+mod small_disk;
