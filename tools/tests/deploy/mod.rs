@@ -131,3 +131,10 @@ fn the_package_of_a_development_build_sorts_below_its_release() {
     assert_eq!([given("1.2.3-dev", &[]), given("1.2.3", &[])], ["1.2.3~dev-1", "1.2.3-1"]);
     assert_eq!(given("1.2.3-dev", &["--deb-version", "7"]), "7");
 }
+
+#[test]
+fn the_documents_install_the_libraries_of_the_lock_file() {
+    let search = ["-rhoE", "cargo install [^`]*--path[^`]*", "README.md", "CONTRIBUTING.md", "docs"];
+    let commands = printed(Command::new("grep").args(search).current_dir(path("..")));
+    assert!(commands.lines().all(|command| command.contains("--locked")), "{commands}");
+}
