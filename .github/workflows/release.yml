@@ -11,11 +11,19 @@ jobs:
   packages:
     strategy:
       matrix:
-        # The programs need the C library of the system that has built them, or a newer one.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
+    # The programs need the C library of the system that has built them, or a newer one.
+    container: ubuntu:22.04
     timeout-minutes: 60
     steps:
+      - name: Install the compilers
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends build-essential ca-certificates curl git python3
+          curl --proto '=https' -sSf -o /tmp/rustup.sh https://sh.rustup.rs
+          sh /tmp/rustup.sh -y --profile minimal
+          echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
       - uses: actions/checkout@v4
       - run: deploy/package
       - name: Check that the tag names this version
