@@ -32,12 +32,15 @@ groups:
 
       # Availability.
       - alert: AnnulusAllNodesDown
-        expr: max by (job) (up{job=~"annulus.*"}) == 0
+        # A pod that is deleted or Pending has no `up` at all, so this remembers the jobs of the last day.
+        expr: group by (job) (last_over_time(up{job=~"annulus.*"}[1d])) unless on (job) up{job=~"annulus.*"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} answers."
-          action: Start the nodes. If they run, /readyz says what they wait for; else check the scrape and its token.
+          action: >-
+            Start the nodes. If they run, /readyz says what they wait for; else check the scrape and its token. If the
+            cluster was removed on purpose, silence this alert for a day.
       - alert: AnnulusNodeDown
         expr: up{job=~"annulus.*"} == 0
         for: 1m

@@ -130,6 +130,32 @@ tests:
         exp_samples:
           - {labels: '{alertname="AnnulusNodeDown", severity="warning"}', value: 2}
           - {labels: '{alertname="AnnulusAllNodesDown", severity="critical"}', value: 1}
+  - name: a cluster whose pods are all gone is an outage for a day, and one whose pods were replaced is not
+    interval: 1m
+    input_series:
+      - {series: 'up{job="annulus/shop/gone", instance="a"}', values: 1x10 stale}
+      - {series: 'up{job="annulus/shop/replaced", instance="a"}', values: 1x10 stale}
+      - {series: 'up{job="annulus/shop/replaced", instance="b"}', values: _x10 1x1600}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m, exp_samples: []}
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples: &gone [{labels: '{alertname="AnnulusAllNodesDown", job="annulus/shop/gone"}', value: 1}]
+      - {expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})', eval_time: 23h, exp_samples: *gone}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 25h, exp_samples: []}
+  - name: a disk without a size is not near its limit
+    interval: 1m
+    input_series:
+      - {series: 'annulus_disk_free_bytes{instance="a"}', values: 0x30}
+      - {series: 'annulus_disk_free_bytes{instance="b"}', values: 1000x30}
+      - {series: 'annulus_memory_used_bytes{instance="a"}', values: 1x30}
+      - {series: 'annulus_memory_used_bytes{instance="b"}', values: 1x30}
+      - {series: 'annulus_commit_log_bytes{instance="a"}', values: 1x30}
+      - {series: 'annulus_commit_log_bytes{instance="b"}', values: 1x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="AnnulusDiskNearLimit"})
+        eval_time: 20m
+        exp_samples: [{labels: '{instance="b"}', value: 1}]
   - name: a node of a ring that is cut off is no loss of the quorum, until the others lose it too
     interval: 15s
     input_series:
