@@ -31,7 +31,7 @@ sentinel: true
 zones: false
 
 # Further options of `annulus node`, without their dashes, such as {memory-policy: allkeys, log-format: json}.
-# A flag has the value `true`.
+# A flag has the value `true`. Put a number with a leading zero in quotes.
 options: {}
 
 image:

@@ -58,6 +58,34 @@ are not in values.yaml, because `helm upgrade --reuse-values` ignores what a new
 securityContext: {{ toJson $fields }}
 {{- end }}
 
+{{/*
+An argument of the node, from the list: option, value. Helm reads yes, no, on and off as booleans, and 0660 as 432.
+*/}}
+{{- define "annulus.argument" -}}
+{{- $option := first . }}
+{{- $value := last . }}
+{{- /* JSON writes large numbers without exponents. */}}
+{{- $text := kindIs "string" $value | ternary $value (toJson $value) }}
+{{- $isOn := has (lower $text) (list "true" "yes" "on" "1") }}
+{{- $isFlag := has $option (list "accept-loss" "insecure" "lower-clock-bound" "replace" "sentinel-tls" "stop-at-eof") }}
+{{- if and $isFlag (not $isOn) }}
+  {{- fail (printf "options.%s is %s: remove it, or set this flag to true" $option $text) }}
+{{- else if $isFlag }}
+  {{- print "--" $option }}
+{{- else if not (kindIs "bool" $value) }}
+  {{- if and (eq $option "unix-permissions") (not (kindIs "string" $value)) (not (regexMatch "^[67][0-7]{2}$" $text)) }}
+    {{- fail (printf "options.%s is the number %s: put the mode in quotes" $option $text) }}
+  {{- end }}
+  {{- print "--" $option "=" $text }}
+{{- else if has $option (list "extended-redis-compatibility" "tls-auth-clients") }}
+  {{- print "--" $option "=" (ternary "yes" "no" $value) }}
+{{- else if and $value (eq $option "huge-pages") }}
+  {{- print "--" $option }}
+{{- else }}
+  {{- fail (printf "options.%s is %s: give it a value of `annulus node --help`, in quotes" $option $text) }}
+{{- end }}
+{{- end }}
+
 {{- define "annulus.clientPort" -}}
 {{ if (.Values.tls).secret }}7443{{ else }}7400{{ end }}
 {{- end }}

@@ -1,6 +1,6 @@
 {{- $name := include "annulus.name" . }}
 {{- $tls := (.Values.tls).secret }}
-{{- $needsCertificate := eq (get .Values.options "tls-auth-clients" | toString) "yes" }}
+{{- $needsCertificate := has (get .Values.options "tls-auth-clients" | toString) (list "yes" "true") }}
 {{- if .Values.backup.schedule -}}
 apiVersion: v1
 kind: PersistentVolumeClaim

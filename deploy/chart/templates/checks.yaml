@@ -38,8 +38,6 @@
     {{- fail (printf "options.%s: remove it; the chart sets this option from its other values" $option) }}
   {{- else if not (regexMatch "^[a-z][-a-z0-9]*$" $option) }}
     {{- fail (printf "options.%s: write it as `annulus node --help` does, without the leading dashes" $option) }}
-  {{- else if eq (toJson $value) "false" }}
-    {{- fail (printf "options.%s is false: remove it, or give it a value of `annulus node --help`" $option) }}
   {{- end }}
 {{- end }}
 

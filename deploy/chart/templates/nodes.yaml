@@ -56,13 +56,9 @@ spec:
           {{- include "annulus.container" . | nindent 10 }}
           args:
             - node
-            {{- /* As an argument, a misspelt option stops the node. JSON writes large numbers without exponents. */}}
+            {{- /* As an argument, a misspelt option stops the node. */}}
             {{- range $option, $value := .Values.options }}
-            {{- if kindIs "bool" $value }}
-            - --{{ $option }}
-            {{- else }}
-            - {{ printf "--%s=%s" $option (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
-            {{- end }}
+            - {{ include "annulus.argument" (list $option $value) | quote }}
             {{- end }}
           ports:
             - {name: clients, containerPort: {{ $port }}}
