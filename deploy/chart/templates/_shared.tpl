@@ -1,16 +1,30 @@
 {{/*
 The name of the StatefulSet and of the Service for clients, with which all other names begin. No upgrade may change it.
 
-A dependency leaves the name of the release to its application. Charts up to 0.6.5 took that name, so a StatefulSet
-that has it keeps it, unless its annotation says that it belongs to another alias of this chart.
+A dependency leaves the name of the release to its application. Charts up to 0.6.5 took that name, so a dependency takes
+the name under which the cluster has its StatefulSet, or else its volumes. An annotation tells the aliases apart.
 */}}
 {{- define "annulus.name" -}}
 {{- if not (hasKey . "annulusName") }}
   {{- $name := .Values.fullnameOverride | default .Release.Name }}
   {{- if and (not .Values.fullnameOverride) (contains "/charts/" .Template.BasePath) }}
-    {{- $found := dig "metadata" "annotations" dict (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
-    {{- if not (and (hasKey $found "annulus/layout") (eq (dig "annulus/chart" .Chart.Name $found) .Chart.Name)) }}
-      {{- $name = printf "%s-%s" $name (.Chart.Name | lower | replace "_" "-") }}
+    {{- $namespace := .Release.Namespace }}
+    {{- $bare := $name }}
+    {{- $name = printf "%s-%s" $bare (.Chart.Name | lower | replace "_" "-") }}
+    {{- $found := dig "metadata" "annotations" dict (lookup "apps/v1" "StatefulSet" $namespace $bare) }}
+    {{- if lookup "apps/v1" "StatefulSet" $namespace $name }}
+    {{- else if hasKey $found "annulus/layout" }}
+      {{- if eq (dig "annulus/chart" .Chart.Name $found) .Chart.Name }}{{ $name = $bare }}{{ end }}
+    {{- else }}
+      {{- /* Kubernetes gives a claim the labels by which its StatefulSet selects the pods. */}}
+      {{- $claim := lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-0" $bare) }}
+      {{- if eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $claim) "annulus" }}
+        {{- if lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-0" $name) }}
+          {{- fail (printf "there are volumes of both %s and %s: set %s.fullnameOverride to the one with your keys"
+              $bare $name .Chart.Name) }}
+        {{- end }}
+        {{- $name = $bare }}
+      {{- end }}
     {{- end }}
   {{- end }}
   {{- /* The templates share this context, so the cluster is asked only once. */}}
