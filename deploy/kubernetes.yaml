@@ -1,6 +1,6 @@
 # A cluster of three nodes. Create its secrets first, then apply this file:
 #
-#   for name in cluster-secret password http-token; do openssl rand -base64 32 > $name; done
+#   for name in cluster-secret password http-token; do openssl rand -base64 32 | tr -d '\n' > $name; done
 #   kubectl create secret generic annulus --from-file=cluster-secret --from-file=password --from-file=http-token
 #
 # Clients in the same namespace connect to annulus:7400.
