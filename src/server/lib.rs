@@ -450,6 +450,7 @@ fn share(
         frequent_keys: Default::default(),
         tracking: tracking::shared::SharedTracking::new(count),
         monitors: monitor::shared::Monitors::default(),
+        write_count: capture::shared::WriteCount::default(),
         users,
         cluster,
         mirror,

@@ -259,6 +259,7 @@ fn persistence(text: &mut String, node: &Facts<'_>) {
     let present = durability_in_effect(node.shared);
     line(text, "loading", u8::from(node.shared.is_loading()));
     line(text, "import_unfinished", u8::from(node.shared.store.has_unfinished_import()));
+    node.shared.write_count.named().into_iter().for_each(|(name, value)| line(text, name, value));
     line(text, "aof_enabled", u8::from(wanted != Durability::None));
     line(text, "durability", present.name());
     line(text, "durability_wanted", wanted.name());

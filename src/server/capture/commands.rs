@@ -1,4 +1,5 @@
 //! CAPTURE: gives `annulus backup` and `annulus export` the keys of one moment, and then their changes.
+//! It also controls the [count of writes](super::write_count) in the target of a move.
 //! REPLCONF and SYNC give `valkey-cli --rdb` a file of one moment.
 //!
 //! Invariant: only a user that may read all keys gets anything. A capture asks no other node. A follower begins
@@ -42,6 +43,9 @@ enum Verb {
     Release,
     Scripts,
     Via,
+    Count,
+    Own,
+    Uncount,
 }
 
 fn verb(arguments: &Arguments<'_>) -> Option<Verb> {
@@ -55,13 +59,21 @@ fn verb(arguments: &Arguments<'_>) -> Option<Verb> {
         (b"RELEASE", 2) => Verb::Release,
         (b"SCRIPTS", 2) => Verb::Scripts,
         (b"VIA", 4) => Verb::Via,
+        (b"COUNT", 2) => Verb::Count,
+        (b"OWN", 2) => Verb::Own,
+        (b"UNCOUNT", 2) => Verb::Uncount,
         _ => return None,
     })
 }
 
 /// Whether a follower passes this request on to its primary.
 pub(crate) fn capture_needs_primary(arguments: &Arguments<'_>) -> bool {
-    matches!(verb(arguments), Some(Verb::Begin | Verb::Follow | Verb::Mark | Verb::Scripts))
+    matches!(
+        verb(arguments),
+        Some(
+            Verb::Begin | Verb::Follow | Verb::Mark | Verb::Scripts | Verb::Count | Verb::Own | Verb::Uncount
+        )
+    )
 }
 
 pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -89,6 +101,21 @@ pub(crate) fn capture(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         }
         Verb::Via => via(context, &arguments[2], &arguments[3]),
         Verb::Hold => hold(context),
+        Verb::Count => {
+            shared.begin_write_count(context.session);
+            reply::ok(context.out.bytes());
+            Ok(())
+        }
+        Verb::Own => {
+            context.session.capture.own_count = shared.write_count.id();
+            reply::ok(context.out.bytes());
+            Ok(())
+        }
+        Verb::Uncount => {
+            shared.end_write_count();
+            reply::ok(context.out.bytes());
+            Ok(())
+        }
         Verb::Release => {
             let until = context.session.capture.current.as_mut().and_then(|it| it.holds_until.take());
             until.into_iter().for_each(|until| shared.end_client_pause(context.engine.time, until));

@@ -12,6 +12,10 @@ pub(crate) struct SessionCapture {
     pub(crate) current: Option<Box<Capturing>>,
     /// Whether the client has said that SYNC shall send only an RDB file.
     pub(crate) wants_rdb_only: bool,
+    /// The [count](super::write_count) that passes over its writes.
+    pub(crate) own_count: Option<u64>,
+    /// Tells the count that this session has begun that the session still exists.
+    pub(crate) count_owner: Option<Arc<()>>,
 }
 
 /// The capture of a session.

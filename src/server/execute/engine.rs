@@ -293,6 +293,8 @@ impl Engine {
     /// Resets the counters and latencies.
     pub(crate) fn forget_statistics(&mut self) {
         self.recorder = Recorder::new(OPERATIONS);
+        // A move could no longer tell whether keys were evicted.
+        self.shared.end_write_count();
         self.shared.store.evictor().forget();
         self.shared.store.expired_fields().store(0, Ordering::Relaxed);
         self.shared.channels.forget_counts();

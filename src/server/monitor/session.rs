@@ -47,6 +47,6 @@ impl Session {
     pub(crate) fn set_monitored(&mut self, is_monitored: bool) {
         self.monitoring.is_monitored = is_monitored;
         self.monitoring.transaction.take_if(|_| !is_monitored);
-        self.update_plain();
+        self.update_observed();
     }
 }

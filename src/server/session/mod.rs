@@ -146,7 +146,10 @@ pub(crate) struct Session {
     refuses_transaction: bool,
     /// Whether the node has a CLIENT PAUSE.
     is_under_pause: bool,
-    /// Computed from the fields above.
+    /// Whether the node counts writes for a move.
+    are_writes_counted: bool,
+    /// These two are computed from the fields above.
+    is_observed: bool,
     plain: bool,
     /// The connection is closed after earlier requests are answered.
     pub(crate) closing: bool,
@@ -183,6 +186,8 @@ impl Session {
             stage: Stage::None,
             refuses_transaction: false,
             is_under_pause: false,
+            are_writes_counted: false,
+            is_observed: false,
             plain: trusted && !replicated,
             closing: false,
             readiness: Readiness::Ready,
@@ -326,8 +331,28 @@ impl Session {
         self.update_plain();
     }
 
+    pub(crate) const fn are_writes_counted(&self) -> bool {
+        self.are_writes_counted
+    }
+
+    pub(crate) fn set_writes_counted(&mut self, are_writes_counted: bool) {
+        self.are_writes_counted = are_writes_counted;
+        self.update_observed();
+    }
+
+    pub(crate) fn update_observed(&mut self) {
+        self.is_observed = self.is_monitored() || self.are_writes_counted;
+        self.update_plain();
+    }
+
+    /// Whether the node shows its requests to monitors, or counts its writes.
+    #[inline]
+    pub(crate) const fn is_observed(&self) -> bool {
+        self.is_observed
+    }
+
     pub(crate) fn update_plain(&mut self) {
-        let is_observed = self.tracking.is_some() || self.is_monitored();
+        let is_observed = self.tracking.is_some() || self.is_observed;
         let may_wait = self.is_under_pause || self.is_gated() || self.replicated;
         let is_in_transaction = self.stage != Stage::None || self.refuses_transaction;
         let has_mode = is_in_transaction || self.replies != Replies::All || self.is_subscriber();

@@ -41,6 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crate::blocking::shared::Waiters;
+use crate::capture::shared::WriteCount;
 use crate::channels::shared::Channels;
 use crate::machine::clock::Clock;
 use crate::machine::threads;
@@ -138,6 +139,7 @@ pub(crate) struct Shared {
     pub(crate) tracking: SharedTracking,
     pub(crate) waiters: Waiters,
     pub(crate) monitors: Monitors,
+    pub(crate) write_count: WriteCount,
     pub(crate) traces: Traces,
     pub(crate) stalls: Stalls,
     pub(crate) frequent_keys: frequent_keys::FrequentKeys,

@@ -21,8 +21,8 @@ use annulus_core::types::Timestamp;
 
 impl Connections {
     /// If users have changed, gives the sessions their new rules, and closes the connections of deleted users, and
-    /// those of subscribers that have lost a channel. The same step tells the sessions whether the node has a monitor
-    /// or a pause.
+    /// those of subscribers that have lost a channel. The same step tells the sessions whether the node has a monitor,
+    /// a pause or a count of writes.
     #[inline]
     pub(crate) fn adopt_users(&mut self, engine: &Engine) {
         if engine.shared.users.version() != self.users.version {
@@ -36,6 +36,7 @@ impl Connections {
         let are_up_to_date = engine.shared.users.are_up_to_date();
         let users = engine.shared.users.current();
         let is_monitored = engine.shared.monitors.are_present();
+        let are_writes_counted = engine.shared.write_count.id().is_some();
         let is_under_pause = engine.shared.clients.pause.is_present();
         self.release_held_back(engine);
         for (slot, connection) in &mut self.slab {
@@ -45,6 +46,7 @@ impl Connections {
             }
             connection.session.set_monitored(is_monitored);
             connection.session.set_under_pause(is_under_pause);
+            connection.session.set_writes_counted(are_writes_counted);
             let (first, trusted) = connection.first_user(&users, &engine.shared);
             let present = users.get(connection.session.user_name().as_bytes());
             match present.filter(|present| connection.session.is_user(present)) {

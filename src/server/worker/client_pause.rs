@@ -41,7 +41,7 @@ impl Ran<'_> {
     }
 
     /// The weakest pause that holds a request back, if any does.
-    pub(super) fn weakest_pause(
+    pub(crate) fn weakest_pause(
         &self,
         shared: &Shared,
         session: &Session,

@@ -168,6 +168,7 @@ impl Connection {
         self.session.begin_as(account, needs_no_login);
         self.session.set_monitored(shared.monitors.are_present());
         self.session.set_under_pause(shared.clients.pause.is_present());
+        self.session.set_writes_counted(shared.write_count.id().is_some());
     }
 
     /// Has what this thread does next wait for the changes of its earlier requests, so that no message overtakes them.

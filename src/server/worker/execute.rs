@@ -10,6 +10,7 @@ use crate::execute::engine::Engine;
 use crate::execute::native;
 use crate::execute::pause::Pause;
 use crate::layout::{Dispatch, Layout};
+use crate::monitor::requests::BeforeMonitored;
 use crate::net::output::{Mark, Output};
 use crate::session::Session;
 use crate::session::readiness::Readiness;
@@ -34,6 +35,13 @@ use annulus_store::{LiveCell, Need, is_long};
 
 /// With this backoff, which falls in each turn, a pipeline of refused SELECTs is parsed only a few times in all.
 const PARSE_BACKOFF: u8 = 7;
+
+/// What is kept from before a request of an [observed](Session::is_observed) session.
+#[derive(Clone, Copy)]
+struct BeforeObserved {
+    monitored: Option<BeforeMonitored>,
+    is_counted: bool,
+}
 
 /// Whether the client's reads are answered from the local store at once.
 #[inline]
@@ -230,7 +238,7 @@ impl Ran<'_> {
         (None, None)
     }
 
-    /// Does what the admission of a request says, and tells monitors and client-side caching of it.
+    /// Does what the admission of a request says, and tells its observers and client-side caching of it.
     #[inline(never)]
     fn serve(
         &self,
@@ -245,7 +253,7 @@ impl Ran<'_> {
             return Err(later);
         }
         let (session, is_refused) = (&connection.session, matches!(admission, Admission::Refuse(_)));
-        let monitored = session.is_monitored().then(|| self.begin_monitored(engine, session, request));
+        let observed = session.is_observed().then(|| self.begin_observed(engine, session, request));
         let tracked =
             session.tracking().is_some().then(|| self.begin_tracked(engine, connection, output, request));
         let result = self.answer(engine, layout, connection, output, request, admission);
@@ -253,10 +261,35 @@ impl Ran<'_> {
         if let Some(before) = tracked {
             self.end_tracked(engine, connection, output, (request, is_refused), before, &result);
         }
-        if let Some(before) = monitored {
-            self.end_monitored(engine, &mut connection.session, admitted, before, result.is_ok());
+        if let Some(before) = observed {
+            self.end_observed(engine, &mut connection.session, admitted, before, result.is_ok());
         }
         result
+    }
+
+    #[cold]
+    fn begin_observed(&self, engine: &mut Engine, session: &Session, request: &Request) -> BeforeObserved {
+        BeforeObserved {
+            monitored: session.is_monitored().then(|| self.begin_monitored(engine, session, request)),
+            is_counted: self.is_counted(engine, session, request),
+        }
+    }
+
+    #[cold]
+    fn end_observed(
+        &self,
+        engine: &mut Engine,
+        session: &mut Session,
+        admitted: Option<&Request>,
+        before: BeforeObserved,
+        has_begun: bool,
+    ) {
+        if before.is_counted && admitted.is_some() && has_begun {
+            engine.shared.count_write(session);
+        }
+        if let Some(before) = before.monitored {
+            self.end_monitored(engine, session, admitted, before, has_begun);
+        }
     }
 
     /// Runs, queues or refuses a request. It may have to wait for the replies to earlier ones.
