@@ -14,7 +14,7 @@ use crate::differential::moving::{Following as Export, run_on as run};
 use crate::differential::servers::{Reference, Server};
 
 impl Export {
-    fn begin(source: &Server, destination: &Server) -> Self {
+    pub(super) fn begin(source: &Server, destination: &Server) -> Self {
         Self::begin_at(&source.address().to_string(), destination)
     }
 
@@ -35,7 +35,7 @@ impl Export {
         Self(child)
     }
 
-    fn end(mut self) -> (Option<i32>, String) {
+    pub(super) fn end(mut self) -> (Option<i32>, String) {
         kill(self.0.id(), Signal::INT);
         let mut said = String::new();
         self.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
@@ -43,7 +43,7 @@ impl Export {
     }
 
     #[track_caller]
-    fn ends_with(self, code: i32, words: &str) {
+    pub(super) fn ends_with(self, code: i32, words: &str) {
         let (found, said) = self.end();
         assert!(found == Some(code) && said.contains(words), "no {words:?}, but {found:?}: {said}");
     }

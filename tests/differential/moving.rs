@@ -1,6 +1,7 @@
 //! Moves from a running Redis or Valkey and back, with the commands of the guide as it has them.
 
 mod finishing;
+mod proving;
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;

@@ -174,6 +174,9 @@ impl Applier {
             notes.lacks_changes |= self.waiting.has_changes_after(batch.len())
                 || !self.waiting.wants_more() && self.feed.as_ref().is_some_and(SourceStream::has_bytes);
             notes.beat += 1;
+            if let Some(proof) = &mut notes.proof {
+                proof.one_primary &= end.id == position.id;
+            }
         }
         let changes: Vec<&Change> = batch.iter().flat_map(|unit| &unit.changes).collect();
         let (count, committed) = match changes[..] {

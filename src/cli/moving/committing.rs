@@ -5,7 +5,7 @@
 
 use super::changes::Change;
 use super::listing::TargetKeys;
-use super::position::{Position, Standing, connect_in_order, key_of};
+use super::position::{Position, Standing, connect_as_importer, key_of};
 use super::server::{Server, Session};
 use crate::output::CliError;
 use annulus_client::CommandReply;
@@ -48,7 +48,7 @@ impl Committer {
     pub(super) fn connect(server: &Server, shard: usize, skips_other: bool) -> Result<Self, CliError> {
         Ok(Self {
             server: server.clone(),
-            session: connect_in_order(server)?,
+            session: connect_as_importer(server)?,
             key: key_of(shard),
             skips_other,
         })

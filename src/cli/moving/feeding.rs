@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::comparing::FinalComparison;
 use super::quiet::Expiries;
 use super::receiver::Receiver;
 use super::server::Server;
@@ -46,6 +47,8 @@ const DRIFT_MAX_MS: u64 = 2000;
 
 /// How often in a row a mirror may fail before it has given all keys.
 const FAILURES_MAX: u32 = 5;
+
+const STILL_WRITTEN: &str = "the source is still being written: stop its writers before Ctrl-C";
 
 const NO_LIBRARIES: &str = "libraries of functions are not copied: that needs +function|dump";
 
@@ -222,7 +225,40 @@ impl RunningExport<'_> {
     }
 
     /// Follows until the source is quiet, and then has the destination prove that it is complete.
-    fn finish(&mut self) -> Result<(), BackupError> {
+    fn finish(&mut self, source: &Target, destination: &Server) -> Result<(), BackupError> {
+        self.follow_until_quiet()?;
+        let Some(doubt) = self.receiver.prove_complete().map_err(refused)? else { return Ok(()) };
+        self.progress.erase();
+        note(&format!("the destination {doubt}, so all keys are compared"));
+        let mut source = Server::of_target(source).map_err(refused)?;
+        source.name = "the source".into();
+        let comparison = FinalComparison {
+            source: &source,
+            libraries: &self.receiver.libraries().to_vec(),
+            copy: destination,
+            earlier_libraries: self.receiver.earlier_libraries(),
+        };
+        let written_at = self.written_at;
+        let check_is_quiet = |export: &mut Self| {
+            export.advance()?;
+            if export.written_at > written_at { Err(refused(STILL_WRITTEN)) } else { Ok(()) }
+        };
+        let differences = comparison.differences(|keys| {
+            let _ = self.progress.note("read on both sides", keys, None);
+            check_is_quiet(self).map_err(|error| CliError::Part(error.to_string()))
+        });
+        let differences = differences.map_err(refused)?;
+        self.copy_libraries()?;
+        check_is_quiet(self)?;
+        if let Some(lines) = differences {
+            self.progress.erase();
+            lines.lines().for_each(note);
+            return Err(refused(format_args!("the destination {doubt}, and differs from the source")));
+        }
+        self.receiver.prove_complete().map(drop).map_err(refused)
+    }
+
+    fn follow_until_quiet(&mut self) -> Result<(), BackupError> {
         self.copy_libraries()?;
         // The changes of a pass were made after the one before it began.
         let (mut last_begun, deadline) = (now(), now() + STOPPING_MAX);
@@ -233,10 +269,10 @@ impl RunningExport<'_> {
                 self.copy_libraries()?;
             }
             if begun >= self.written_at + QUIET {
-                return self.receiver.prove_complete().map_err(refused);
+                return Ok(());
             }
             if self.written_at >= begun && last_begun > deadline {
-                return Err(refused("the source is still being written: stop its writers before Ctrl-C"));
+                return Err(refused(STILL_WRITTEN));
             }
             last_begun = begun;
             pause(PAUSE_MIN);
@@ -271,14 +307,16 @@ pub(super) fn follow(source: &Target, destination: &Server) -> Result<ExitCode, 
     if export.lacks_libraries {
         note(NO_LIBRARIES);
     }
-    let outcome = export.follow(source.json).and_then(|()| export.finish());
+    let outcome = export.follow(source.json).and_then(|()| export.finish(source, destination));
+    export.receiver.end_count();
     export.progress.erase();
     let moment = export.moment.map(in_utc);
     let has =
         moment.as_ref().map_or("only a part of the keys".into(), |at| format!("all changes up to {at}"));
     match outcome {
         Err(error) => Err(CliError::Part(format!(
-            "{error}; the destination was sent {has}: to begin again, empty it and repeat the command"
+            "{error}; the destination was sent {has}: to begin again, empty it with FLUSHALL and FUNCTION FLUSH, \
+             and repeat the command"
         ))),
         Ok(()) if export.lacks_libraries => {
             Err(CliError::Part(format!("the destination has {has}, but {NO_LIBRARIES}")))

@@ -1,18 +1,21 @@
 //! `annulus import --finish`: has the target leave its source, and lets its keys expire.
 //!
 //! Invariant: with a source, it succeeds only if every shard continues the history that the target has, keeps its
-//! slots, has no more keys than the target, and is quiet throughout. Until that is seen, the target keeps following.
-//! Clients are told to start only when no time is held any more.
+//! slots, has no more keys than the target, and is quiet throughout. The target must have counted no change but the
+//! import's, and the source must have been one primary; otherwise all keys are compared. Until that is seen, the target
+//! keeps following. Clients are told to start only when no time is held any more.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::applying::AppliersEnded;
+use super::comparing::{FinalComparison, libraries_of};
 use super::held::Holding;
-use super::lineage::other_history;
+use super::lineage::{Lineage, other_history};
 use super::listing::TargetKeys;
 use super::position::{
-    COPYING, Standing, advances, connect_in_order, key_of, must_begin_again, record_gap, standings, store_all,
+    COPYING, Position, Proof, Standing, advances, connect_in_order, key_of, must_begin_again, record_gap,
+    standings, store_all,
 };
 use super::release::{HeldKeys, TimeRelease};
 use super::server::{Server, Session};
@@ -20,6 +23,7 @@ use super::showing::{Phase, Shown};
 use super::source_watch::SwitchWitness;
 use super::sources::{SLOTS_MOVED, SourceShards};
 use super::users::carry_users;
+use super::write_count::{Doubt, end_count, reachable_processes};
 use crate::clock::{now, pause};
 use crate::output::{CliError, note};
 use annulus_core::space::DATABASES;
@@ -150,8 +154,11 @@ impl Finishing<'_> {
         {
             found = standings(&mut target)?;
         }
+        let was_short = found.iter().any(is_short);
+        let has_evicted = self.mark_if_evicted(&mut found);
         let found = &found[..];
-        let gap = found.iter().find_map(Standing::gap).or(found.iter().any(is_short).then_some(SHORT));
+        let gap = found.iter().find_map(Standing::gap).or(was_short.then_some(SHORT));
+        let gap = gap.or(has_evicted.then_some("the target has evicted keys"));
         let lacking =
             |why| CliError::Part(format!("the expiry times are released, but data is missing: {why}"));
         if found.is_empty() {
@@ -163,6 +170,78 @@ impl Finishing<'_> {
         }
         leave(&mut target, found, false)?;
         self.release(found, None, || gap.map_or(Ok(()), |why| Err(lacking(why))))
+    }
+
+    /// Without a source, nothing can be compared. Returns whether the target is known to have evicted keys while it
+    /// followed, and notes that for later runs.
+    fn mark_if_evicted(&self, found: &mut [Standing]) -> bool {
+        let Some(Standing::Following(position)) = found.first_mut() else { return false };
+        let doubt = self.doubt_of_target(position);
+        if doubt == Some(Doubt::Evicted) {
+            position.notes.iter_mut().for_each(|notes| notes.lacks_changes = true);
+        } else if let Some(doubt) = doubt {
+            note(&format!("the target {doubt}, and without the source its keys cannot be checked"));
+        }
+        doubt == Some(Doubt::Evicted)
+    }
+
+    fn doubt_of_target(&self, position: &Position) -> Option<Doubt> {
+        let ask = |proof: &Proof| proof.target.doubt(reachable_processes(self.target).iter_mut());
+        position.proof().map_or(Some(Doubt::Uncounted), ask)
+    }
+
+    /// Why the target may differ from the source although it has all of its stream.
+    fn doubt(&self, sources: &[Server], positions: &[&Position]) -> Result<Option<String>, CliError> {
+        if let Some(doubt) = self.doubt_of_target(positions[0]) {
+            return Ok(Some(format!("the target {doubt}")));
+        }
+        for (source, position) in sources.iter().zip(positions) {
+            let lineage = Lineage::ask(&mut source.connect()?)?;
+            let is_same_primary = lineage.primary().is_none() && lineage.id == position.id;
+            if !(is_same_primary && position.proof().is_some_and(|proof| proof.one_primary)) {
+                return Ok(Some(format!("{} may have been written as a replica", source.name)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Shows that the target has what the source has, if need be by comparing all keys.
+    fn check_contents(
+        &self,
+        sources: &[Server],
+        found: &[Standing],
+        witnesses: &mut [SwitchWitness],
+    ) -> Result<(), CliError> {
+        let positions: Vec<_> = found.iter().filter_map(Standing::position).collect();
+        if positions.iter().all(|it| it.notes.as_ref().is_some_and(|notes| !notes.has_skipped)) {
+            self.compare_counts(witnesses)?;
+        }
+        let Some(doubt) = self.doubt(sources, &positions)? else { return Ok(()) };
+        note(&format!("{doubt}, so all keys are compared"));
+        self.shown.enter(Phase::ComparingKeys);
+        let comparison = FinalComparison {
+            source: &sources[0],
+            libraries: &libraries_of(&mut sources[0].connect()?)?,
+            copy: self.target,
+            earlier_libraries: positions[0].proof().map_or(usize::MAX, |proof| proof.libraries),
+        };
+        let differences = comparison.differences(|keys| {
+            self.shown.done.store(keys, Ordering::Relaxed);
+            check_all(witnesses)
+        })?;
+        check_all(witnesses)?;
+        let Some(lines) = differences else { return Ok(()) };
+        lines.lines().for_each(note);
+        let why = format!("{doubt}, and the two differ");
+        // Format 1 does not tell whether something was skipped.
+        if positions.iter().any(|it| it.notes.as_ref().is_none_or(|notes| notes.has_skipped)) {
+            return Err(CliError::Part(format!(
+                "{why}; if --skip-other explains all of that, --finish without --follow keeps what the target has; \
+                 if not, {}",
+                must_begin_again("keys are wrong")
+            )));
+        }
+        Err(record_gap(self.target, &why))
     }
 
     /// Waits until the target has all that a quiet source has.
@@ -217,11 +296,9 @@ impl Finishing<'_> {
         if shards.have_moved()? {
             return Err(record_gap(self.target, SLOTS_MOVED));
         }
-        let has_all =
-            |it: &Standing| it.position().and_then(|it| it.notes.as_ref()).is_some_and(|it| !it.has_skipped);
-        if found.iter().all(has_all) {
-            self.compare_counts(&mut witnesses)?;
-        }
+        self.check_contents(&sources, &found, &mut witnesses)?;
+        // The connection may have been idle for long.
+        *target = connect_in_order(self.target)?;
         // Another process may have met a gap meanwhile.
         let gap = standings(target)?.iter().find_map(Standing::gap).map(must_begin_again);
         gap.map_or(Ok(Proven { witnesses, found, held }), Err)
@@ -292,6 +369,7 @@ impl Finishing<'_> {
         for shard in (0..found.len()).rev() {
             target.ask(&[b"EXPIRE", &key_of(shard), FINISHED_S]).map_err(failed)?;
         }
+        end_count(reachable_processes(self.target).iter_mut());
         verdict.map(|()| count)
     }
 }

@@ -7,16 +7,19 @@ use std::sync::Arc;
 use std::thread;
 
 use super::applying::Applying;
+use super::comparing::{libraries_of, names_of};
 use super::finish::SCRIPTS_STAY;
 use super::lineage::Lineage;
 use super::link::{Attached, Link, SourceStream};
 use super::position::{
-    COPYING, Position, PositionNotes, Standing, connect_in_order, key_of, must_begin_again, store_all,
+    COPYING, Position, PositionNotes, Proof, Standing, connect_as_importer, key_of, must_begin_again,
+    store_all,
 };
 use super::server::{Server, Session};
 use super::showing::{Phase, Shown};
 use super::snapshot::Snapshot;
 use super::users::announce_users;
+use super::write_count::{Baseline, reachable_processes};
 use crate::backup::omissions::Omissions;
 use crate::output::{CliError, note};
 use crate::target::Target;
@@ -35,8 +38,8 @@ pub(super) struct FirstCopy<'a> {
 }
 
 impl FirstCopy<'_> {
-    /// Refuses a target that would not end up with the keys of the source.
-    fn check_target(&self, target: &mut Session) -> Result<(), CliError> {
+    /// Refuses a target that would not end up with the keys of the source. Returns the number of its libraries.
+    fn check_target(&self, target: &mut Session) -> Result<usize, CliError> {
         if target.info("memory")?.get("maxmemory_policy") != Some("noeviction") {
             let why =
                 "it evicts keys, which a copy must not: set maxmemory-policy to noeviction until the end";
@@ -45,7 +48,52 @@ impl FirstCopy<'_> {
         if let Err(error) = target.ask(&[b"EVAL", b"return 0", b"0"]) {
             note(&format!("{error}; --finish needs a user who may run scripts"));
         }
+        self.check_is_empty()?;
+        let libraries = libraries_of(target).unwrap_or_default();
+        if !libraries.is_empty() {
+            note(&format!(
+                "the target has libraries of functions, and keeps those that the source lacks: {}",
+                names_of(&libraries)
+            ));
+        }
+        Ok(libraries.len())
+    }
+
+    fn check_is_empty(&self) -> Result<(), CliError> {
         self.applying.target.shards()?.iter().try_for_each(|shard| shard.connect()?.check_is_empty())
+    }
+
+    /// Writes the snapshots, while the target counts the writes of other clients.
+    fn load(&self, snapshots: &[&Snapshot], keys: u64) -> Result<(Baseline, Session), CliError> {
+        let Applying { target: server, skips_other, .. } = self.applying;
+        let mut processes = reachable_processes(server);
+        let mut baseline = Baseline::begin(processes.iter_mut());
+        // A key may have been written before the count began.
+        self.check_is_empty()?;
+        let target = &mut connect_as_importer(server)?;
+        let incomplete = Standing::Lost(COPYING.into()).to_string();
+        if target.ask(&[b"SET", &key_of(0), incomplete.as_bytes(), b"NX"])?.bytes() != b"OK" {
+            return Err(target.failure(&"another import has begun meanwhile"));
+        }
+        self.shown.enter(Phase::Loading { keys });
+        for snapshot in snapshots {
+            let (written, refused) =
+                snapshot.load(self.target, &self.shown.done).map_err(must_begin_again)?;
+            baseline.own_writes += written;
+            if !refused.is_empty() && !skips_other {
+                return Err(must_begin_again(format_args!(
+                    "the target has refused some{}",
+                    refused.lines("missing")
+                )));
+            }
+            refused.lines("missing").lines().skip(1).for_each(note);
+        }
+        // The earlier connection has been idle for long.
+        let mut target = connect_as_importer(server).map_err(must_begin_again)?;
+        if target.ask(&[b"GET", &key_of(0)]).map_err(must_begin_again)?.bytes() != incomplete.as_bytes() {
+            return Err(must_begin_again("the target was emptied or finished meanwhile"));
+        }
+        Ok((baseline, target))
     }
 
     /// Asks for a snapshot, and again if the source gives one up, as it does at a FLUSHALL.
@@ -93,20 +141,23 @@ impl FirstCopy<'_> {
                 source.name
             ));
         }
-        if shard == 0 && Lineage::ask(&mut session).is_ok_and(|it| it.withholds_scripts()) {
+        let lineage = Lineage::ask(&mut session);
+        if shard == 0 && lineage.as_ref().is_ok_and(Lineage::withholds_scripts) {
             note(SCRIPTS_STAY);
         }
         let (snapshot, mut link) = self.fetch(source, &session)?;
         link.start.database = snapshot.stream_database()?;
         let (source, slots) = (shards.named.name.clone(), shards.digest());
-        link.start.notes = Some(PositionNotes { source, slots, ..PositionNotes::default() });
+        let one_primary = lineage.is_ok_and(|it| it.primary().is_none());
+        let proof = Some(Proof { one_primary, ..Proof::default() });
+        link.start.notes = Some(PositionNotes { source, slots, proof, ..PositionNotes::default() });
         Ok((snapshot, link.start.clone(), link.read_ahead(Arc::clone(&self.shown.reached[shard]))?))
     }
 
     /// Returns the streams that follow the snapshots.
     pub(super) fn run(&self, target: &mut Session) -> Result<Vec<SourceStream>, CliError> {
-        let Applying { shards, target: server, room, skips_other } = self.applying;
-        self.check_target(target)?;
+        let Applying { shards, room, skips_other, .. } = self.applying;
+        let libraries = self.check_target(target)?;
         announce_users(&shards.get(0));
         let mut received = thread::scope(|scope| {
             let threads: Vec<_> =
@@ -128,29 +179,14 @@ impl FirstCopy<'_> {
             )));
         }
         lines.lines().skip(1).for_each(note);
-        // The first connection has been idle for long.
-        let target = &mut connect_in_order(server)?;
-        let incomplete = Standing::Lost(COPYING.into()).to_string();
-        if target.ask(&[b"SET", &key_of(0), incomplete.as_bytes(), b"NX"])?.bytes() != b"OK" {
-            return Err(target.failure(&"another import has begun meanwhile"));
-        }
-        self.shown.enter(Phase::Loading { keys });
-        for (snapshot, ..) in &received {
-            let refused = snapshot.load(self.target, &self.shown.done).map_err(must_begin_again)?;
-            if !refused.is_empty() && !skips_other {
-                return Err(must_begin_again(format_args!(
-                    "the target has refused some{}",
-                    refused.lines("missing")
-                )));
-            }
-            refused.lines("missing").lines().skip(1).for_each(note);
-        }
-        let target = &mut connect_in_order(server).map_err(must_begin_again)?;
-        if target.ask(&[b"GET", &key_of(0)]).map_err(must_begin_again)?.bytes() != incomplete.as_bytes() {
-            return Err(must_begin_again("the target was emptied or finished meanwhile"));
+        let snapshots: Vec<_> = received.iter().map(|(snapshot, ..)| snapshot).collect();
+        let (baseline, mut target) = self.load(&snapshots, keys)?;
+        for proof in received.iter_mut().filter_map(|(_, start, _)| start.notes.as_mut()?.proof.as_mut()) {
+            proof.target = baseline.clone();
+            proof.libraries = libraries;
         }
         let all: Vec<_> = received.iter().map(|(_, start, _)| Standing::Following(start.clone())).collect();
-        store_all(target, &all).map_err(must_begin_again)?;
+        store_all(&mut target, &all).map_err(must_begin_again)?;
         Ok(received.into_iter().map(|(.., feed)| feed).collect())
     }
 }

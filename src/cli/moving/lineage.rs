@@ -52,6 +52,16 @@ impl Lineage {
         self.info.get("master_host").zip(self.info.get("master_port"))
     }
 
+    /// Whether it is a replica that takes writes, which it passes on to nobody.
+    pub(super) fn is_writable_replica(&self) -> bool {
+        self.primary().is_some() && self.info.get("slave_read_only") == Some("0")
+    }
+
+    /// The number of its changes since it last saved a snapshot.
+    pub(super) fn changes(&self) -> u64 {
+        self.info.number("rdb_changes_since_last_save")
+    }
+
     /// Whether it waits for its replicas before it stops.
     pub(super) fn is_stopping(&self) -> bool {
         self.info.get("shutdown_in_milliseconds").is_some()

@@ -12,12 +12,16 @@
 //! | `import --follow` | `follow`, and then `first_copy` and `applying` | `finish`, with `source_watch` |
 //! | `export --follow` | `feeding` | `quiet` for the source, and `witness` for the destination |
 //! | `verify` | `verify`, which reads with `states` and `walk` | `findings` |
+//!
+//! An Annulus that a move fills proves with `write_count` that nobody else has changed it. If it cannot, `comparing`
+//! decides.
 
 mod ahead;
 mod applying;
 mod batch;
 mod changes;
 mod committing;
+mod comparing;
 mod details;
 mod dialect;
 mod export;
@@ -46,6 +50,7 @@ mod users;
 mod verify;
 mod walk;
 mod witness;
+mod write_count;
 
 pub use export::Export;
 pub(crate) use position::has_unfinished_import;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::held::Holding;
 use super::server::{Server, Session};
+use super::write_count::{Baseline, mark_as_own};
 use crate::clock::{now, pause};
 use crate::output::CliError;
 use crate::target::Target;
@@ -58,9 +59,26 @@ pub(super) struct PositionNotes {
     pub(super) was_quiet: bool,
     /// The number of times that it was stored.
     pub(super) beat: u64,
+    /// Releases before 0.7.1 store none, and drop it when they go on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) proof: Option<Proof>,
+}
+
+/// What `--finish` needs to prove, without comparing all keys, that the target has what the source has.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Proof {
+    pub(super) target: Baseline,
+    /// The number of libraries that the target had before.
+    pub(super) libraries: usize,
+    /// Whether the stream has been that of one primary. A replica does not pass on the writes of its own clients.
+    pub(super) one_primary: bool,
 }
 
 impl Position {
+    pub(super) fn proof(&self) -> Option<&Proof> {
+        self.notes.as_ref()?.proof.as_ref()
+    }
+
     pub(super) const fn holding(&self) -> Holding {
         if self.notes.is_some() { Holding::FORMAT_2 } else { Holding::FORMAT_1 }
     }
@@ -161,6 +179,13 @@ pub(super) fn connect_in_order(target: &Server) -> Result<Session, CliError> {
     session.ask(&[b"CONSISTENCY", b"linearizable"]).map(|_| session)
 }
 
+/// Such a connection, whose writes the target does not count as those of another client.
+pub(super) fn connect_as_importer(target: &Server) -> Result<Session, CliError> {
+    let mut session = connect_in_order(target)?;
+    mark_as_own(&mut session);
+    Ok(session)
+}
+
 /// The standings of all shards that a target has, whose database 0 is selected.
 pub(super) fn standings(target: &mut Session) -> Result<Vec<Standing>, CliError> {
     let mut all = Vec::new();
@@ -180,7 +205,8 @@ pub(super) fn store_all(target: &mut Session, all: &[Standing]) -> Result<(), Cl
 
 pub(super) fn must_begin_again(why: impl fmt::Display) -> CliError {
     CliError::Part(format!(
-        "{why}; the import must begin again: empty the target with FLUSHALL, and repeat the command"
+        "{why}; the import must begin again: empty the target with FLUSHALL and FUNCTION FLUSH, and repeat the \
+         command"
     ))
 }
 
@@ -245,12 +271,16 @@ pub(crate) fn has_unfinished_import(target: &Target) -> bool {
 fn the_samples_of_both_formats_are_read_and_written_as_they_are() {
     let notes =
         r#"{"source":"a b:1","slots":7,"has_skipped":true,"lacks_changes":false,"was_quiet":false,"beat":9}"#;
+    let proof =
+        r#""proof":{"target":{"counts":5,"evicted":0,"own_writes":3},"libraries":1,"one_primary":true}"#;
+    let with_proof = notes.replace('}', &format!(",{proof}}}"));
     for (text, holding, offset) in [
         ("incomplete", Holding::FORMAT_1, None),
         ("following 8f 41 3 true", Holding::FORMAT_1, Some(41)),
         ("finished 8f 41 0 false", Holding::FORMAT_1, Some(41)),
         ("2 lost it was interrupted", Holding::FORMAT_2, None),
         (&format!("2 following 8f 41 3 true {notes}"), Holding::FORMAT_2, Some(41)),
+        (&format!("2 following 8f 41 3 true {with_proof}"), Holding::FORMAT_2, Some(41)),
     ] {
         let standing = Standing::parse(text).unwrap();
         assert_eq!((standing.holding(), standing.position().map(|it| it.offset)), (holding, offset));

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::server::Server;
 use super::shard::Shard;
 use super::witness::Witness;
+use super::write_count::{Baseline, Doubt, end_count};
 use crate::clock::now;
 use crate::output::CliError;
 use annulus_backup::{Change, Restorer, SavedKey, SavedLibrary};
@@ -29,6 +30,8 @@ pub(super) struct Receiver<'c> {
     restorer: Option<Restorer<'c>>,
     format: RdbFormat,
     witness: Witness,
+    /// What it must say at the end, if it is Annulus.
+    baseline: Option<Baseline>,
     check_at: Instant,
     libraries: Vec<SavedLibrary>,
     /// Whether the next pass is one transaction.
@@ -49,9 +52,14 @@ impl<'c> Receiver<'c> {
             // The restorer repeats a command whose outcome is unknown.
             witness.expect_calls("restore", u64::MAX);
         }
-        let shards = servers.into_iter().map(Shard::connect).collect::<Result<_, _>>()?;
+        // The count begins before the destination is found empty, so that no write falls between the two.
+        let baseline = restorer.is_some().then(|| Baseline::begin(witness.clients()));
+        let mut shards: Vec<_> = servers.into_iter().map(Shard::connect).collect::<Result<_, _>>()?;
+        if baseline.is_some() {
+            shards.iter_mut().for_each(Shard::mark_as_own);
+        }
         let (check_at, libraries) = (now() + CHECK_INTERVAL, Vec::new());
-        Ok(Self { shards, restorer, format, witness, check_at, libraries, is_atomic: false })
+        Ok(Self { shards, restorer, format, witness, baseline, check_at, libraries, is_atomic: false })
     }
 
     /// Refuses the keys of a database that the destination lacks.
@@ -212,14 +220,31 @@ impl<'c> Receiver<'c> {
         self.witness.check().map(|()| self.check_at = now() + CHECK_INTERVAL)
     }
 
-    /// After the last pass, succeeds only if clients will find all that was added.
-    pub(super) fn prove_complete(&mut self) -> Result<(), CliError> {
-        if self.restorer.is_some() {
-            // Annulus does not count the subcommands of FUNCTION, so another client may have removed a library unseen.
-            let libraries = std::mem::take(&mut self.libraries);
-            self.set_libraries(libraries)?;
-        }
+    /// After the last pass, succeeds only if clients will find all that was added, or else returns why all keys must
+    /// be compared to know that.
+    pub(super) fn prove_complete(&mut self) -> Result<Option<Doubt>, CliError> {
         self.witness.check_places()?;
-        self.check()
+        self.check()?;
+        let Some((baseline, restorer)) = self.baseline.as_mut().zip(self.restorer.as_ref()) else {
+            return Ok(None);
+        };
+        baseline.own_writes = restorer.restored().written;
+        Ok(baseline.doubt(self.witness.clients()))
+    }
+
+    /// The libraries that it was given.
+    pub(super) fn libraries(&self) -> &[SavedLibrary] {
+        &self.libraries
+    }
+
+    /// The number of libraries that it had before.
+    pub(super) fn earlier_libraries(&self) -> usize {
+        self.shards[0].earlier_libraries
+    }
+
+    pub(super) fn end_count(&mut self) {
+        if self.baseline.take().is_some() {
+            end_count(self.witness.clients());
+        }
     }
 }

@@ -11,7 +11,8 @@ use crate::info::Info;
 use crate::options::files;
 use crate::output::CliError;
 use crate::target::{GivenAddress, Target, TargetAddress, TlsTarget, widest_limits};
-use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply};
+use annulus_backup::{Members, at_once};
+use annulus_client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Operations};
 use annulus_core::message::address::Address;
 use annulus_core::protocol::resp::slot::slot_of;
 use annulus_core::space::DATABASES;
@@ -87,6 +88,27 @@ impl Server {
         let connect = |_| ClusterClient::connect_to(self.addresses.clone(), self.options.clone());
         let client = self.connect()?.info("server")?.get("annulus_version").map(connect).transpose()?;
         Ok(client.map(|client| client.with_level(Level::Quorum)))
+    }
+
+    /// The processes that run its writes, each with a name and a connection: the primary, or all live nodes of a ring.
+    pub(super) fn processes(&self) -> Result<Vec<(String, CommandClient)>, CliError> {
+        if let Some(mut client) = self.annulus()?
+            && let Some(ring) = client.cluster()?.filter(|cluster| cluster.mirror.is_none())
+        {
+            let members = Members::of(&ring, &client);
+            let reached = at_once(ring.nodes.iter().filter(|node| node.is_alive()), |node| {
+                let name = format!("the node {} of {}", node.name, self.name);
+                let why = "cannot be reached at its --advertise; a relay needs +capture, and nodes of 0.6.4 an upgrade";
+                let client =
+                    members.connect(node).ok_or_else(|| CliError::NotDone(format!("{name} {why}")))?;
+                Ok((name, client))
+            });
+            return reached.into_iter().collect();
+        }
+        let mut session = self.connect()?;
+        // After a request about keys, the follower of a mirror passes the connection on to its primary.
+        session.ask(&[b"SCAN", b"0", b"COUNT", b"1"])?;
+        Ok(vec![(self.name.clone(), session.client)])
     }
 
     /// The servers that have its keys, in the order of their slots: itself, or the primaries of its cluster.

@@ -5,7 +5,9 @@
 
 use std::mem;
 
+use super::comparing::libraries_of;
 use super::server::{Server, Session};
+use super::write_count::mark_as_own;
 use crate::output::{CliError, note};
 use annulus_client::CommandReply;
 use annulus_core::space::{Space, Spaces};
@@ -31,6 +33,8 @@ pub(super) struct Shard {
     session: Session,
     /// The databases that it has.
     pub(super) databases: Spaces,
+    /// The number of libraries that it had at the beginning.
+    pub(super) earlier_libraries: usize,
     selected: Space,
     pub(super) word_bytes_max: usize,
     request_bytes_max: usize,
@@ -66,7 +70,8 @@ impl Shard {
         let databases =
             Spaces::DATABASES.iter().filter(has).fold(0, |bits, it| bits | Spaces::from(it).bits());
         session.check_is_empty()?;
-        if session.ask(&[b"FUNCTION", b"LIST"]).is_ok_and(|list| !list.items().is_empty()) {
+        let earlier_libraries = libraries_of(&mut session).map_or(0, |libraries| libraries.len());
+        if earlier_libraries > 0 {
             note(&format!(
                 "{} has libraries of functions, and keeps those that the source lacks",
                 server.name
@@ -78,6 +83,7 @@ impl Shard {
             server,
             session,
             databases: Spaces::from_bits(databases),
+            earlier_libraries,
             selected: Space::DEFAULT,
             word_bytes_max,
             request_bytes_max,
@@ -85,6 +91,11 @@ impl Shard {
             waiting_bytes: 0,
             transaction_bytes: None,
         })
+    }
+
+    /// Tells an Annulus that the writes of this connection are the export's.
+    pub(super) fn mark_as_own(&mut self) {
+        mark_as_own(&mut self.session);
     }
 
     /// Refuses the keys of a database that the server lacks.

@@ -29,6 +29,7 @@ pub(super) enum Phase {
     },
     Following,
     Comparing,
+    ComparingKeys,
     Releasing,
 }
 
@@ -84,6 +85,7 @@ impl Shown {
             Phase::Checking => progress.note("checked", done, None),
             Phase::Loading { keys } => progress.note("restored", done, Some(keys)),
             Phase::Comparing => progress.show(|| "waiting for the last changes of the source".into()),
+            Phase::ComparingKeys => progress.note("read on both sides", done, None),
             Phase::Releasing => progress.note("looked at for expiry times", done, None),
             Phase::Following => match self.bytes_behind(progress, lag) {
                 Ok(bytes) => progress.show(|| format!("following, {} behind", size(bytes))),
@@ -94,10 +96,12 @@ impl Shown {
             _ if shown.is_continue() => Ok(()),
             Phase::Receiving | Phase::Checking => Err(CliError::NotDone("it was interrupted".into())),
             Phase::Loading { .. } => Err(must_begin_again("it was interrupted")),
-            Phase::Following | Phase::Comparing | Phase::Releasing => Err(CliError::Part(
-                "it was interrupted: repeat the command to go on, because no key expires before --finish"
-                    .into(),
-            )),
+            Phase::Following | Phase::Comparing | Phase::ComparingKeys | Phase::Releasing => {
+                Err(CliError::Part(
+                    "it was interrupted: repeat the command to go on, because no key expires before --finish"
+                        .into(),
+                ))
+            }
         }
     }
 

@@ -98,8 +98,9 @@ impl Snapshot {
         Ok(findings)
     }
 
-    /// Writes its keys, with held times, its libraries and its scripts. Returns what the target has refused.
-    pub(super) fn load(&self, target: &Target, done: &AtomicU64) -> Result<Omissions, CliError> {
+    /// Writes its keys, with held times, its libraries and its scripts. Returns the number of the keys and libraries
+    /// that the target has taken, and what it has refused.
+    pub(super) fn load(&self, target: &Target, done: &AtomicU64) -> Result<(u64, Omissions), CliError> {
         let (mut file, mut client) = (self.open()?, target.connect()?.with_level(Level::Quorum));
         file.delay_fields(WallTime(NEAR_MS), Holding::FORMAT_2.by_ms);
         file.scripts = Some(Vec::new());
@@ -121,12 +122,14 @@ impl Snapshot {
         restorer.finish().map_err(failed)?;
         let mut refused = Omissions::default();
         restorer.take_too_large().iter().for_each(|(limit, key)| refused.add_key(limit, key));
-        for (name, error) in restore_libraries(&client, &libraries, Existing::Replace).failed {
+        let keys = restorer.restored().written;
+        let libraries = restore_libraries(&client, &libraries, Existing::Replace);
+        for (name, error) in libraries.failed {
             refused.add(format_args!("library of functions ({error})"), name.as_bytes(), None);
         }
         if let Err(error) = restore_scripts(&client, &file.scripts.unwrap_or_default()) {
             refused.add(format_args!("loaded script ({error})"), b"", None);
         }
-        Ok(refused)
+        Ok((keys + libraries.written, refused))
     }
 }

@@ -35,6 +35,28 @@ pub(super) struct SwitchWitness {
     /// The hash whose fields were removed last. It is removed with its last field.
     last_hash: Option<Vec<u8>>,
     pub(super) has_seen_write: bool,
+    writable_replica: Option<WritableReplica>,
+}
+
+/// A source whose own writes are in no stream, but in its number of changes.
+struct WritableReplica {
+    session: Session,
+    /// That number, from when it had all that its primary had at the beginning.
+    first_changes: Option<u64>,
+}
+
+impl WritableReplica {
+    /// The number of its changes since it has reached this offset.
+    fn changes_since(&mut self, offset: u64) -> Result<u64, CliError> {
+        let lineage = Lineage::ask(&mut self.session)?;
+        if lineage.offset < offset {
+            return Ok(0);
+        }
+        let first = self.first_changes.get_or_insert(lineage.changes());
+        // A snapshot lowers the number.
+        *first = lineage.changes().min(*first);
+        Ok(lineage.changes() - *first)
+    }
 }
 
 impl SwitchWitness {
@@ -42,6 +64,7 @@ impl SwitchWitness {
     /// is watched if that lets this user in.
     pub(super) fn begin(source: &Server, from: Option<&Position>) -> Result<Self, CliError> {
         let mut witness = Self::attach(source, from)?;
+        let is_writable_replica = witness.first.is_writable_replica();
         for _ in 0..REPLICAS_MAX {
             let Some((host, port)) = witness.first.primary() else { break };
             match source.beside(host, port).and_then(|primary| Self::attach(&primary, from)) {
@@ -55,6 +78,10 @@ impl SwitchWitness {
                 witness.name
             ));
             witness.read_until(witness.first.offset + 1)?;
+        }
+        if is_writable_replica {
+            witness.writable_replica =
+                Some(WritableReplica { session: source.connect()?, first_changes: None });
         }
         Ok(witness)
     }
@@ -88,6 +115,7 @@ impl SwitchWitness {
             fields_removed: 0,
             last_hash: None,
             has_seen_write: false,
+            writable_replica: None,
         })
     }
 
@@ -121,11 +149,17 @@ impl SwitchWitness {
 
     /// Fails unless it is the same server in the same role, and has changed only by expiries since the beginning.
     pub(super) fn check(&mut self) -> Result<(), CliError> {
+        // The replica is asked first, so the stream that is read next has all removals that it has applied.
+        let of_replica =
+            self.writable_replica.as_mut().map(|it| it.changes_since(self.first.offset)).transpose()?;
         self.last = Lineage::ask(&mut self.session)?;
         if (&self.last.id, self.last.primary()) != (&self.first.id, self.first.primary()) {
             return Err(self.session.failure(&"it has failed over meanwhile"));
         }
         self.read_until(self.last.offset)?;
+        if of_replica.is_some_and(|changes| changes > self.keys_removed + self.fields_removed) {
+            return Err(self.written("by a client of its writable replica"));
+        }
         let ((keys, fields), (keys_before, fields_before)) = (self.last.expired(), self.first.expired());
         // A replica counts no expiries.
         let are_expiries =

@@ -12,6 +12,9 @@ use annulus_client::CommandReply;
 /// Before version 7 a server tells only the time that a key has left, which gives its expiry time within so much.
 const INEXACT_MS: u64 = 2000;
 
+/// What is passed over because it expires soon changes only in such steps, so both sides nearly always agree on it.
+const EXPIRING_STEP_MS: u64 = 1000;
+
 /// The sockets have room for requests with so many bytes of names, even if the server waits until its replies are read.
 const NAME_BYTES_HIGH: usize = 32 << 10;
 
@@ -129,6 +132,8 @@ pub(super) struct Side {
     readers: Vec<Reader>,
     /// Whether an importer writes to one of the two.
     is_followed: bool,
+    /// By how much the source's clock is ahead of this machine's, if what expires soon counts as absent.
+    source_ahead_ms: Option<i64>,
 }
 
 impl Side {
@@ -159,6 +164,7 @@ impl Side {
             readers: shards.iter().map(reader).collect::<Result<_, CliError>>()?,
             shards,
             is_followed: false,
+            source_ahead_ms: None,
         })
     }
 
@@ -166,6 +172,12 @@ impl Side {
     pub(super) fn allow_for_import(&mut self, is_followed: bool) {
         self.is_followed = is_followed;
         self.readers.iter_mut().for_each(|reader| reader.rules.may_be_held = true);
+    }
+
+    /// From now on, takes keys and fields for absent if they expire within two steps, by the source's clock.
+    pub(super) fn pass_over_expiring(&mut self, source_ahead_ms: i64) {
+        self.allow_for_import(true);
+        self.source_ahead_ms = Some(source_ahead_ms);
     }
 
     /// The connections to its shards, with database 0 selected.
@@ -191,10 +203,21 @@ impl Side {
         each: &mut dyn FnMut(Part<'_>),
     ) -> Result<Vec<State>, CliError> {
         // To read an expired key makes a source remove it, but an expired field can stay there, unseen, for long.
-        let gone_until_ms = if self.is_followed { wall_time().0 } else { 0 };
+        let soon_ms = self.source_ahead_ms.map(|ahead_ms| {
+            wall_time().0.saturating_add_signed(ahead_ms).next_multiple_of(EXPIRING_STEP_MS)
+                + EXPIRING_STEP_MS
+        });
+        let gone_until_ms = soon_ms.unwrap_or_else(|| if self.is_followed { wall_time().0 } else { 0 });
+        let expires_soon = |state: &State| match state {
+            State::Present(value) => value.expires_ms.zip(soon_ms).is_some_and(|(at, soon)| at <= soon),
+            State::Absent | State::Unread(_) => false,
+        };
         self.distribute(database, keys, |reader, keys| {
             reader.rules.gone_until_ms = gone_until_ms;
             let mut states = reader.read_heads(keys)?;
+            for state in states.iter_mut().filter(|state| expires_soon(state)) {
+                *state = State::Absent;
+            }
             reader.read_values(keys, &mut states, each).map(|()| states)
         })
     }

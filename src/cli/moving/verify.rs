@@ -19,7 +19,7 @@ use super::states::{Side, State, select_if_present};
 use super::unfinished::{CatchUp, UnfinishedImport};
 use crate::backup::omissions::shown_name;
 use crate::backup::progress::Progress;
-use crate::clock::{now, pause};
+use crate::clock::{now, pause, wall_time};
 use crate::output::CliError;
 use crate::target::{GivenAddress, TlsTarget};
 use annulus_client::arguments::values::Seconds;
@@ -38,6 +38,9 @@ const READ_AT_ONCE: usize = 100;
 const LAGS_MAX: u32 = 5;
 
 const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
+
+/// The lag that is allowed beside a quiet source. It covers the steps in which keys that expire are passed over.
+const LAG_OF_QUIET: Duration = Duration::from_secs(2);
 
 /// Options of the `verify` command.
 #[derive(Args, Clone, Debug)]
@@ -74,10 +77,22 @@ struct Suspect {
     was_behind: bool,
 }
 
-struct Comparison {
+/// How far a comparison has come.
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    /// A scan has returned `more` keys of a side, and so many in all.
+    Scanned { side: usize, more: u64, all: u64 },
+    /// So many suspects are being read again.
+    Settling(usize),
+}
+
+/// What is told of each step, and can end the comparison.
+type OnStep<'a> = &'a mut dyn FnMut(Step) -> Result<(), CliError>;
+
+struct Comparison<'a> {
     sides: [Side; 2],
     lag: Duration,
-    progress: Progress,
+    on_step: OnStep<'a>,
     /// The suspects of the present database.
     suspects: BTreeMap<Vec<u8>, Suspect>,
     suspects_bytes: usize,
@@ -90,33 +105,73 @@ impl Verify {
         let side = |address, password_file: &Option<PathBuf>| {
             Side::connect(&Server::at(address, password_file.as_deref(), &self.tls, self.timeout.duration())?)
         };
-        let mut comparison = Comparison {
-            sides: [side(&self.a, &self.a_password_file)?, side(&self.b, &self.b_password_file)?],
-            lag: self.lag.duration(),
-            progress: Progress::new(self.json),
-            suspects: BTreeMap::new(),
-            suspects_bytes: 0,
-            catch_up: CatchUp::default(),
-            findings: Findings::default(),
+        let sides = [side(&self.a, &self.a_password_file)?, side(&self.b, &self.b_password_file)?];
+        let mut progress = Progress::new(self.json);
+        let mut show = |step| {
+            let _ = match step {
+                Step::Scanned { side, all, .. } => {
+                    progress.note(["of A compared", "of B compared"][side], all, None)
+                }
+                Step::Settling(count) => progress.show(|| format!("{count} keys are being read again")),
+            };
+            Ok(())
         };
+        let mut comparison = Comparison::new(sides, self.lag.duration(), &mut show);
         comparison.read_imports()?;
-        for database in comparison.databases()? {
-            comparison.scan(0, database)?;
-            comparison.scan(1, database)?;
-            comparison.settle(database)?;
-        }
+        comparison.compare_databases()?;
         // An importer may have ended meanwhile. It would take seconds to see once more that none runs.
         if ![comparison.findings.import_a, comparison.findings.import_b]
             .contains(&Some(UnfinishedImport::Stopped))
         {
             comparison.read_imports()?;
         }
-        comparison.progress.erase();
-        comparison.findings.print(self.json)
+        let findings = comparison.findings;
+        progress.erase();
+        findings.print(self.json)
     }
 }
 
-impl Comparison {
+/// Compares a copy with a source that only expiries change. The copy need not get those.
+pub(super) fn compare_with_quiet(
+    source: &Server,
+    copy: &Server,
+    on_step: OnStep<'_>,
+) -> Result<Findings, CliError> {
+    let ahead_ms = match source.connect()?.info("server")?.number("server_time_usec") {
+        0 => 0,
+        source_us => (source_us / 1000).cast_signed() - wall_time().0.cast_signed(),
+    };
+    let mut sides = [Side::connect(source)?, Side::connect(copy)?];
+    for side in &mut sides {
+        side.pass_over_expiring(ahead_ms);
+    }
+    let mut comparison = Comparison::new(sides, LAG_OF_QUIET, on_step);
+    comparison.compare_databases()?;
+    Ok(comparison.findings)
+}
+
+impl<'a> Comparison<'a> {
+    fn new(sides: [Side; 2], lag: Duration, on_step: OnStep<'a>) -> Self {
+        Self {
+            sides,
+            lag,
+            on_step,
+            suspects: BTreeMap::new(),
+            suspects_bytes: 0,
+            catch_up: CatchUp::default(),
+            findings: Findings::default(),
+        }
+    }
+
+    fn compare_databases(&mut self) -> Result<(), CliError> {
+        for database in self.databases()? {
+            self.scan(0, database)?;
+            self.scan(1, database)?;
+            self.settle(database)?;
+        }
+        Ok(())
+    }
+
     fn read_imports(&mut self) -> Result<(), CliError> {
         let [a, b] = self.sides.each_mut().map(UnfinishedImport::of);
         let imports = [a?, b?];
@@ -150,7 +205,7 @@ impl Comparison {
                 keys.retain(|key| database != 0 || !key.starts_with(KEY_PREFIX.as_bytes()));
                 let count = if side == 0 { &mut self.findings.keys_a } else { &mut self.findings.keys_b };
                 *count += keys.len() as u64;
-                let _ = self.progress.note(["of A compared", "of B compared"][side], *count, None);
+                (self.on_step)(Step::Scanned { side, more: keys.len() as u64, all: *count })?;
                 if side == 1 {
                     let mut in_a = self.sides[0].read_heads(database, &keys)?.into_iter();
                     keys.retain(|_| !matches!(in_a.next(), Some(State::Present(_))));
@@ -182,7 +237,7 @@ impl Comparison {
             let keys: Vec<Vec<u8>> = self.suspects.keys().cloned().collect();
             for keys in keys.chunks(READ_AT_ONCE) {
                 self.look_again(database, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
-                let _ = self.progress.show(|| format!("{} keys are being read again", self.suspects.len()));
+                (self.on_step)(Step::Settling(self.suspects.len()))?;
             }
             looks += 1;
         }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: each of its processes is asked on one connection, which was opened before the first write and is never
 //! opened again. Counters are compared with those of that time, so an event between two checks is found too.
+//! The statistics of an Annulus show only some writes, so it also [counts](super::write_count) them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,8 +10,7 @@ use std::ops::RangeInclusive;
 use super::server::Server;
 use crate::info::Info;
 use crate::output::{CliError, note};
-use annulus_backup::{Members, at_once};
-use annulus_client::{CommandClient, CommandReply, Operations};
+use annulus_client::{CommandClient, CommandReply};
 use annulus_command::spec::{entry, find};
 use annulus_core::types::WallTime;
 
@@ -130,35 +130,21 @@ pub(super) struct Witness {
     expected: BTreeMap<String, u64>,
 }
 
-/// The processes behind an address: the primary, or all live nodes of a ring.
-fn processes_of(server: &Server) -> Result<Vec<Process>, CliError> {
-    if let Some(mut client) = server.annulus()?
-        && let Some(ring) = client.cluster()?.filter(|cluster| cluster.mirror.is_none())
-    {
-        let members = Members::of(&ring, &client);
-        let watched = at_once(ring.nodes.iter().filter(|node| node.is_alive()), |node| {
-            let name = format!("the node {} of {}", node.name, server.name);
-            let why =
-                "cannot be reached at its --advertise; a relay needs +capture, and nodes of 0.6.4 an upgrade";
-            let client = members.connect(node).ok_or_else(|| CliError::NotDone(format!("{name} {why}")))?;
-            Process::watch(name, client)
-        });
-        return watched.into_iter().collect();
-    }
-    let mut session = server.connect()?;
-    // After a request about keys, the follower of a mirror passes the connection on to its primary.
-    session.ask(&[b"SCAN", b"0", b"COUNT", b"1"])?;
-    Ok(vec![Process::watch(server.name.clone(), session.client)?])
-}
-
 impl Witness {
     pub(super) fn begin(shards: &[Server]) -> Result<Self, CliError> {
         let (mut processes, mut places) = (Vec::new(), Vec::new());
         for server in shards {
-            processes.extend(processes_of(server)?);
+            for (name, client) in server.processes()? {
+                processes.push(Process::watch(name, client)?);
+            }
             places.push((server.clone(), Place::of(server)?));
         }
         Ok(Self { processes, places, expected: BTreeMap::new() })
+    }
+
+    /// The connections to the processes.
+    pub(super) fn clients(&mut self) -> impl Iterator<Item = &mut CommandClient> {
+        self.processes.iter_mut().map(|process| &mut process.client)
     }
 
     /// Announces calls of a command, by its name in INFO.

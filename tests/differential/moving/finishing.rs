@@ -31,7 +31,7 @@ fn tells(server: &Server, line: &str, words: &str) -> bool {
 
 /// Writes to the source, and waits until the target has that.
 #[track_caller]
-fn replicate(source: &mut Client, lines: &str) {
+pub(super) fn replicate(source: &mut Client, lines: &str) {
     run(source, lines);
     wait_until("the target has it", || call(source, "WAIT 1 500") == Reply::Integer(1));
 }
@@ -48,7 +48,7 @@ impl Move {
     }
 
     /// A replica of the source that has caught up.
-    fn replica(&self) -> Server {
+    pub(super) fn replica(&self) -> Server {
         let (port, directory) = (self.source.address().port().to_string(), self.directory.to_str().unwrap());
         let replica =
             Server::reference_with(self.reference, &["--dir", directory, "--replicaof", "127.0.0.1", &port]);
