@@ -144,7 +144,7 @@ pub fn encode_trunk_frame(frame: &TrunkFrame<'_>, out: &mut Vec<u8>) {
         TrunkFrame::Listed(line) => put(17, 0, &[line]),
         TrunkFrame::Monitored(is_monitored) => put(18, is_monitored.into(), &[]),
         TrunkFrame::Shown { dropped, line } => put(19, dropped, &[line]),
-        TrunkFrame::IdleTimeout(seconds) => put(24, seconds, &[]),
+        TrunkFrame::IdleTimeout(seconds) => put(20, seconds, &[]),
     }
 }
 
@@ -190,7 +190,7 @@ pub fn decode_trunk_frame(input: &[u8]) -> Result<Option<(TrunkFrame<'_>, usize)
         (17, _) => TrunkFrame::Listed(payload),
         (18, []) => TrunkFrame::Monitored(number > 0),
         (19, _) => TrunkFrame::Shown { dropped: number, line: payload },
-        (24, []) => TrunkFrame::IdleTimeout(number),
+        (20, []) => TrunkFrame::IdleTimeout(number),
         _ => return Err(broken(Field::Opcode, Fault::Undefined)),
     };
     Ok(Some((frame, HEAD_BYTES + length)))
@@ -241,7 +241,7 @@ fn frames_have_the_documented_bytes_and_others_are_refused() {
     }
     let mut bytes = Vec::new();
     encode_trunk_frame(&TrunkFrame::IdleTimeout(258), &mut bytes);
-    assert_eq!(bytes, [24, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(bytes, [20, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     assert_eq!(decode_trunk_frame(&bytes), Ok(Some((TrunkFrame::IdleTimeout(258), HEAD_BYTES))));
     for (kind, length) in [(99, 0), (15, 0), (2, 0), (9, 0), (1, 2)] {
         assert!(decode_trunk_frame(&[kind, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, length, 0]).is_err(), "{kind}");

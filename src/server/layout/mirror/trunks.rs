@@ -119,7 +119,7 @@ impl Connections {
             }
             (TrunkFrame::Shown { dropped, line }, Side::Primary(_)) => show_relayed(engine, dropped, line),
             (TrunkFrame::IdleTimeout(seconds), Side::Primary(inbound)) => {
-                inbound.idle_timeout_s = Some(seconds)
+                inbound.idle_timeout_s = Some(seconds);
             }
             (TrunkFrame::Killed(count), _) => self.handle_killed(key, count)?,
             _ => return Err(LinkError::Misplaced),
