@@ -6,6 +6,7 @@ use crate::admin::changes_cluster;
 use crate::execute::engine::Engine;
 use crate::machine::log_queue::AuditRoom;
 use crate::session::Session;
+use crate::session::binding::Binding;
 use crate::session::transaction::Stage;
 use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::transactions::behind_level;
@@ -20,7 +21,8 @@ impl Ran<'_> {
         let Kind::Command(id) = request.kind else { return false };
         let Ok((id, arguments, _)) = behind_level(id, &self.arguments(request)) else { return false };
         match (session.stage(), entry(id).subject) {
-            _ if room == AuditRoom::Enough => false,
+            // A session that moves to another node waits at the gate, where it delays nobody.
+            _ if room == AuditRoom::Enough || session.binding() == Binding::Draining => false,
             (Stage::Queuing, Subject::Program(ProgramCommand::Exec)) => {
                 let transaction = session.transaction.iter();
                 transaction
