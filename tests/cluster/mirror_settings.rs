@@ -63,16 +63,19 @@ fn settings_that_decide_replies_hold_on_all_members_and_outlast_their_processes(
 }
 
 #[test]
-fn members_keep_their_options_until_a_client_sets_the_value() {
+fn the_options_of_the_primary_hold_until_a_client_sets_the_value() {
     let mut cluster = mirror(1, &[]);
     cluster.add(1, &["--memory-policy", "volatile", "--program-time-max", "9000"]);
     settle(&cluster, 1);
     let both = |name| [0, 1].map(|node| setting(&mut cluster.resp(node), name));
-    assert_eq!(both("maxmemory-policy"), ["noeviction", "volatile"]);
-    // The member has this value already.
-    converse(&mut cluster.resp(0), &[("CONFIG SET maxmemory-policy noeviction", "+OK")]);
     assert_eq!(both("maxmemory-policy"), ["noeviction"; 2]);
-    assert_eq!(both("program-time-max"), ["30000", "9000"]);
+    assert_eq!(both("program-time-max"), ["30000"; 2]);
+    // The primary has this value already.
+    converse(&mut cluster.resp(0), &[("CONFIG SET maxmemory-policy noeviction", "+OK")]);
+    exits(&cluster, 1, &format!("switch-over {}", name(1)), 0);
+    settle(&cluster, 0);
+    assert_eq!(both("maxmemory-policy"), ["noeviction"; 2]);
+    assert_eq!(both("program-time-max"), ["9000"; 2]);
 }
 
 #[test]

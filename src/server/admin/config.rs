@@ -19,6 +19,7 @@ use crate::session::addressed::passing_member;
 use crate::shared::Shared;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::description::settings_in_effect;
+use crate::shared::mirror::WorkerRole;
 use crate::shared::saving::Saving;
 use annulus_command::admin_error::AdminError;
 use annulus_command::error::{
@@ -122,10 +123,44 @@ fn get(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
         }
         None => {
             let chosen = settings(shared, &|name| matches_any(&patterns, name));
-            write_settings(&chosen, context.session.resp, context.out.bytes());
+            match primary_that_decides(shared, &chosen) {
+                Some(primary) => {
+                    let errand = Errand::asking(vec![primary], MemberQuestion::Settings);
+                    context.ask(Errand { patterns, asks_primary: true, ..errand });
+                }
+                None => write_settings(&chosen, context.session.resp, context.out.bytes()),
+            }
         }
     }
     Ok(())
+}
+
+/// On a follower, the primary, if its own option decides one of these settings because no client has set a value.
+fn primary_that_decides(shared: &Shared, chosen: &[(&str, String)]) -> Option<NodeNumber> {
+    let WorkerRole::Passes(primary) = shared.mirror.as_ref()?.role().0 else { return None };
+    let snapshot = shared.cluster.as_ref()?.snapshot();
+    let agreed = &snapshot.topology.mirror.as_ref()?.settings;
+    let is_open =
+        chosen.iter().filter_map(|(name, _)| shared_setting(name)).any(|it| !agreed.contains_key(&it));
+    (is_open && living_members(shared)?.contains(&primary.node)).then_some(primary.node)
+}
+
+/// Writes the reply to a CONFIG GET of this follower's own client. The settings that concern the whole mirror are taken
+/// from those `of_primary`, which are empty if the primary is silent.
+pub(crate) fn write_of_follower(
+    shared: &Shared,
+    of_primary: &[(String, String)],
+    patterns: &[Pattern],
+    version: RespVersion,
+    out: &mut Vec<u8>,
+) {
+    let mut chosen = settings(shared, &|name| matches_any(patterns, name));
+    for (name, value) in chosen.iter_mut().filter(|(name, _)| shared_setting(name).is_some()) {
+        if let Some((_, theirs)) = of_primary.iter().find(|(known, _)| known == name) {
+            value.clone_from(theirs);
+        }
+    }
+    write_settings(&chosen, version, out);
 }
 
 fn matches_any(patterns: &[Pattern], name: &str) -> bool {

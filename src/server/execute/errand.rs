@@ -16,6 +16,8 @@ pub(crate) struct Errand {
     pub(crate) steps: VecDeque<ErrandStep>,
     /// The patterns of a CONFIG GET.
     pub(crate) patterns: Vec<Pattern>,
+    /// Whether that asks the primary for a follower's own client, and not the member of a client that was passed on.
+    pub(crate) asks_primary: bool,
     /// The number that is the reply in the place of `OK`.
     pub(crate) number: Option<i64>,
     /// What the audit lines say of a CONFIG SET: its words, and if it is refused only its names.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::admin::config::write_of_member;
+use crate::admin::config::{write_of_follower, write_of_member};
 use crate::admin::member::answer_member;
 use crate::execute::engine::Engine;
 use crate::execute::errand::{Errand, ErrandStep};
@@ -170,6 +170,9 @@ impl Errands {
                     write_resp(&describe_refusals(&entries), session.resp, output.bytes());
                 });
             }
+            (_, Some(_)) if running.errand.asks_primary => {
+                running.reply_with_settings(engine, connections, &[])
+            }
             (_, Some(node)) => {
                 let snapshot = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
                 let name = snapshot.and_then(|it| Some(it.topology.nodes.get(node)?.name.to_string()));
@@ -181,15 +184,7 @@ impl Errands {
             }
             (_, None) => match answers.find(|answer| *answer != MemberAnswer::Yes) {
                 Some(MemberAnswer::Settings(theirs)) => {
-                    connections.end_pause(engine, client, |engine, session, output| {
-                        write_of_member(
-                            &engine.shared,
-                            &theirs,
-                            &running.errand.patterns,
-                            session.resp,
-                            output.bytes(),
-                        );
-                    });
+                    running.reply_with_settings(engine, connections, &theirs)
                 }
                 Some(MemberAnswer::Refused(why)) => {
                     running.end(engine, connections, Err(AdminError::OfMember(why).into()));
@@ -201,6 +196,19 @@ impl Errands {
 }
 
 impl Running {
+    /// Ends a CONFIG GET, given the settings of the member that was asked.
+    fn reply_with_settings(
+        self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        theirs: &[(String, String)],
+    ) {
+        let write = if self.errand.asks_primary { write_of_follower } else { write_of_member };
+        connections.end_pause(engine, self.requester.client, |engine, session, output| {
+            write(&engine.shared, theirs, &self.errand.patterns, session.resp, output.bytes());
+        });
+    }
+
     fn audited(&self, has_values: bool) -> Option<AuditedChange> {
         let (words, names) = self.errand.audited.as_ref()?;
         let what = if has_values { words } else { names }.clone();
