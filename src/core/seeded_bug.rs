@@ -336,6 +336,8 @@ pub enum SeededBug {
     ReportedBeforeSynced,
     /// A node drops expired cells when it loads its values.
     ExpiredDroppedAtLoad,
+    /// A replica that loads its values frees those that have expired by the clock of its machine alone.
+    HollowedByMachineClock,
     /// A worker lists keys in an old epoch although others of its node serve a later one.
     OldEpochListed,
     /// A voter answers before its state is on disk.
@@ -558,6 +560,8 @@ pub enum SeededBug {
     MissingKeysApplied,
     /// The expiry of short values is not sent to the followers.
     ExpiryNotMirrored,
+    /// A member of a mirror removes expired keys when it loads its values.
+    MemberFreesExpiredAtLoad,
     /// A primary makes groups however much is not committed.
     UncommittedUnbounded,
     /// A primary hands over before its clients have their replies.

@@ -10,7 +10,7 @@ use crate::error::EngineError;
 use crate::keeper::Keeper;
 use crate::log::Log;
 use crate::snapshots::Snapshots;
-use crate::state::State;
+use crate::state::{State, wall_time};
 use annulus_core::config::engine::{BYTES_PER_SHARD, MEMORY_BYTES_LEAST, SHARDS_LEAST};
 use annulus_core::config::{Durability, Eviction, SHARDS_DEFAULT, ShardCount, StoreConfig};
 use annulus_store::Store;
@@ -65,10 +65,12 @@ impl EngineBuilder {
             None => (State { store: Store::new(&config), log: None }, None),
             Some((path, durability)) => {
                 let directory = Directory::open(&path)?;
-                let (store, loaded) = directory.load(&config)?;
+                let now = wall_time();
+                let (store, loaded) = directory.load(&config, now)?;
                 let log =
                     Log::begin(&directory, &loaded, durability).map_err(|error| directory.failure(error))?;
                 store.journal().begin(loaded.group);
+                store.remove_loaded_expired(now);
                 let mut snapshots = Snapshots::new(directory, loaded.snapshot);
                 snapshots.attend_space(&store);
                 (State { store, log: Some(log) }, Some(snapshots))

@@ -11,11 +11,12 @@ use std::sync::Arc;
 
 use crate::error::EngineError;
 use annulus_core::config::StoreConfig;
+use annulus_core::types::WallTime;
 use annulus_store::durability::layout::{
     DIRECTORY_MODE, LOCK, MARK, METADATA, PAUSED, VALUES, VOID, check_formats, names_in, open_private,
 };
 use annulus_store::durability::{Disk, LoadError, Loaded, LogEnd, Note, load, newest_snapshot};
-use annulus_store::{Loader, Store};
+use annulus_store::{ExpiredValues, Loader, Store};
 
 /// The directory; clones share it.
 #[derive(Clone)]
@@ -55,8 +56,8 @@ impl Directory {
         EngineError::Directory { directory: self.given.clone(), source }
     }
 
-    /// A store with all that was saved.
-    pub(crate) fn load(&self, config: &StoreConfig) -> Result<(Store, Loaded), EngineError> {
+    /// A store with all that was saved, apart from most values that have expired by `now`.
+    pub(crate) fn load(&self, config: &StoreConfig, now: WallTime) -> Result<(Store, Loaded), EngineError> {
         let failed = |error| match error {
             LoadError::Io(source) => self.failure(source),
             LoadError::Unusable { name, source } => {
@@ -67,7 +68,7 @@ impl Directory {
         // With the same seed, the next snapshot can keep parts of the last one.
         let hash_seed = newest_snapshot(self).map_err(failed)?.hash_seed.unwrap_or(config.hash_seed);
         let store = Store::new(&StoreConfig { hash_seed, ..config.clone() });
-        let mut loader = Loader::new(&store, false);
+        let mut loader = Loader::new(&store, false).freeing(ExpiredValues::Removed { now }).defragmenting();
         let loaded = load(self, &mut loader).map_err(failed)?;
         loader.finish();
         // A node without durability would otherwise start, and take the files for outdated ones.

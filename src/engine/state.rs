@@ -32,7 +32,7 @@ impl State {
 
     /// Reads the clock, advances the time, and returns that.
     pub(crate) fn now(&self) -> WallTime {
-        let wall = WallTime(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+        let wall = wall_time();
         let time = self.store.time();
         if wall > time { self.store.advance_time(wall) } else { time }
     }
@@ -59,6 +59,12 @@ impl State {
         let Some(log) = &self.log else { return Ok(()) };
         self.store.journal().take_awaited().map_or(Ok(()), |group| log.save(&self.store, group))
     }
+}
+
+/// The time of the machine's clock.
+#[inline]
+pub(crate) fn wall_time() -> WallTime {
+    WallTime(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// The clock of one write. The versions of a key rise because each is issued under its lock, above the last one.

@@ -434,7 +434,7 @@ fn share(
         },
         programs: Default::default(),
         answer_script: admin::in_script::answer_script,
-        freeing: Freeing::new(count),
+        freeing: Freeing::new(count, config.owns_process),
         helpers: Helpers::new(count),
         holds: Holds::default(),
         saving: saving(config, membership),

@@ -3,9 +3,12 @@
 //! Invariant: nothing is changed, and no other node is asked.
 
 use super::control::{self, MetadataFileError, read_metadata};
-use super::{BeginError, StartError, ValuesError, data_dir, disk, read_values};
+use super::{BeginError, StartError, ValuesError, data_dir, disk};
+use crate::disk::inspect::check_values;
+use crate::machine::clock::Clock;
 use crate::users::file::UserFile;
 use annulus_core::config::{Config, Durability};
+use annulus_store::ExpiredValues;
 
 /// What the directory of a node that would start has.
 #[derive(Default)]
@@ -47,7 +50,10 @@ pub fn check_directory(config: &Config, is_running: bool) -> Result<Findings, St
     let goes_on =
         |error: &ValuesError| matches!(error, ValuesError::Load { source, .. } if remedies.get_over(source));
     let loads = !is_running && durability != Durability::None;
-    let damage = match loads.then(|| read_values(directory, false).err()).flatten() {
+    let now = Clock::start().wall();
+    let ring = known.as_ref().filter(|known| known.mirror.is_none());
+    let expired = ring.map_or(ExpiredValues::Removed { now }, |ring| disk::expired_in_ring(ring, now));
+    let damage = match loads.then(|| check_values(directory, expired).err()).flatten() {
         None | Some(ValuesError::NoValues(_)) => None,
         Some(error) if goes_on(&error) => Some(error),
         Some(error) => return Err(error.into()),

@@ -100,7 +100,7 @@ pub use grace::Pinned;
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub use journal::swap_thread_state;
 pub use journal::{Journal, Records};
-pub use load::{Followed, KeyFilter, Loader, Wanted};
+pub use load::{ExpiredValues, Followed, KeyFilter, Loader, Wanted};
 pub use locked_shards::{Entitlement, LockedShards};
 #[cfg(feature = "allocator")]
 pub use mappings::{MAPPINGS, Mappings};

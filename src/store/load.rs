@@ -6,6 +6,9 @@
 //! damage, unless a later record replaces or removes its key. Nothing is refused for memory, and no client
 //! changes the store meanwhile.
 
+mod defragmenting;
+mod expired_values;
+mod expiry;
 mod follow;
 mod lower;
 mod replace;
@@ -29,6 +32,9 @@ use annulus_core::protocol::record::Record;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, Version};
+use defragmenting::Passes;
+pub use expired_values::ExpiredValues;
+use expired_values::Sweeps;
 pub use select::{KeyFilter, Wanted};
 
 /// What a follower's loader remembers from one batch of groups to the next.
@@ -67,6 +73,10 @@ pub struct Loader<'s> {
     latest: Stamp,
     /// The keys that have a patch without its base, each with the highest version of such a patch.
     unpatched: HashMap<Box<[u8]>, Version>,
+    /// Only a loader that [frees](Self::freeing) expired values has these …
+    sweeps: Option<Sweeps>,
+    /// … and only one that [empties](Self::defragmenting) sparse slabs has these.
+    passes: Option<Passes>,
 }
 
 impl<'s> Loader<'s> {
@@ -76,6 +86,12 @@ impl<'s> Loader<'s> {
         let memory_bytes_max = store.memory_bytes_max();
         store.set_memory_bytes_max(None);
         Self { reserves, ..Self::for_purpose(store, Purpose::Starting { memory_bytes_max }) }
+    }
+
+    /// Has it empty sparse slabs.
+    #[must_use]
+    pub fn defragmenting(self) -> Self {
+        Self { passes: Some(Passes::default()), ..self }
     }
 
     /// Begins to load some keys into an empty store that no node will use.
@@ -97,8 +113,23 @@ impl<'s> Loader<'s> {
     }
 
     fn for_purpose(store: &'s Store, purpose: Purpose<'s>) -> Self {
-        let (position, unpatched) = (GroupPosition::default(), HashMap::new());
-        Self { store, reserves: false, purpose, position, latest: Stamp(0), part: (0, 1), unpatched }
+        Self {
+            store,
+            reserves: false,
+            part: (0, 1),
+            purpose,
+            position: GroupPosition::default(),
+            latest: Stamp(0),
+            unpatched: HashMap::new(),
+            sweeps: None,
+            passes: None,
+        }
+    }
+
+    /// The store that it fills.
+    #[must_use]
+    pub const fn store(&self) -> &'s Store {
+        self.store
     }
 
     /// The position of a mirror's member after the groups so far. It is the default unless the last group names one.
@@ -121,6 +152,8 @@ impl<'s> Loader<'s> {
             part: (index, count),
             unpatched: HashMap::new(),
             purpose: purpose(),
+            sweeps: self.sweeps.clone(),
+            passes: self.passes.filter(|_| index == 0),
             ..self
         })
     }
@@ -156,7 +189,11 @@ impl<'s> Loader<'s> {
                 _ => self.latest = self.latest.max(cell.version.stamp),
             }
             Some(())
-        })
+        })?;
+        if let Some(sweeps) = &mut self.sweeps {
+            sweeps.share_count();
+        }
+        Some(())
     }
 
     /// Ends the snapshot, when all loaders have applied their pages. Cells up to `floor` were removed before it.
@@ -167,6 +204,10 @@ impl<'s> Loader<'s> {
 
     /// Applies the records of a group; `None` if one is malformed.
     pub fn apply(&mut self, group: &[u8]) -> Option<()> {
+        self.sweep_before(group);
+        if let Some(passes) = &mut self.passes {
+            passes.run_before(&self.store.table, group.len());
+        }
         self.apply_records(Record::all(group), group.len() / RECORD_BYTES_USUAL)
     }
 
@@ -264,6 +305,10 @@ impl<'s> Loader<'s> {
         self.latest = self.latest.max(version.stamp);
         let store = self.store;
         let entry = store.table.entry(hash, key);
+        if let Some(sweeps) = &mut self.sweeps {
+            let present_bytes = entry.cell().map_or(usize::MAX, |present| present.value().len());
+            sweeps.note_patch(patch.new_bytes().saturating_sub(present_bytes));
+        }
         match entry.cell() {
             Some(present) if present.version() >= version => return,
             Some(present)
@@ -278,6 +323,9 @@ impl<'s> Loader<'s> {
             store.unresolved.note_stored(key);
         }
         let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
+        if let Some(sweeps) = &mut self.sweeps {
+            sweeps.note_stored(entry.cell(), bytes, expires_at);
+        }
         let mut exchange = Exchange::new(entry.cell(), bytes, false, 0);
         if self.reserves {
             exchange = exchange.reserving(entry.cell(), key.len(), expires_at.is_some());
@@ -290,8 +338,12 @@ impl<'s> Loader<'s> {
     /// from. Such a key has an earlier value, or none.
     #[must_use]
     pub fn unpatched_keys(&self) -> usize {
-        let present = |key: &[u8]| self.store.inspect(self.store.hash(key), key, |cell| Some(cell?.version));
-        self.unpatched.iter().filter(|(key, version)| present(key) < Some(**version)).count()
+        self.unpatched().count()
+    }
+
+    fn unpatched(&self) -> impl Iterator<Item = &[u8]> {
+        let lacking = self.unpatched.iter().filter(|(key, version)| self.store.lacks_version(key, **version));
+        lacking.map(|(key, _)| &key[..])
     }
 
     fn clear(&mut self, until: Stamp, spaces: Spaces) {
@@ -321,7 +373,8 @@ impl<'s> Loader<'s> {
     }
 
     /// Ends loading. New versions will be above all that were loaded or removed.
-    pub fn finish(self) {
+    pub fn finish(mut self) {
+        self.free_expired();
         self.store.set_memory_bytes_max(self.limit_afterwards());
         self.store.table.note_latest(self.latest);
     }
@@ -332,6 +385,14 @@ impl<'s> Loader<'s> {
         let mut entry = store.table.entry(hash, key);
         if entry.cell().is_some_and(|present| rank(present) >= cell.rank()) {
             return;
+        }
+        if let Some(sweeps) = &mut self.sweeps {
+            match cell.content {
+                Content::Value { value, expires_at: at @ Some(_), .. } => {
+                    sweeps.note_stored(entry.cell(), cell_bytes(key.len(), value.len(), true), at);
+                }
+                _ => sweeps.note_removed(entry.cell()),
+            }
         }
         entry.note_written();
         if let Content::Value { value, value_type, .. } = cell.content {
@@ -361,6 +422,9 @@ impl<'s> Loader<'s> {
         }
         let entry = self.store.table.entry(hash, key);
         let Some(cell) = entry.cell().filter(|cell| cell.version().stamp <= until) else { return };
+        if let Some(sweeps) = &mut self.sweeps {
+            sweeps.note_removed(Some(cell));
+        }
         let reserved = self.reserves && cell.expires();
         self.store.remove(entry, until);
         if reserved {
@@ -392,6 +456,11 @@ fn exchange_for(entry: &Entry<'_>, new: &Cell, reserves: bool) -> (Exchange, i64
 }
 
 impl Store {
+    /// Whether a key has no cell, or one below this version.
+    fn lacks_version(&self, key: &[u8], version: Version) -> bool {
+        self.inspect(self.hash(key), key, |cell| cell.is_none_or(|cell| cell.version < version))
+    }
+
     /// Charges a change. Only a follower's store has a limit meanwhile, and that has no dead cells.
     fn charge_beyond_limit(&self, exchange: &Exchange) {
         if self.memory.exchange(exchange, Source::Repair).is_err() {

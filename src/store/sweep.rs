@@ -12,6 +12,7 @@ use crate::Store;
 use crate::cell::{Cell, DeadCellKind};
 use crate::memory::Memory;
 use crate::table::spaces::{Taken, TakenBytes};
+use crate::table::sweeping::Replaced;
 use crate::table::{Patience, ShardTaken, slept};
 use annulus_core::config::store::FREED_AT_ONCE_MAX;
 use annulus_core::message::notification::KeyEvent;
@@ -141,7 +142,10 @@ impl Store {
     /// Returns the number of removed cells. The last shard may exceed the limit.
     pub fn sweep(&self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
         self.sweep_shards(sweeper, slots_max, |shard| {
-            let swept = self.table.sweep(shard, now, |cell| self.note_expired(cell));
+            let swept = self.table.sweep(shard, now, |cell| {
+                self.note_expired(cell);
+                true
+            });
             self.memory.release(-swept.bytes);
             Step { slots: swept.slots, cells: swept.cells, stopped: false }
         })
@@ -163,18 +167,24 @@ impl Store {
     /// other replicas as the values did.
     pub fn free_expired(&self, sweeper: &mut Sweeper, before: WallTime, slots_max: usize) -> u64 {
         seeded_bug!(ExpiredForgotten => return self.sweep(sweeper, before, slots_max));
+        self.sweep_shards(sweeper, slots_max, |shard| {
+            let (swept, stopped) = self.hollow_expired(shard, before, FREED_AT_ONCE_MAX);
+            Step { slots: swept.slots, cells: swept.cells, stopped }
+        })
+    }
+
+    /// Does that for at most `cells_max` cells of one shard. Also returns whether it has stopped at that number.
+    pub(crate) fn hollow_expired(&self, shard: usize, before: WallTime, cells_max: u32) -> (Replaced, bool) {
         let hollow = |cell: &Cell, expires_at| {
             seeded_bug!(ExpiredMarkedByOneClock =>
                 return Cell::dead(cell.version(), DeadCellKind::Expired, cell.key()));
             Cell::dead(cell.version(), DeadCellKind::Hollow { expires_at }, cell.key())
         };
-        self.sweep_shards(sweeper, slots_max, |shard| {
-            let (swept, stopped) = self.table.replace_expired(shard, before, FREED_AT_ONCE_MAX, hollow);
-            self.memory.release(swept.bytes_before);
-            self.memory.release_dead(-swept.bytes_after);
-            self.memory.release_reserved(swept.bytes_after);
-            Step { slots: swept.slots, cells: swept.cells, stopped }
-        })
+        let (swept, stopped) = self.table.replace_expired(shard, before, cells_max, hollow);
+        self.memory.release(swept.bytes_before);
+        self.memory.release_dead(-swept.bytes_after);
+        self.memory.release_reserved(swept.bytes_after);
+        (swept, stopped)
     }
 
     /// Passes the sweeper's next shards to `sweep`, until about `slots_max` slots were visited, or the whole share.

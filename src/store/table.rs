@@ -10,7 +10,7 @@ mod locks;
 mod sampling;
 mod several;
 pub(crate) mod spaces;
-mod sweeping;
+pub(crate) mod sweeping;
 pub(crate) mod unlocked;
 
 use std::hash::RandomState;

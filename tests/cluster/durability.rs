@@ -2,6 +2,7 @@
 
 pub(crate) mod damage;
 mod full_disk;
+mod memory;
 
 use std::collections::BTreeMap;
 use std::path::Path;

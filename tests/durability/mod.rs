@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod damage;
+mod expiry;
 mod formats;
 mod golden;
 mod patches;

@@ -4,6 +4,7 @@ mod full_disk;
 mod kept_files;
 mod latency;
 mod log_end;
+pub(crate) mod memory;
 mod spares;
 
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ pub(crate) mod client_pause;
 pub(crate) mod collections;
 pub(crate) mod commands;
 mod documentation;
-mod durability;
+pub(crate) mod durability;
 mod embedded;
 mod engine;
 pub(crate) mod full;

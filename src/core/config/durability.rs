@@ -130,8 +130,14 @@ pub const LOADERS_MAX: usize = 8;
 /// Bytes that these threads get at once, approximately …
 pub const LOAD_BATCH_BYTES: usize = 1 << 20;
 
-/// … and how many times that may wait for them.
-pub const LOAD_BATCHES_MAX: usize = 4;
+/// … and the share of the store's bytes that may wait for them while the next group is read …
+pub const LOAD_AHEAD_SHARE: usize = 32;
+
+/// … but at least so many bytes …
+pub const LOAD_AHEAD_BYTES_MIN: usize = 3 << 20;
+
+/// … and at most so many.
+pub const LOAD_AHEAD_BYTES_MAX: usize = 64 << 20;
 
 /// How often a node that loads its values answers the clients that have connected meanwhile.
 pub const LOADING_ANSWER_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,10 +9,11 @@ use std::io;
 
 use crate::disk::aside::DAMAGED;
 use crate::disk::files::Directory;
+use crate::disk::loading::loader;
 use crate::shared::Shared;
 use annulus_cluster::kept_values::KeptValues;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_store::Loader;
+use annulus_core::types::WallTime;
 use annulus_store::durability::{
     CommitLog, LoadError, Loaded, SnapshotSizes, SnapshotStep, SnapshotWriter, salvage,
 };
@@ -49,6 +50,7 @@ pub(super) fn go_on(
     disk: &Directory,
     shared: &Shared,
     remedies: Remedies,
+    now: WallTime,
 ) -> Result<Loaded, LoadError> {
     if !remedies.get_over(&error) {
         return Err(error);
@@ -66,14 +68,14 @@ pub(super) fn go_on(
             disk.void().and_then(|()| disk.validate())?;
             return Ok(Loaded::default());
         };
-        seeded_bug!(DamagedTrusted => return Ok(keep_what_is_left(disk, shared)?));
+        seeded_bug!(DamagedTrusted => return Ok(keep_what_is_left(disk, shared, now)?));
         disk.mark_salvaged(owners)?;
-        return Ok(keep_what_is_left(disk, shared)?);
+        return Ok(keep_what_is_left(disk, shared, now)?);
     }
     if let KeptValues::All(owners) = kept {
         disk.mark(KeptValues::Most(owners), shared.saving.wanted())?;
     }
-    let loaded = keep_what_is_left(disk, shared)?;
+    let loaded = keep_what_is_left(disk, shared, now)?;
     tracing::error!(
         "{path}: {found}: going on with the {} keys that can be read, of which some may be outdated or were removed; \
          the old files are in {aside}",
@@ -83,9 +85,9 @@ pub(super) fn go_on(
 }
 
 /// Loads what can be read, and replaces the files by a snapshot of it.
-fn keep_what_is_left(disk: &Directory, shared: &Shared) -> io::Result<Loaded> {
+fn keep_what_is_left(disk: &Directory, shared: &Shared, now: WallTime) -> io::Result<Loaded> {
     let store = &shared.store;
-    let mut loader = Loader::new(store, !shared.has_all_keys());
+    let mut loader = loader(shared, now);
     let mut loaded = salvage(disk, &mut loader)?;
     loader.finish();
     CommitLog::begin(disk.clone(), &loaded, fastrand::u64(..))?.end()?;

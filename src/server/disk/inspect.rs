@@ -22,7 +22,7 @@ use annulus_store::durability::{
     Disk, DiskFile, KeptLog, LoadError, Loaded, LogCut, LogEnd, LoggedFlush, Manifest, Note, Replay,
     has_ended, load, load_log, newest_snapshot, precedes, read_part, salvage, snapshot_in, stamp_of,
 };
-use annulus_store::{KeyFilter, Loader, Store, Wanted};
+use annulus_store::{ExpiredValues, KeyFilter, Loader, Store, Wanted};
 
 /// A directory of values in which all changes are left out.
 pub(super) struct ReadOnly {
@@ -285,6 +285,15 @@ pub fn read_selected(
     let loaded = loaded.map_err(|source| disk.failed(source))?;
     loader.finish();
     Ok((store, loaded))
+}
+
+/// Checks the same, in the memory that the node needs to start.
+pub(crate) fn check_values(data_dir: &Path, expired: ExpiredValues) -> Result<(), ValuesError> {
+    let disk = ReadOnly::in_data_dir(data_dir)?;
+    let store = Store::new(&StoreConfig::default());
+    let reserves = matches!(expired, ExpiredValues::Hollowed { .. });
+    let mut loader = Loader::new(&store, reserves).freeing(expired).defragmenting();
+    load(&disk, &mut loader).map(drop).map_err(|source| disk.failed(source))
 }
 
 /// The manifest of the newest snapshot in a `--data-dir`.

@@ -43,7 +43,7 @@ use annulus_cluster::kept_values::KeptValues;
 use annulus_core::config::Durability;
 use annulus_core::config::durability::PROGRESS_INTERVAL;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_store::Loader;
+use annulus_core::types::WallTime;
 use annulus_store::durability::layout::{check_formats, names_in};
 use annulus_store::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
 
@@ -51,6 +51,7 @@ use acknowledged::Acknowledged;
 pub(crate) use damage::Remedies;
 pub use files::Directory;
 pub use inspect::{PastState, PastValues, adopt_values, read_values};
+pub(crate) use loading::expired_in_ring;
 pub(crate) use switch::save_while_wanted;
 
 /// Why a node cannot use its values.
@@ -183,11 +184,14 @@ pub(crate) fn open(
     }
     let progress = progress(clock, disk.bytes().map_err(failed)?, percent);
     let backlog_bytes = backlog::loaded_bytes_max(shared);
-    let loader = Loader::new(store, !shared.has_all_keys());
-    let (loaded, backlog) = loading::load_on_all_cores(&disk, loader, backlog_bytes, progress)
-        .inspect_err(|error| doubt_if_unsaved(&disk, error))
-        .or_else(|error| damage::go_on(error, &disk, shared, remedies).map(|it| (it, Default::default())))
-        .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
+    let now = clock.wall();
+    let (loaded, backlog) =
+        loading::load_on_all_cores(&disk, loading::loader(shared, now), backlog_bytes, progress)
+            .inspect_err(|error| doubt_if_unsaved(&disk, error))
+            .or_else(|error| {
+                damage::go_on(error, &disk, shared, remedies, now).map(|it| (it, Default::default()))
+            })
+            .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
     seeded_bug!(ExpiredDroppedAtLoad => store.sweep(&mut annulus_store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
     if !is_new {
         let seconds = clock.now().nanos_since(begun) as f64 / 1e9;
@@ -220,12 +224,21 @@ pub(crate) fn open(
     if durability == Durability::Interval {
         store.journal().set_syncs_later();
     }
+    settle_loaded(&disk, shared, now);
+    Ok(Some(Opened { disk, log, acknowledged, snapshot: loaded.snapshot, kept, group: loaded.group }))
+}
+
+/// Makes the changes of loaded values that the journal must get.
+fn settle_loaded(disk: &Directory, shared: &Shared, now: WallTime) {
+    let store = &shared.store;
     if shared.has_all_keys()
         && let Some(resolved) = locks::resolve_locks(store)
     {
-        tracing::warn!("{}: {resolved}", path.display());
+        tracing::warn!("{}: {resolved}", disk.path().display());
     }
-    Ok(Some(Opened { disk, log, acknowledged, snapshot: loaded.snapshot, kept, group: loaded.group }))
+    if shared.cluster.is_none() {
+        store.remove_loaded_expired(now);
+    }
 }
 
 /// Loading syncs what a killed process has left in the system's cache. If that has failed, the system may drop it.
@@ -258,7 +271,9 @@ fn note_member(disk: &Directory, shared: &Shared, kept: KeptValues, remedies: Re
     let topology = &cluster.snapshot().topology;
     let is_new =
         topology.nodes.get(&cluster.own.node).is_some_and(|node| node.process_id == cluster.own.process_id);
-    if kept != KeptValues::Nothing || !is_new && remedies.has_replicas || shared.store.live_len() == 0 {
+    // Loading has made dead cells of expired values.
+    let has_no_keys = shared.store.live_len() + shared.store.dead_len() == 0;
+    if kept != KeptValues::Nothing || !is_new && remedies.has_replicas || has_no_keys {
         return Ok(true);
     }
     // The nodes with which a cluster opens count as complete at once. If one of them brought keys, a majority of empty

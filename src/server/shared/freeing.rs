@@ -16,14 +16,16 @@ pub(crate) struct Freeing {
     /// Unused memory of the allocator at the last measurement, in bytes.
     pub(crate) unused_bytes: AtomicU64,
     pub(crate) defragmentation: Defragmentation,
+    /// An embedded node leaves the memory of its process alone.
+    pub(crate) owns_process: bool,
     taken: AtomicU32,
     /// The step after which each worker has last collected.
     followed: Box<[AtomicU32]>,
 }
 
 impl Freeing {
-    pub(crate) fn new(workers: usize) -> Self {
-        Self { followed: (0..workers).map(|_| AtomicU32::new(0)).collect(), ..Self::default() }
+    pub(crate) fn new(workers: usize, owns_process: bool) -> Self {
+        Self { followed: (0..workers).map(|_| AtomicU32::new(0)).collect(), owns_process, ..Self::default() }
     }
 
     /// The number of the last step.
@@ -71,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_step_is_followed_when_all_workers_have_looked_after_it_or_a_later_one() {
-        let freeing = Freeing::new(2);
+        let freeing = Freeing::new(2, true);
         for first in [0, u32::MAX - 1] {
             freeing.taken.store(first, Ordering::Relaxed);
             (0..2).for_each(|worker| freeing.follow(worker, first));

@@ -122,6 +122,7 @@ pub fn load<D: Disk>(disk: &D, loader: &mut Loader<'_>) -> Result<Loaded, LoadEr
     }
     loader.end_snapshot(snapshot.floor);
     let loaded = load_log(disk, snapshot, loader)?;
+    Loader::reload_unpatched(std::slice::from_mut(loader), |again| load(disk, again))?;
     check_patched(std::slice::from_ref(loader)).map(|()| loaded)
 }
 

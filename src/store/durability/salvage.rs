@@ -39,6 +39,7 @@ pub fn salvage<D: Disk>(disk: &D, loader: &mut Loader<'_>) -> io::Result<Loaded>
             })?;
         }
     }
+    Loader::reload_unpatched(std::slice::from_mut(loader), |again| salvage(disk, again))?;
     // The next snapshot must get the highest number.
     let numbers =
         names.iter().filter_map(|name| number_in(name, "log-").or_else(|| number_in(name, "snapshot-")));

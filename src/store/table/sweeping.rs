@@ -47,9 +47,9 @@ impl Table {
         (swept, writer.shrink_if_sparse())
     }
 
-    /// Removes the cells of a shard that have expired `by` this time, and shows each to `gone`. Returns the number of
-    /// visited slots, the removed cells and the change in bytes. A shard that is taken is left for the next round.
-    pub(crate) fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell)) -> Swept {
+    /// Removes the cells of a shard that have expired `by` this time, if `gone` agrees. Returns the number of visited
+    /// slots, the removed cells and the change in bytes. A shard that is taken is left for the next round.
+    pub(crate) fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell) -> bool) -> Swept {
         let is_due = self.notes.may_have_expired(index, by);
         let Some(Ok(mut lock)) = is_due.then(|| self.writing(index, Patience::Spins)) else {
             return Swept::default();
@@ -58,11 +58,10 @@ impl Table {
         let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
         for found in writer.shard().slots() {
             let (cell, Some(at)) = (&*found.cell, found.cell.expires_at()) else { continue };
-            if at > by || self.is_claimed(cell.key()) {
+            if at > by || self.is_claimed(cell.key()) || !gone(cell) {
                 soonest = soonest.min(at);
                 continue;
             }
-            gone(cell);
             self.tell_observers(writer.commit, cell, Fate::Lost);
             swept.cells += 1;
             swept.bytes -= signed(cell.charged_bytes());

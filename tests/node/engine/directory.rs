@@ -6,9 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{env, fs, thread};
 
-use annulus::{Durability, Engine, EngineError, WriteBatch};
+use annulus::{Durability, Engine, EngineError, Eviction, WriteBatch};
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, call, wait_until};
 use support::needs::small_disk;
@@ -32,6 +33,25 @@ fn this_test() -> [String; 4] {
 fn files(directory: &Path, prefix: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(directory.join("values")).unwrap().map(|entry| entry.unwrap().path());
     paths.filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with(prefix)).collect()
+}
+
+#[test]
+fn a_cache_that_is_opened_again_has_no_expired_keys_and_evicts_none_for_them() {
+    let (directory, value) = (Scratch::unused(), [7; 1000]);
+    let builder = Engine::builder().memory_limit(4 << 20).directory(&*directory, Durability::Interval);
+    let engine = builder.clone().open().unwrap();
+    (0..500).for_each(|key| engine.put(format!("lasting:{key}"), value).unwrap());
+    for round in 0..8 {
+        for key in 0..2000 {
+            engine.put_for(format!("{round}:{key}"), value, Duration::from_millis(1)).unwrap();
+        }
+        wait_until("they have expired", || engine.len() == 500);
+    }
+    engine.close().unwrap();
+    let engine = builder.eviction(Eviction::All).open().unwrap();
+    assert_eq!(engine.len(), 500);
+    (0..500).for_each(|key| engine.put(format!("new:{key}"), value).unwrap());
+    assert!((0..500).all(|key| engine.get(format!("lasting:{key}")).unwrap().is_some()));
 }
 
 #[test]

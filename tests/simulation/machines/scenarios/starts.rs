@@ -84,6 +84,25 @@ fn a_node_that_returns_gets_even_its_last_missed_writes_within_seconds_and_witho
     Scenario(durable(3), |cluster| return_briefly(cluster, 2)).holds();
 }
 
+/// A node starts once with a clock that is an hour ahead, at which a key would have expired.
+fn start_with_a_wrong_clock(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.served(0, &["AT", "ALL", "SET", "key", "v", "EX", "1800"])?;
+    cluster.kill(2);
+    cluster.system.state.borrow_mut().machines[2].clock_error_ms = 3_600_000;
+    cluster.start(2);
+    cluster.sleep_ms(1_000);
+    cluster.system.state.borrow_mut().machines[2].clock_error_ms = 0;
+    cluster.wait_until_healthy()?;
+    ensure(cluster.served(0, &["AT", "ALL", "GET", "key"])? == Reply::bulk("v"), "the key has expired early")
+}
+
+#[test]
+fn a_wrong_clock_at_a_start_lets_no_saved_value_expire() {
+    Scenario(durable(3), start_with_a_wrong_clock)
+        .holds()
+        .finds(SeededBug::HollowedByMachineClock, "has expired early");
+}
+
 /// All nodes save keys while their clocks are an hour ahead, and are started again with correct clocks.
 fn correct_all_clocks(cluster: &Rc<Cluster>) -> Verdict {
     let restart = |ahead_ms| {

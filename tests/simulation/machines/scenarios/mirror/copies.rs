@@ -68,6 +68,21 @@ fn followers_remove_the_keys_that_have_expired() {
     Scenario(mirror(Durability::None), expire).holds().finds(SeededBug::ExpiryNotMirrored, DIFFER);
 }
 
+#[test]
+fn a_follower_that_starts_leaves_the_expiry_of_its_keys_to_the_primary() {
+    let restart = |cluster: &Rc<Cluster>| {
+        let [first, follower, _] = roles(cluster)?;
+        cluster.served(first, &["AT", "ALL", "SET", "key", "v", "EX", "1800"])?;
+        cluster.kill(follower);
+        cluster.system.state.borrow_mut().machines[follower].clock_error_ms = 3_600_000;
+        cluster.start(follower);
+        cluster.sleep_ms(1_000);
+        cluster.system.state.borrow_mut().machines[follower].clock_error_ms = 0;
+        stores_agree(cluster)
+    };
+    Scenario(mirror(Durability::Always), restart).holds().finds(SeededBug::MemberFreesExpiredAtLoad, DIFFER);
+}
+
 /// Makes more pages than the stream of a copy can have under way.
 pub(super) fn fill_pages(cluster: &Cluster, node: MachineId) -> Verdict {
     keys().try_for_each(|key| cluster.served(node, &["SETRANGE", &key, "60000", "x"]).map(drop))
