@@ -11,6 +11,9 @@ use annulus_core::cells::ComparedCells;
 use annulus_core::message::peer::{Cell as PeerCell, CollectionFloor, SliceDigest};
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WriterId};
 
+/// A process collects so many bytes of dead cells without a record. They are not worth a write to the disk.
+const UNRECORDED_BYTES_MAX: u64 = 1 << 20;
+
 /// Whether a floor covers a dead cell: every replica may drop it.
 fn is_collected(cell: &Cell, floor: CollectionFloor) -> bool {
     cell.version().stamp <= floor.stamp
@@ -140,10 +143,22 @@ impl ComparedCells for Store {
 impl Store {
     /// Drops dead cells up to the collection floors, in some of the sweeper's shards, until about `slots_max` slots
     /// were visited or the whole share. Returns their number.
+    ///
+    /// Once there were many, the journal gets their removal, because a restart would otherwise load all that the log
+    /// has. That is as safe as a snapshot, which lacks them too. A full disk keeps its space for clients' removals.
     pub fn collect(&self, sweeper: &mut Sweeper, slots_max: usize) -> u64 {
+        let records = self.floors.collected_bytes() > UNRECORDED_BYTES_MAX
+            && self.journal().is_on()
+            && self.journal().check_space().is_ok();
         self.sweep_shards(sweeper, slots_max, |shard| {
-            let (swept, table_bytes) =
-                self.table.collect(shard, |token, cell| is_collected(cell, self.floors.of(token)));
+            let (swept, table_bytes) = self.table.collect(shard, |token, cell| {
+                let is_gone = is_collected(cell, self.floors.of(token));
+                if is_gone && records {
+                    self.journal().record_dropped(self.hash(cell.key()), cell.key(), cell.version().stamp);
+                }
+                is_gone
+            });
+            self.floors.note_collected(swept.bytes.unsigned_abs());
             self.memory.release_dead(-swept.bytes);
             self.memory.release(-table_bytes);
             Step { slots: swept.slots, cells: swept.cells, stopped: false }

@@ -24,12 +24,19 @@ pub(crate) struct Floors {
     common: AtomicU64,
     /// Each floor begins at its key and reaches to the next one. The first key is 0.
     pieces: RwLock<BTreeMap<u64, CollectionFloor>>,
+    /// Bytes of the dead cells that were dropped below them.
+    collected_bytes: AtomicU64,
 }
 
 impl Default for Floors {
     fn default() -> Self {
         let pieces = BTreeMap::from([(0, CollectionFloor::default())]);
-        Self { fence: AtomicU64::new(0), common: AtomicU64::new(0), pieces: RwLock::new(pieces) }
+        Self {
+            fence: AtomicU64::new(0),
+            common: AtomicU64::new(0),
+            pieces: RwLock::new(pieces),
+            collected_bytes: AtomicU64::new(0),
+        }
     }
 }
 
@@ -92,6 +99,18 @@ impl Floors {
             _ => MIXED,
         };
         self.common.store(common, Ordering::Relaxed);
+    }
+
+    /// Counts dead cells that were dropped. Requests read this cache line, so it is written only if there were any.
+    pub(crate) fn note_collected(&self, bytes: u64) {
+        if bytes > 0 {
+            self.collected_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// The bytes of all of them.
+    pub(crate) fn collected_bytes(&self) -> u64 {
+        self.collected_bytes.load(Ordering::Relaxed)
     }
 
     /// Forgets all floors; the fence stays.

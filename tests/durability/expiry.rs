@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use annulus::cluster::anti_entropy::ComparedCells;
 use annulus::durability::{CommitLog, LoadError, Loaded, Manifest, Replay, load, load_log, salvage};
-use annulus::message::peer::{Cell, Content};
+use annulus::message::peer::{Cell, CollectionFloor, Content};
 use annulus::patch::{Draft, Edits};
 use annulus::protocol::record::Record;
-use annulus::store::{ExpiredValues, Loader, Records, Store};
-use annulus::types::{Stamp, Version, WallTime, WriterId};
+use annulus::store::{ExpiredValues, Loader, Records, Store, Sweeper};
+use annulus::types::{Stamp, Token, TokenSpan, Version, WallTime, WriterId};
 use support::disk::{Flaw, SimulatedDisk};
 
 use crate::durability::{content_of, loaded, small_store};
@@ -203,4 +204,25 @@ fn recorded(store: &Store) -> Vec<Records> {
     let mut records = std::array::from_fn(|_| Records::default());
     store.journal().take(&mut records).expect("something was recorded");
     records.into()
+}
+
+#[test]
+fn a_replica_does_not_load_the_many_dead_cells_that_it_had_collected() {
+    let tombstones = || {
+        let (mut records, cell) =
+            (Records::default(), Cell { version: version(1), content: Content::Tombstone });
+        (0..8000)
+            .for_each(|key| records.push(&Record::Stored { key: format!("{key:01000}").as_bytes(), cell }));
+        vec![records]
+    };
+    let store = restarted(&log_of([tombstones()]), RING).unwrap();
+    assert_eq!(store.dead_len(), 8000);
+    store.journal().begin(0);
+    let floor = CollectionFloor { stamp: version(1).stamp, expired: WallTime(0) };
+    store.raise_floor(TokenSpan { first: Token(0), last: Token(u64::MAX) }, floor);
+    let mut sweeper = Sweeper::new(0, 1);
+    while store.collect(&mut sweeper, 1) > 0 {}
+    assert!(store.is_empty());
+    let store = restarted(&log_of([tombstones(), recorded(&store)]), RING).unwrap();
+    assert!(store.dead_bytes() < 2 << 20, "{}", store.dead_bytes());
 }
