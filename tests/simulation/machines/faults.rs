@@ -107,7 +107,7 @@ impl Faults {
             tracing::info!("{fault:?} hits n{node} for {lasts_ms} ms");
             return match fault {
                 Fault::Flush => Ok(clients.is_some_and(|clients| clients.flush(node))),
-                Fault::Leave if !may_retire(cluster) => Ok(false),
+                Fault::Leave if !may_retire(cluster, node) => Ok(false),
                 Fault::Leave => operator::retire(cluster, node, "LEAVE").map(|()| true),
                 _ => Ok(disturb(cluster, fault, node, lasts_ms)),
             };
@@ -126,9 +126,7 @@ impl Faults {
         let has_happened = match fault {
             Fault::Revocation => Ok(revoke(cluster, node, lasts_ms)),
             Fault::Removal | Fault::Replacement if cluster.retiring.get() == Some(node) => Ok(false),
-            Fault::Removal if !may_retire(cluster) => Ok(false),
-            // A node whose join is under way would seem to be gone already.
-            Fault::Removal if !cluster.directory(node).join("metadata").exists() => Ok(false),
+            Fault::Removal if !may_retire(cluster, node) => Ok(false),
             Fault::Removal => {
                 cluster.kill(node);
                 operator::retire(cluster, node, "REMOVE").map(|()| true)
@@ -159,9 +157,11 @@ impl Faults {
     }
 }
 
-/// Whether a node may leave or be removed: one in a run, and of a ring three stay.
-fn may_retire(cluster: &Cluster) -> bool {
+/// Whether a node may leave or be removed: one in a run, and of a ring three stay. A node that has not been admitted
+/// would seem to be gone already.
+fn may_retire(cluster: &Cluster, node: MachineId) -> bool {
     cluster.retiring.get().is_none()
+        && cluster.directory(node).join("metadata").exists()
         && (cluster.layout.nodes > 3 || cluster.layout.is_mirror && cluster.len() > 1)
 }
 

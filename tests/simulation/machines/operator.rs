@@ -3,6 +3,7 @@
 //! Invariant: everything goes through commands, flags and directories, as in the guide.
 
 use annulus::config::Config;
+use annulus::message::description::Cluster as Description;
 use support::harness::Reply;
 
 use super::cluster::{Cluster, Verdict, name};
@@ -17,13 +18,19 @@ pub(crate) fn order(cluster: &Cluster, command: &[&str]) -> bool {
     reply == Some(Reply::ok())
 }
 
-/// Repeats `CLUSTER LEAVE` or `CLUSTER REMOVE` until the node is gone.
+/// Repeats `CLUSTER LEAVE` or `CLUSTER REMOVE` until no other member lists the node. One member does not suffice,
+/// because it may not have heard of the node's join.
 pub(crate) fn retire(cluster: &Cluster, node: MachineId, subcommand: &str) -> Verdict {
     cluster.retiring.set(Some(node));
+    let lacks_node = |described: &Description| described.nodes.iter().all(|other| other.name != name(node));
+    let has_dropped_node = |member| {
+        // A member that has only begun to join does not know all others yet.
+        cluster.describe(member).is_some_and(|it| lacks_node(&it) && it.leader.is_some() && it.open)
+    };
     cluster.wait_until("a node is gone", || {
         follow_advice(cluster);
         let Some(described) = cluster.describe(cluster.any_member()) else { return false };
-        let is_gone = described.nodes.iter().all(|other| other.name != name(node));
+        let is_gone = lacks_node(&described);
         match described.rebalance {
             _ if is_gone => {}
             None => _ = order(cluster, &["CLUSTER", subcommand, &name(node)]),
@@ -33,8 +40,7 @@ pub(crate) fn retire(cluster: &Cluster, node: MachineId, subcommand: &str) -> Ve
             }
             Some(_) => {}
         }
-        // A node that has only begun to join does not know all others yet.
-        is_gone && described.leader.is_some() && described.open
+        is_gone && cluster.members().into_iter().filter(|member| *member != node).all(has_dropped_node)
     })
 }
 

@@ -27,6 +27,7 @@ mod patches;
 mod pipelines;
 mod power;
 mod random;
+mod retiring;
 mod rights;
 mod ring;
 mod round_trips;

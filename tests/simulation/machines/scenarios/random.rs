@@ -272,8 +272,9 @@ fn seeds_with_every_kind_of_fault_hold() {
     // The first three seeds remove a node, which is rare; the fourth has a node leave while dead cells need room; in
     // the fifth, a former proposer keeps a request that waits for a lock; in the sixth, a WATCH shares a round with a
     // script whose value has expired already; in the seventh, all clocks are set back while four nodes start; in the
-    // last, a write loses its round to a second proposer.
-    let chosen = [77, 83, 86, 14_000_832, 15_014_536, 30_009_566, 35_001_296, 40_025_170];
+    // eighth, a write loses its round to a second proposer. The last has failed once, and `retiring` tests its likely
+    // cause: the operator took a node for gone of whose join another node had not heard.
+    let chosen = [77, 83, 86, 14_000_832, 15_014_536, 30_009_566, 35_001_296, 40_025_170, 42_080_659];
     run_and_tell(fixed_and_fresh(60).chain(chosen));
 }
 
