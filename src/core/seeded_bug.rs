@@ -716,6 +716,12 @@ pub enum SeededBug {
     PatchesEndWithTheEpoch,
     /// An idle proposer does not send it if the epoch has given the replica another place.
     OwedPatchAwaitsNextChange,
+    /// A round on a long value does not wait for the replicas that may have accepted the attempt before it.
+    AttemptOnLongValueOverlooked,
+    /// A patch whose acceptances have arrived in the next epoch is not sent to the replicas that have refused it.
+    FormerPatchNotOwed,
+    /// A proposer that gives up a key forgets which replicas are behind.
+    LagsEndWithTheEpoch,
     /// A home that stops goes on taking programs, and says goodbye before it has answered them.
     GoodbyeBeforeVisitors,
     /// A former proposer goes on with the requests that wait there.

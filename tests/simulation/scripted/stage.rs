@@ -322,10 +322,15 @@ impl Stage {
 
     /// Delivers a request to a node. Returns the encoded response.
     pub(crate) fn serve(&self, node: NodeNumber, bytes: &[u8]) -> Vec<u8> {
+        self.serve_in(self.epoch, node, bytes)
+    }
+
+    /// The same for a node that has adopted this epoch.
+    pub(crate) fn serve_in(&self, epoch: Epoch, node: NodeNumber, bytes: &[u8]) -> Vec<u8> {
         let mut request = decode_request(bytes);
         request.durable &= !self.syncs_at_once;
         let mut answer = Vec::new();
-        let replica = Replica { role: self.role, drift_max: DRIFT_MAX, ..active_replica(self.epoch) };
+        let replica = Replica { role: self.role, drift_max: DRIFT_MAX, ..active_replica(epoch) };
         let what = match request.task {
             ReplicaTask::Accept { cell, .. } => format!("Accept {}", cell.version),
             ReplicaTask::Write(cell) => format!("Write {}", cell.version),

@@ -261,6 +261,7 @@ impl Proposer {
         (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
         (self.base, self.held, self.chosen, self.follows_write) = (None, None, None, false);
         self.forget_patches();
+        self.succession.sent.clear();
         self.value.clear(bytes_max);
         self.attempts.clear();
         self.former = None;
@@ -431,6 +432,9 @@ impl Proposer {
         {
             self.note_refusal(from, round);
         }
+        if !self.succession.sent.is_empty() {
+            self.note_owed_answer(from, round, result);
+        }
         if let Some(place) = place.filter(|_| self.queue.front().is_some_and(Change::is_write)) {
             self.note_nothing_above(place, round, result);
         }
@@ -566,6 +570,7 @@ impl Proposer {
         self.quorum = self.replicas.quorum(Level::Linearizable);
         self.forget_promises();
         self.queue.iter_mut().chain(&mut self.parked).for_each(|change| change.report = None);
+        self.note_lags_left(&before, env);
         // The history stays: a node that returns begins a new epoch, and may lack just these patches.
         self.lags.clear();
         for attempt in &mut self.attempts {

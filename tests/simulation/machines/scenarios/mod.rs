@@ -71,7 +71,12 @@ impl Scenario {
 
     /// Asserts that it ends well.
     fn holds(&self) -> &Self {
-        Self::seeds(Self::SEEDS).for_each(|seed| self.holds_with(seed));
+        self.holds_often(Self::SEEDS)
+    }
+
+    /// The same with so many seeds, for a scenario whose races few seeds meet.
+    fn holds_often(&self, seeds: u64) -> &Self {
+        Self::seeds(seeds).for_each(|seed| self.holds_with(seed));
         self
     }
 

@@ -15,7 +15,8 @@ use crate::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::view::RoutingView;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::message::peer::{
-    LastAcceptance, OperationId, Proposed, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession,
+    LastAcceptance, OperationId, Proposed, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary,
+    Supersession,
 };
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Timestamp, Version};
@@ -57,6 +58,8 @@ pub(super) struct Acceptances {
 pub(super) struct FormerAcceptance {
     pub(super) round: u32,
     pub(super) version: Version,
+    /// The cell, if it was sent as a patch.
+    pub(super) patched: Option<Summary>,
     pub(super) replicas: Replicas,
     pub(super) quorum: Quorum,
     pub(super) given: Set,

@@ -24,6 +24,7 @@ impl Proposer {
         let former = FormerAcceptance {
             round: round.number,
             version: round.ballot,
+            patched: self.base.filter(|_| acceptances.is_patched),
             replicas: self.replicas,
             quorum: self.quorum,
             given: acceptances.given,
@@ -70,8 +71,8 @@ impl Proposer {
             |former: &FormerAcceptance| self.attempts.last().is_some_and(|it| it.version == former.version);
         let is_chosen = self.former.as_deref().is_some_and(|it| is_last(it) && it.quorum.is_met(it.given));
         if is_chosen && self.phase == Phase::Accepting {
-            self.former = None;
             self.reply_to_former(env);
+            self.former = None;
         }
     }
 
@@ -79,6 +80,9 @@ impl Proposer {
     fn reply_to_former<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let Some(attempt) = self.attempts.last() else { return };
         let mut replies = attempt.own_replies();
+        let patched = self.former.as_ref().and_then(|former| former.patched);
+        seeded_bug!(FormerPatchNotOwed => let patched = None);
+        self.succession.chosen = patched.or(self.succession.chosen);
         self.begin_preparing(env);
         // No late answer belongs to the next round.
         self.round.before = self.round.number;

@@ -46,8 +46,27 @@ const fn is_before(round: u32, other: u32) -> bool {
 pub(super) struct Succession {
     /// The last cell that a majority was known to hold, in any epoch. It counts only with the patches in the history.
     pub(super) chosen: Option<Summary>,
-    /// The replicas that have refused a patch although they had its base, each with the base of that patch.
+    /// The replicas that lack patches, each with the version that it probably holds.
     pub(super) owed: Vec<(NodeNumber, Version)>,
+    /// The last such patches that were sent to each replica, until it answers.
+    pub(super) sent: Vec<OwedPatches>,
+}
+
+/// A series of patches that leads from `base` to `version`.
+pub(super) struct OwedPatches {
+    pub(super) to: NodeNumber,
+    pub(super) round: u32,
+    pub(super) base: Version,
+    pub(super) version: Version,
+}
+
+impl Succession {
+    /// Records that a replica lacks the patches after `base`, unless it is owed earlier ones.
+    pub(super) fn owe(&mut self, node: NodeNumber, base: Version) {
+        if self.owed.iter().all(|(other, _)| *other != node) {
+            self.owed.push((node, base));
+        }
+    }
 }
 
 impl Lag {
@@ -76,6 +95,16 @@ impl Lag {
     /// The round of the transfer that is under way.
     pub(super) fn transfer(&self, now: Timestamp) -> Option<u32> {
         self.transfer.filter(|transfer| now < transfer.until).map(|transfer| transfer.round)
+    }
+
+    /// The version that it will hold after the transfer that is under way.
+    pub(super) fn awaited(&self, now: Timestamp) -> Option<Version> {
+        self.transfer.filter(|transfer| now < transfer.until).map(|transfer| transfer.cell.rank.version)
+    }
+
+    /// Whether it has refused a patch since the last transfer began.
+    pub(super) const fn is_behind(&self) -> bool {
+        self.is_behind
     }
 
     /// Has a transfer last at least `until` this time, if the message of its round `is_under_way`.

@@ -185,6 +185,9 @@ impl Proposer {
         {
             return;
         }
+        if !self.attempts.is_empty() && self.awaits_attempt(env) {
+            return;
+        }
         if let Some(newest) = newest
             && !self.hold(newest, env)
             && !self.hold_own_patch(newest, env)

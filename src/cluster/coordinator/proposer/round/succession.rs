@@ -6,11 +6,13 @@
 //! exactly their base can store that cell in any epoch.
 
 use super::super::{Change, PassedOn};
+use super::lag::OwedPatches;
 use super::{Phase, Proposer};
 use crate::coordinator::effects::{Effect, Effects};
 use crate::coordinator::env::Env;
+use crate::coordinator::replicas::Replicas;
 use annulus_core::config::coordinator::RESTS_FOR_PATCHES_MAX;
-use annulus_core::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
+use annulus_core::message::peer::{OperationId, ReplicaRequest, ReplicaResult, ReplicaTask};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{NodeNumber, Stamp};
 
@@ -49,19 +51,57 @@ impl Proposer {
     /// Records that a replica has refused the request of a round for its epoch or its ballot.
     pub(super) fn note_refusal(&mut self, node: NodeNumber, round: u32) {
         seeded_bug!(PatchesEndWithTheEpoch => return);
-        let is_first = self.succession.owed.iter().all(|(other, _)| *other != node);
-        self.succession
-            .owed
-            .extend(self.history.base_of(round).filter(|_| is_first).map(|base| (node, base)));
+        if let Some(base) = self.history.base_of(round) {
+            self.succession.owe(node, base);
+        }
     }
 
-    /// Sends those replicas what they have refused. No round may be in progress.
+    /// Records which of the replicas `before` this epoch are behind, if another node proposes from now on. That node
+    /// has no patches for them, and may be one of them. A replica whose version is unknown is sent the last patch, and
+    /// names its version in the answer.
+    pub(super) fn note_lags_left<O>(&mut self, before: &Replicas, env: &Env<'_, O>) {
+        seeded_bug!(LagsEndWithTheEpoch => return);
+        let last = self.succession.chosen.and_then(|cell| self.history.patch_of(cell.rank.version));
+        let Some((last_base, _)) = last else { return };
+        if self.replicas.proposer(env.view) == Some(env.view.own) {
+            return;
+        }
+        for (place, lag) in self.lags.iter().enumerate() {
+            let node = before.node(place);
+            let awaited = lag.awaited(env.now);
+            if (lag.is_behind() || awaited.is_some()) && self.replicas.place_of(node).is_some() {
+                self.succession.owe(node, awaited.or(lag.base()).unwrap_or(last_base));
+            }
+        }
+    }
+
+    /// Handles an answer if it belongs to owed patches. A replica that holds an older version than their base is owed
+    /// the patches from that version on.
+    #[cold]
+    pub(super) fn note_owed_answer(&mut self, from: NodeNumber, round: u32, result: &ReplicaResult<'_>) {
+        let is_answered = |sent: &OwedPatches| sent.to == from && sent.round == round;
+        let Some(place) = self.succession.sent.iter().position(is_answered) else { return };
+        let sent = self.succession.sent.swap_remove(place);
+        if let ReplicaResult::Summary(Some(holds)) = result
+            && holds.rank.version != sent.base
+            && holds.rank.version < sent.version
+        {
+            self.succession.owe(from, holds.rank.version);
+        }
+    }
+
+    /// Sends replicas the patches that they are owed. No round may be in progress.
     #[inline]
     pub(super) fn send_owed<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         while let Some((to, base)) = self.succession.owed.pop() {
             let Some(cell) = self.succession.chosen.filter(|_| env.view.is_reachable(to)) else { continue };
+            let lag = self.replicas.place_of(to).and_then(|place| self.lags.get(place));
+            let base = lag.and_then(|lag| lag.awaited(env.now)).map_or(base, |awaited| awaited.max(base));
             let Some(series) = self.history.series(base, cell.rank.version) else { continue };
-            let operation = OperationId::Proposal { slot: env.slot, round: env.next_round() };
+            let round = env.next_round();
+            self.succession.sent.retain(|sent| sent.to != to);
+            self.succession.sent.push(OwedPatches { to, round, base, version: cell.rank.version });
+            let operation = OperationId::Proposal { slot: env.slot, round };
             let (epoch, task) =
                 (self.epoch, ReplicaTask::CatchUp { base: Some(base), cell: cell.with(&series) });
             let request = ReplicaRequest {

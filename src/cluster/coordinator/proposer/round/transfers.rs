@@ -2,11 +2,13 @@
 //! that is sent because a replica is late makes further replicas late.
 //!
 //! Invariant: a round waits for a late replica for the timeout of a transfer, before it replaces that replica's
-//! answer by a transfer. The requests of the key get that time too. A broken link ends the wait.
+//! answer by a transfer. The requests of the key get that time too. A broken link ends the wait. After a
+//! patch of unknown outcome, a round also waits for the replicas that may hold it, but for less than the timeout.
 
 use super::{Phase, Proposer};
 use crate::coordinator::effects::Effects;
 use crate::coordinator::env::Env;
+use annulus_core::config::coordinator::HEDGES_IN_TIMEOUT;
 use annulus_core::config::link::EXTENSION_MAX;
 use annulus_core::config::streaming::BUSY_VALUE_BYTES_MIN;
 use annulus_core::message::peer::{Kind, Promise, ReplicaResult, Summary};
@@ -29,6 +31,19 @@ impl Proposer {
         };
         let has_time = |bytes| env.now < self.round.asked_at.after(env.config.timeout_for(bytes));
         is_due && self.long_bytes(env).is_some_and(has_time)
+    }
+
+    /// Whether the round waits for replicas that may have accepted its last patch of a long value. If it began again
+    /// from the base of that patch, no later patch would fit their cells, and each would need the whole value.
+    #[cold]
+    pub(super) fn awaits_attempt<O: Effects>(&self, env: &Env<'_, O>) -> bool {
+        seeded_bug!(AttemptOnLongValueOverlooked => return false);
+        let newest = self.promises.newest.cell.map(|cell| cell.rank.version);
+        let patch = self.attempts.last().and_then(|attempt| self.history.patch_of(attempt.version));
+        patch.is_some_and(|(base, _)| Some(base) == newest)
+            && !self.round.pending.union(self.round.parked).is_empty()
+            && env.now < self.round.asked_at.after(env.config.timeout / HEDGES_IN_TIMEOUT)
+            && self.long_bytes(env).is_some()
     }
 
     /// Gives all waiting requests the time of a transfer, if they have less than half of it. A deadline is extended

@@ -2,16 +2,19 @@
 //!
 //! Invariant: commands are evaluated as a node evaluates them, and the proposer borrows values from its own store.
 
+mod epochs;
+
 use annulus::cluster::coordinator::{
     CellAction, ChangeInput, ClientTag, Coordinator, Effect, Effects, Evaluated,
 };
 use annulus::cluster::replica::Cells;
+use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{
     Cell, Content, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult, ReplicaTask,
 };
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
-use annulus::types::{KeyHash, NodeNumber, Timestamp, Version};
+use annulus::types::{Epoch, KeyHash, NodeNumber, Timestamp, Version};
 use annulus::{decide, encode_update, resp_reply};
 use bytes::Bytes;
 
@@ -42,8 +45,12 @@ impl Effects for Node<'_> {
         self.store.value_of_version(hash, key, version)
     }
 
+    fn local_bytes(&self, _: KeyHash, key: &[u8]) -> usize {
+        Cells::inspect(self.store, key, |cell| cell.map_or(0, |cell| cell.value().len()))
+    }
+
     fn decide(&mut self, input: &ChangeInput<'_>, evaluated: &mut Evaluated) -> CellAction {
-        decide(input, 2 * LARGE, Bytes::copy_from_slice, evaluated)
+        decide(input, 4 * LARGE, Bytes::copy_from_slice, evaluated)
     }
 }
 
@@ -53,19 +60,25 @@ struct Proposer<'s> {
     node: Node<'s>,
     /// The number of whole values that were delivered, in either direction.
     wholes: usize,
+    /// The epoch of the replicas.
+    epoch: Epoch,
 }
 
 impl<'s> Proposer<'s> {
     /// The proposer on the first of the nodes that it reaches. A higher `writer` has higher ballots.
     fn new(stage: &'s Stage, reached: &[NodeNumber], writer: u32) -> Self {
-        let view = view(reached[0], reached);
+        Self::with_view(stage, view(reached[0], reached), writer)
+    }
+
+    fn with_view(stage: &'s Stage, view: RoutingView, writer: u32) -> Self {
+        let store = stage.store(view.own);
         let (coordinator, sink) = coordinator(view, writer, writer.into());
-        Self { stage, coordinator, node: Node { store: stage.store(reached[0]), sink }, wholes: 0 }
+        Self { stage, coordinator, node: Node { store, sink }, wholes: 0, epoch: stage.epoch }
     }
 
     fn propose(&mut self, command: &str) {
         let change =
-            encode_update(format!("{command}\r\n").as_bytes(), WALL, LARGE).expect("it is an update");
+            encode_update(format!("{command}\r\n").as_bytes(), WALL, 4 * LARGE).expect("it is an update");
         let proposal = proposal_of(KEY, Proposed::Change(&change));
         self.coordinator.propose(ClientTag(0), None, self.node.store.hash(KEY), &proposal, &mut self.node);
     }
@@ -83,7 +96,7 @@ impl<'s> Proposer<'s> {
     fn serve(&mut self, node: NodeNumber, messages: &[Vec<u8>]) {
         for bytes in messages {
             self.wholes += usize::from(bytes.len() >= LARGE);
-            self.answer(node, &self.stage.serve(node, bytes));
+            self.answer(node, &self.stage.serve_in(self.epoch, node, bytes));
         }
     }
 
@@ -98,6 +111,11 @@ impl<'s> Proposer<'s> {
     /// Proposes a command, and delivers messages until none waits for these nodes.
     fn run(&mut self, command: &str, nodes: &[NodeNumber]) {
         self.propose(command);
+        self.deliver_all(nodes);
+    }
+
+    /// Delivers messages until none waits for these nodes.
+    fn deliver_all(&mut self, nodes: &[NodeNumber]) {
         while self.node.sink.sent.iter().any(|(to, _)| nodes.contains(to)) {
             self.deliver(nodes);
         }
