@@ -840,6 +840,8 @@ pub enum SeededBug {
     TakenShardEndsWakeUps,
     /// A change of a user that the node knows only in an older revision is refused.
     OutdatedUserChangeRefused,
+    /// A change of outdated users is refused if the leader's denial comes so late that the request was repeated.
+    RepeatedUserChangeRefused,
     /// The requests of a series run one by one as soon as it has found a shard taken.
     TakenShardEndsSeries,
     /// MGET and EXISTS do not check that the keys which they have read without locks were so at one moment.

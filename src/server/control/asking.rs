@@ -40,7 +40,7 @@ struct Pending {
     sent: bool,
     /// Whether it waits for an earlier change of the same setting.
     is_behind: bool,
-    /// Whether a denial was logged, after which it is still repeated.
+    /// Whether a leader has denied it. A report is then still repeated, and a change of users is not.
     was_denied: bool,
     /// Whether it is unknown if the users that have allowed it are those of the cluster.
     is_provisional: bool,
@@ -49,6 +49,8 @@ struct Pending {
     /// For a change of users, the task of its first requester, and how many copies a leader has not answered.
     again: Option<Box<UserTask>>,
     unanswered: u32,
+    /// Whether a copy was answered without a denial, so that it may have been applied.
+    was_taken: bool,
 }
 
 /// A change of users that was made from the revision `since`, and waits until the node has a later one.
@@ -94,6 +96,15 @@ impl Pending {
     fn is_outdated(&self, denial: &Denial) -> bool {
         seeded_bug!(OutdatedUserChangeRefused => return false);
         matches!(denial, Denial::UserChanged(_)) && self.again.is_some() && self.unanswered == 0
+    }
+
+    /// Whether it will be outdated if the copies that are on their way are denied too.
+    fn awaits_denials(&self, denial: &Denial) -> bool {
+        seeded_bug!(RepeatedUserChangeRefused => return false);
+        matches!(denial, Denial::UserChanged(_))
+            && self.again.is_some()
+            && self.unanswered > 0
+            && !self.was_taken
     }
 
     /// The error if it is given up: `reason`, unless it was sent.
@@ -223,6 +234,7 @@ impl Wanted {
             arrival: None,
             again,
             unanswered: 0,
+            was_taken: false,
         });
         self.ask_at = now;
     }
@@ -232,6 +244,10 @@ impl Wanted {
         let Some(place) = self.pending.iter().position(|pending| pending.id == id) else { return false };
         let pending = &mut self.pending[place];
         pending.unanswered = pending.unanswered.saturating_sub(1);
+        if pending.awaits_denials(denial) {
+            pending.was_denied = true;
+            return true;
+        }
         if !std::mem::replace(&mut pending.was_denied, true) && !pending.is_outdated(denial) {
             tracing::warn!("leader rejected {}: {denial}", pending.command);
         }
@@ -244,6 +260,13 @@ impl Wanted {
         let pending = self.pending.remove(place);
         self.deny(pending, denial.clone());
         true
+    }
+
+    /// Handles an answer of a leader that is no denial.
+    pub(super) fn taken(&mut self, id: u32) {
+        if let Some(pending) = self.pending.iter_mut().find(|pending| pending.id == id) {
+            pending.was_taken = true;
+        }
     }
 
     /// Tells the clients of a denial, but for the one whose change can be made again.
@@ -319,13 +342,17 @@ impl Wanted {
                     self.deny(pending, denial);
                     continue;
                 }
+                Some(ChangeStatus::NotLeader(_)) if pending.was_denied && pending.again.is_some() => {}
                 Some(ChangeStatus::NotLeader(Some(leader))) => {
                     let request = pending.request(core, left);
                     if core.lines.send_to(leader, &request) {
                         pending.note_sent();
                     }
                 }
-                Some(ChangeStatus::InProgress) => pending.note_sent(),
+                Some(ChangeStatus::InProgress) => {
+                    pending.note_sent();
+                    pending.was_taken = true;
+                }
                 Some(ChangeStatus::NotLeader(None)) | None => {}
             }
             if pending.until.is_none_or(|until| now < until) {

@@ -443,7 +443,7 @@ impl Control {
             ChangeResponse::Denied(_) | ChangeResponse::Done(_) => {
                 core.limited_log.warn(now, &"ignored an answer that matches no request");
             }
-            ChangeResponse::Retry | ChangeResponse::NotLeader(_) => {}
+            ChangeResponse::Retry | ChangeResponse::NotLeader(_) => self.wanted.taken(id),
         }
         Ok(())
     }

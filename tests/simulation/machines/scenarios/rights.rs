@@ -10,6 +10,7 @@ use super::{Scenario, ensure, keys};
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};
 use crate::machines::connection::Connection;
 use crate::machines::faults::set_cut;
+use crate::machines::traps::{Trap, held_if};
 
 const OUTLIVES: &str = "a script has used a right that its node had revoked";
 
@@ -65,6 +66,33 @@ fn a_user_is_changed_through_a_node_that_has_not_learnt_of_its_last_change() {
             .holds()
             .finds(SeededBug::OutdatedUserChangeRefused, "changed at the same time");
     }
+}
+
+/// The same while the leader's answers are held up too, so that the node repeats its request.
+fn change_behind_a_slow_link(cluster: &Rc<Cluster>) -> Verdict {
+    let leader = cluster.describe(0).and_then(|it| it.leader);
+    let leader = (0..3).find(|node| Some(name(*node)) == leader).ok_or("there is no leader")?;
+    let slow = (leader + 1) % 3;
+    let mut client = connect(cluster, slow)?;
+    let trap = Trap::set(cluster, move |sent| held_if(sent.to == slow));
+    send_all(&mut connect(cluster, leader)?, "ACL SETUSER user on allkeys +get")?;
+    post_all(&client, "ACL SETUSER user +set")?;
+    cluster.sleep_ms(250);
+    drop(trap);
+    let reply = client.reply().map_err(|error| error.to_string())?;
+    ensure(reply == Reply::ok(), &format!("the reply is {reply:?}"))?;
+    let allows = |command: &[&str]| cluster.call(slow, &[&["ACL", "DRYRUN", "user"], command].concat());
+    ensure(
+        [allows(&["GET", "k"]), allows(&["SET", "k", "v"])] == [Some(Reply::ok()), Some(Reply::ok())],
+        FORGETS,
+    )
+}
+
+#[test]
+fn a_user_is_changed_through_a_node_that_hears_late_from_the_leader() {
+    Scenario(Layout::default(), change_behind_a_slow_link)
+        .holds()
+        .finds(SeededBug::RepeatedUserChangeRefused, "changed at the same time");
 }
 
 const FORGETS: &str = "a node has forgotten a change of users";
