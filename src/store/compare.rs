@@ -13,6 +13,8 @@ use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WriterId};
 
 /// A process collects so many bytes of dead cells without a record. They are not worth a write to the disk.
 const UNRECORDED_BYTES_MAX: u64 = 1 << 20;
+/// Nor more than this part of the limit of dead cells, so that a restart finds room for them in a small store too.
+const UNRECORDED_PART: u64 = 16;
 
 /// Whether a floor covers a dead cell: every replica may drop it.
 fn is_collected(cell: &Cell, floor: CollectionFloor) -> bool {
@@ -147,7 +149,8 @@ impl Store {
     /// Once there were many, the journal gets their removal, because a restart would otherwise load all that the log
     /// has. That is as safe as a snapshot, which lacks them too. A full disk keeps its space for clients' removals.
     pub fn collect(&self, sweeper: &mut Sweeper, slots_max: usize) -> u64 {
-        let records = self.floors.collected_bytes() > UNRECORDED_BYTES_MAX
+        let part = self.dead_bytes_max().map_or(u64::MAX, |bytes| bytes / UNRECORDED_PART);
+        let records = self.floors.collected_bytes() > part.min(UNRECORDED_BYTES_MAX)
             && self.journal().is_on()
             && self.journal().check_space().is_ok();
         self.sweep_shards(sweeper, slots_max, |shard| {
