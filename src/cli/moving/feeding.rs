@@ -232,9 +232,10 @@ impl RunningExport<'_> {
         note(&format!("the destination {doubt}, so all keys are compared"));
         let mut source = Server::of_target(source).map_err(refused)?;
         source.name = "the source".into();
+        let libraries = self.receiver.libraries().to_vec();
         let comparison = FinalComparison {
             source: &source,
-            libraries: &self.receiver.libraries().to_vec(),
+            libraries: &libraries,
             copy: destination,
             earlier_libraries: self.receiver.earlier_libraries(),
         };

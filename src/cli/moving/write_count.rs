@@ -73,11 +73,11 @@ fn digest_of(figures: &[Info]) -> Option<u64> {
 impl Baseline {
     /// Has these processes begin to count. Their connections must stay open while `own_writes` rises.
     pub(super) fn begin<'c>(processes: impl Iterator<Item = &'c mut CommandClient>) -> Self {
-        let mut have_begun = true;
-        let figures = figures_of(processes.map(|client| {
+        let (mut processes, mut have_begun) = (processes.collect::<Vec<_>>(), true);
+        for client in &mut processes {
             have_begun &= matches!(client.call(&[b"CAPTURE", b"COUNT"]), Ok(CommandReply::Status(_)));
-            client
-        }));
+        }
+        let figures = figures_of(processes.into_iter());
         // A request that has begun earlier is not counted, and a blocked pop would take what the move writes.
         let is_idle = sum(&figures, "blocked_clients") + sum(&figures, "unfinished_commands") == 0;
         let have_told = !figures.is_empty() && figures.iter().all(|it| it.get("evicted_keys").is_some());

@@ -285,8 +285,8 @@ impl Wanted {
         self.answers.extend(requesters.iter().map(|requester| (*requester, outcome.clone())));
     }
 
-    /// Sends the requests if it is time to, and checks which ones are done.
-    pub(super) fn retry(&mut self, core: &mut Core, now: Timestamp) -> io::Result<()> {
+    /// Learns from the log whether the node began with the right users, and which settings have been applied.
+    fn follow_log(&mut self, core: &mut Core) {
         if core.admitted {
             self.were_users_right
                 .get_or_insert(core.log.topology().users.revision == self.first_users_revision);
@@ -298,6 +298,11 @@ impl Wanted {
                 self.answer(&pending.requesters, &Ok(()));
             }
         }
+    }
+
+    /// Sends the requests if it is time to, and checks which ones are done.
+    pub(super) fn retry(&mut self, core: &mut Core, now: Timestamp) -> io::Result<()> {
+        self.follow_log(core);
         let due = now >= self.ask_at;
         if self.pending.is_empty() || !due && !core.changed {
             return Ok(());

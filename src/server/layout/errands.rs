@@ -171,7 +171,7 @@ impl Errands {
                 });
             }
             (_, Some(_)) if running.errand.asks_primary => {
-                running.reply_with_settings(engine, connections, &[])
+                running.reply_with_settings(engine, connections, &[]);
             }
             (_, Some(node)) => {
                 let snapshot = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
@@ -184,7 +184,7 @@ impl Errands {
             }
             (_, None) => match answers.find(|answer| *answer != MemberAnswer::Yes) {
                 Some(MemberAnswer::Settings(theirs)) => {
-                    running.reply_with_settings(engine, connections, &theirs)
+                    running.reply_with_settings(engine, connections, &theirs);
                 }
                 Some(MemberAnswer::Refused(why)) => {
                     running.end(engine, connections, Err(AdminError::OfMember(why).into()));

@@ -48,6 +48,16 @@ pub(crate) enum Behind {
     Failure(Failure),
 }
 
+impl Behind {
+    /// How many bytes are needed before parsing continues, and how far they were parsed.
+    pub(crate) fn parsed(&self) -> (usize, ParseProgress) {
+        match *self {
+            Self::Incomplete { needed, progress } => (needed, progress),
+            Self::Unseen | Self::Failure(_) => (0, ParseProgress::default()),
+        }
+    }
+}
+
 /// The requests of one connection in a turn.
 pub(crate) struct Span {
     pub(crate) connection: usize,

@@ -263,23 +263,15 @@ impl Intake {
         if let Some(Kind::Command(id)) = batch.requests[span.first..span.end].last().map(|last| last.kind) {
             connection.session.details.command = Some(id);
         }
-        // How far the rest was parsed, and how many bytes are needed before parsing continues.
-        let (mut needed, mut progress) = (0, ParseProgress::default());
-        match &span.behind {
-            _ if stopped_at.is_some() => {}
-            Behind::Unseen => {}
-            Behind::Incomplete { needed: bytes, progress: further } => {
-                (needed, progress) = (*bytes, *further);
+        let behind = if stopped_at.is_some() { &Behind::Unseen } else { &span.behind };
+        if let Behind::Failure(failure) = behind {
+            if let Failure::Foreign(name) = failure {
+                log_foreign(engine, &mut connections.limited_log, name);
             }
-            Behind::Failure(failure) => {
-                if let Failure::Foreign(name) = failure {
-                    log_foreign(engine, &mut connections.limited_log, name);
-                }
-                // A client that was authenticated in this turn may continue with a request that was too long before. An
-                // error after a pause is found again, and reported, when the pause has ended.
-                if pause.is_none() && authenticated == connection.session.is_authenticated() {
-                    fail(engine, connection, &mut output, failure);
-                }
+            // A client that was authenticated in this turn may continue with a request that was too long before. An
+            // error after a pause is found again, and reported, when the pause has ended.
+            if pause.is_none() && authenticated == connection.session.is_authenticated() {
+                fail(engine, connection, &mut output, failure);
             }
         }
         if let Some(pause) = pause {
@@ -291,6 +283,7 @@ impl Intake {
         let rest = stopped_at.unwrap_or(consumed);
         if rest < length && !connection.session.closing {
             let start = if let Source::Arena(start) = source { start } else { 0 };
+            let (needed, progress) = behind.parsed();
             connection.input =
                 rest_of(&self.input, &mut self.spare_inputs, own, start + rest..start + length, needed);
             (connection.input.needed, connection.input.progress) = (needed, progress);

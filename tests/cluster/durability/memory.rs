@@ -1,14 +1,14 @@
 //! The nodes of a ring and the members of a mirror restart in the memory that they ran in.
 
 use rustix::process::Signal;
-use support::harness::{Reply, call, wait_until};
+use support::harness::{Process, Reply, call, wait_until};
 
 use crate::cluster::mirror_operations::{has_all_keys, mirror, primary, settle};
 use crate::cluster::nodes::Cluster;
 use crate::node::durability::memory::{assert_peak_within, write_passing};
 
 fn restart_all(cluster: &mut Cluster) {
-    let peaks: Vec<_> = cluster.nodes.iter().map(|node| node.peak_resident_bytes()).collect();
+    let peaks: Vec<_> = cluster.nodes.iter().map(Process::peak_resident_bytes).collect();
     cluster.end(Signal::TERM, 0..peaks.len());
     (0..peaks.len()).for_each(|node| cluster.restart(node));
     settle(cluster, 0);

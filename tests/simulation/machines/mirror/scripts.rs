@@ -38,7 +38,7 @@ impl Scripts {
                 match open.call(&["EVALSHA", sha, "0", ""]).ok()? {
                     Reply::Bulk(_) => self.found.set(self.found.get() + 1),
                     other => {
-                        _ = self.violation.borrow_mut().get_or_insert(format!("EVALSHA gives {other:?}"))
+                        _ = self.violation.borrow_mut().get_or_insert(format!("EVALSHA gives {other:?}"));
                     }
                 }
             }
