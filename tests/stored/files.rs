@@ -238,8 +238,13 @@ fn the_files_of_protocol_25_open() {
 }
 
 #[test]
+fn the_files_of_protocol_26_open() {
+    opens("protocol-26", 26, Stores::Collections);
+}
+
+#[test]
 fn the_mirrors_of_all_protocols_open_whole() {
-    (18..=25).for_each(|protocol| mirror_opens_whole(&format!("protocol-{protocol}/mirror")));
+    (18..=26).for_each(|protocol| mirror_opens_whole(&format!("protocol-{protocol}/mirror")));
 }
 
 fn mirror_opens_whole(name: &str) {
