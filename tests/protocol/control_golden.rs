@@ -442,7 +442,7 @@ fn handshakes() {
         let handshake = Handshake { purpose, cluster: ClusterId(7), node: NodeNumber(3), process_id };
         let mut bytes = encode_handshake(&handshake);
         let rest = "03 00 07 00 00 00 00 00 00 00 02 01 00 00 00 00 00 00 11 00 00 00 00 00 00 00";
-        assert_eq!(hex(&bytes), format!("8B 41 4E 50 19 {number} {rest}"));
+        assert_eq!(hex(&bytes), format!("8B 41 4E 50 1A {number} {rest}"));
         assert_eq!(decode_handshake(&bytes), Ok(handshake));
         // Release 0.5 speaks the versions 12 to 17.
         (bytes[4], bytes[24]) = (17, 12);
