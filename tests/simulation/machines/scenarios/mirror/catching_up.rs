@@ -224,8 +224,12 @@ fn name_a_distant_heir(cluster: &Rc<Cluster>) -> Verdict {
         matches!(cluster.call(away, &["AT", "one", "EXISTS", "long"]), Some(Reply::Integer(_)))
     })?;
     let _operator = post(cluster, primary, &["CLUSTER", "SWITCH-OVER", &name(away)])?;
-    cluster.sleep_ms(500);
-    ensure(tries_write(cluster, primary, 500)?, "clients wait for the heir")
+    // A hand-over begins with up to 1.5 s for the scripts, in which clients are served anyway.
+    for _ in 0..4 {
+        cluster.sleep_ms(500);
+        ensure(tries_write(cluster, primary, 500)?, "clients wait for the heir")?;
+    }
+    Ok(())
 }
 
 #[test]
