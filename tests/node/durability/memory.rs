@@ -94,7 +94,9 @@ fn the_holes_that_removed_keys_leave_between_others_do_not_add_up() {
         client.set_all((0..count).map(key), &[&value], 100);
         let removed = (0..count).filter(|key| key % (60_000 / value.len()) != 0).map(key);
         client.call(&Vec::from_iter(["DEL".to_owned()].into_iter().chain(removed))).number();
-        wait_until("the slabs are emptied", || process.resident_bytes() < idle_bytes + (32 << 20));
+        wait_until("the slabs are emptied", || {
+            client.info("unused_memory_slabs") < 4 << 20 && process.resident_bytes() < idle_bytes + (32 << 20)
+        });
     }
     let (before, keys) = (process.peak_resident_bytes(), call(&mut client, "DBSIZE"));
     end(process, Signal::TERM);
