@@ -888,8 +888,8 @@ pub enum SeededBug {
     StaleScriptsKept,
     /// A primary stops its clients before its heir has the scripts.
     ScriptsSentInPause,
-    /// The next primary does not go on with CLIENT PAUSE.
-    PauseLeftBehind,
+    /// A former primary still has its CLIENT PAUSE when it is the primary again.
+    PauseOutlivesTerm,
     /// A new primary learns only with its next heartbeat that a majority has files.
     DurabilityKnownAtBeats,
     /// A new primary takes a member for missing that has not connected yet.

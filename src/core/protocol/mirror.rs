@@ -8,7 +8,6 @@
 //! ```
 
 use std::borrow::Cow;
-use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -101,19 +100,8 @@ pub enum ToFollower {
 pub struct ServerState {
     /// The digest of its cache of scripts.
     pub scripts_digest: u64,
-    /// What is left of a CLIENT PAUSE.
-    pub pause: Option<PauseLeft>,
     /// The nodes that are in step, and will follow the next primary.
     pub in_step: Vec<NodeNumber>,
-}
-
-/// The rest of a CLIENT PAUSE.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct PauseLeft {
-    /// Whether reads wait too.
-    pub holds_reads: bool,
-    /// How long it lasts.
-    pub time: Duration,
 }
 
 /// Encodes the sources of scripts, each behind a length of 4 bytes.
@@ -292,10 +280,9 @@ fn scripts_and_the_state_of_a_server_have_the_documented_bytes() {
     assert_eq!(decode_scripts(&scripts), Some(sources.to_vec()));
     assert!([1, 4, 11, 13].iter().all(|end| decode_scripts(&scripts[..*end]).is_none()));
 
-    let pause = Some(PauseLeft { holds_reads: false, time: Duration::from_secs(9) });
-    let state = ServerState { scripts_digest: 5, pause, in_step: vec![NodeNumber(2)] };
+    let state = ServerState { scripts_digest: 5, in_step: vec![NodeNumber(2)] };
     let frame = encode_streamed(&ToFollower::ServerState, &[&postcard::to_stdvec(&state).unwrap()]);
-    assert_eq!(frame[8..], *b"\x0b\x05\x01\0\x09\0\x01\x02");
+    assert_eq!(frame[8..], *b"\x0b\x05\x01\x02");
     let answers = [ToPrimary::Scripts { digest: 5 }, ToPrimary::HasServerState];
     assert_eq!(answers.map(|head| encode_streamed(&head, &[]).split_off(8)), [vec![4, 5], vec![5]]);
 }

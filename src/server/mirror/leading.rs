@@ -232,7 +232,7 @@ impl Leading {
             if !host.cluster.is_told_to_stop.load(Ordering::Relaxed) {
                 in_step.push(host.cluster.own.node);
             }
-            self.server_state = Some(server_state::hand_over(host, self.term, in_step, now));
+            self.server_state = Some(server_state::hand_over(host, self.term, in_step));
         }
         self.lack_scripts.clear();
         for feed in self.feeds.iter_mut().filter(|feed| feed.takes_scripts()) {

@@ -1,7 +1,7 @@
-//! Brings the next primary what a session may rely on beyond the keys: the cache of scripts, and CLIENT PAUSE.
+//! Brings the next primary what a session may rely on beyond the keys: the cache of scripts, and who is in step.
 //!
 //! Invariant: a primary continues RESP sessions only if it has exactly the state that their last primary had when its
-//! workers were quiet. Any other new primary begins without scripts and without a pause, as a restarted server does.
+//! workers were quiet. Any other new primary begins without scripts, as a restarted server does.
 //! Scripts travel in the streams as they are added, so a hand-over sends little more than their digest.
 //!
 //! ```text
@@ -11,15 +11,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use crate::mirror::host::Host;
 use crate::mirror::link::StreamEnd;
-use crate::shared::client_pause::Paused;
 use crate::shared::mirror::sessions::HandedOver;
 use annulus_core::config::mirror::{QUEUED_BYTES_MAX, SCRIPTS_PIECE_BYTES};
-use annulus_core::message::trace::Work;
-use annulus_core::protocol::mirror::{PauseLeft, ServerState, ToFollower, decode_scripts, encode_scripts};
+use annulus_core::protocol::mirror::{ServerState, ToFollower, decode_scripts, encode_scripts};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{NodeNumber, Timestamp};
@@ -91,14 +88,10 @@ impl StateFeed {
 }
 
 /// The state of a primary whose workers are quiet. It keeps that too, in case it is chosen after all.
-pub(super) fn hand_over(host: &Host, term: u64, in_step: Vec<NodeNumber>, now: Timestamp) -> ServerState {
+pub(super) fn hand_over(host: &Host, term: u64, in_step: Vec<NodeNumber>) -> ServerState {
     library(host).drop_flushed(flushes(host));
-    let pause = host.shared.clients.pause.at(now).map(|(paused, until)| PauseLeft {
-        holds_reads: paused == Paused::All,
-        time: Duration::from_nanos(until.nanos_since(now)),
-    });
-    let state = ServerState { scripts_digest: library(host).digest(), pause, in_step };
-    *host.mirror().sessions.handed_over() = Some(HandedOver { term, state: state.clone(), at: now });
+    let state = ServerState { scripts_digest: library(host).digest(), in_step };
+    *host.mirror().sessions.handed_over() = Some(HandedOver { term, state: state.clone() });
     state
 }
 
@@ -118,7 +111,7 @@ pub(super) fn receive_scripts(host: &Host, replaces: bool, sources: &[u8]) -> Op
 /// On a follower, keeps the state that the primary of a term hands over; `None` if it is malformed.
 pub(super) fn receive_state(host: &Host, term: u64, bytes: &[u8]) -> Option<()> {
     let state = postcard::from_bytes(bytes).ok()?;
-    *host.mirror().sessions.handed_over() = Some(HandedOver { term, state, at: host.clock.now() });
+    *host.mirror().sessions.handed_over() = Some(HandedOver { term, state });
     Some(())
 }
 
@@ -138,17 +131,12 @@ pub(super) fn take_over(host: &Host, handed_back: Option<u64>) -> Vec<NodeNumber
     } else {
         library(host).clear(flushes(host));
     }
-    let Some(HandedOver { state, at, .. }) = handed_over else { return Vec::new() };
-    let pause = state.pause;
-    seeded_bug!(PauseLeftBehind => let pause = None);
-    if let Some(PauseLeft { holds_reads, time }) = pause {
-        let paused = if holds_reads { Paused::All } else { Paused::Writes };
-        host.shared.pause_clients(host.clock.now(), paused, at.after(time), Work::Pause.into());
-    }
-    state.in_step
+    handed_over.map(|it| it.state.in_step).unwrap_or_default()
 }
 
-/// Ends the pause of a node that has ceased to be the primary.
+/// Ends the CLIENT PAUSE of a node that has ceased to be the primary. The next primary has none: operators pause writes
+/// in order to switch over, as they do with Redis, and count on that to end the pause.
 pub(super) fn step_down(host: &Host) {
+    seeded_bug!(PauseOutlivesTerm => return);
     host.shared.end_client_pause(host.clock, Timestamp(u64::MAX));
 }

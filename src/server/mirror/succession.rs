@@ -85,7 +85,7 @@ impl Abdication {
             && leading.fit_followers(now).any(|(node, state)| node == self.heir && state.held == last)
     }
 
-    /// What the heir has of the scripts and the pause.
+    /// What the heir has of the scripts and the rest of this node's state.
     fn state_of_heir(self, leading: &Leading) -> StateFeed {
         leading.feeds.iter().find(|feed| feed.node == self.heir).map(|it| it.server_state).unwrap_or_default()
     }

@@ -9,25 +9,23 @@ use std::sync::{Mutex, MutexGuard};
 use super::lock;
 use annulus_cluster::mirror::Gathering;
 use annulus_core::protocol::mirror::ServerState;
-use annulus_core::types::Timestamp;
 
 pub(crate) struct MovingSessions {
     /// On the last primary, the term in which each worker will change and publish nothing more.
     pub(crate) quiet: TermOfWorkers,
     /// On a follower, the term whose sessions each worker has passed on.
     pub(crate) passed_on: TermOfWorkers,
-    /// On the next primary, the term whose scripts and pause it goes on with, or 0.
+    /// On the next primary, the term whose scripts it goes on with, or 0.
     pub(crate) continued_term: AtomicU64,
     gathering: Mutex<Option<Gathering>>,
     handed_over: Mutex<Option<HandedOver>>,
 }
 
-/// The state that the primary of a term has handed over, and when this node has got it.
+/// The state that the primary of a term has handed over.
 #[derive(Clone)]
 pub(crate) struct HandedOver {
     pub(crate) term: u64,
     pub(crate) state: ServerState,
-    pub(crate) at: Timestamp,
 }
 
 /// A term for each worker.

@@ -1,4 +1,4 @@
-//! A connection that survives a change of the primary finds the scripts, the pause and the promises that it knows.
+//! A connection that survives a change of the primary finds the scripts and the promises that it knows.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use support::harness::Reply;
 
 use super::stalls::{Stalled, Stalls};
 use super::switch_overs::{ask, client, everywhere, expect, next, says, scenario, send, switch_over};
-use super::{crash, member, mirror, post, reply_within, roles, successor, watch};
+use super::{crash, member, mirror, post, reply_within, roles, successor, tries_write, watch};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::scenarios::{Scenario, ensure};
@@ -144,25 +144,22 @@ fn scripts_travel_before_the_pause() {
     scenario(hand_over_many_scripts).holds().finds(SeededBug::ScriptsSentInPause, "waited for the scripts");
 }
 
-/// A pause outlasts one switch-over, and its end another one.
+/// An operator pauses writes in order to switch over, and later switches back.
 fn pause_writes(cluster: &Rc<Cluster>) -> Verdict {
     let [first, second, third] = roles(cluster)?;
-    let mut operator = client(cluster, third, &["CLIENT PAUSE 60000 WRITE"])?;
+    let _operator = client(cluster, third, &["CLIENT PAUSE 60000 WRITE"])?;
     let mut writer = post(cluster, third, &["INCR", "count"])?;
     cluster.sleep_ms(20);
     switch_over(cluster, second)?;
-    cluster.sleep_ms(100);
-    expect(&says(&mut operator, "GET count")?, "null", "a write has passed the pause")?;
-    says(&mut operator, "CLIENT UNPAUSE")?;
     expect(&next(&mut writer)?, ":1", "a paused write is lost")?;
     cluster.wait_until_healthy()?;
     switch_over(cluster, first)?;
-    expect(&says(&mut writer, "INCR count")?, ":2", "the pause is back")
+    ensure(tries_write(cluster, first, 500)?, "the pause is back")
 }
 
 #[test]
-fn a_pause_of_clients_goes_on_at_the_next_primary() {
-    scenario(pause_writes).holds().finds(SeededBug::PauseLeftBehind, "passed the pause");
+fn a_pause_of_clients_ends_with_its_primary() {
+    scenario(pause_writes).holds().finds(SeededBug::PauseOutlivesTerm, "the pause is back");
 }
 
 /// These requests wait for the next primary, and the third member's stream reaches that late.
