@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use support::harness::{Process, Reply, call, wait_until};
 
-use crate::cluster::mirror_operations::{has_all_keys, mirror, primary, settle};
+use crate::cluster::mirror_operations::{KEYS, has_all_keys, mirror, primary, settle};
 use crate::cluster::nodes::Cluster;
 use crate::node::durability::memory::{assert_peak_within, write_passing};
 
@@ -35,9 +35,10 @@ fn the_members_of_a_mirror_load_only_the_removals_of_their_primary() {
     write_passing(&mut cluster.resp(primary(&cluster, 0)), 1000);
     restart_all(&mut cluster);
     has_all_keys(&cluster, 0);
-    let keys = call(&mut cluster.resp(0), "DBSIZE");
+    // The last of the passing keys may have been loaded, and count until the primary has removed them.
+    let keys = Reply::Integer(KEYS as i64);
     for node in 0..3 {
-        wait_until("it has the same keys", || call(&mut cluster.resp(node), "AT one DBSIZE") == keys);
+        wait_until("it has only the lasting keys", || call(&mut cluster.resp(node), "AT one DBSIZE") == keys);
         assert_eq!(
             cluster.resp(node).info("mirror_differences") + cluster.resp(node).info("mirror_copies"),
             0
