@@ -6,6 +6,7 @@
 
 mod culprit;
 mod lookout;
+mod wait;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -16,6 +17,7 @@ use crate::types::{NodeNumber, Timestamp};
 
 pub use culprit::{Culprit, UsedKey, Work};
 pub use lookout::Lookout;
+pub use wait::WaitReason;
 
 /// The first byte of a reply to `LATENCY TRACE`. It changes whenever the records do. Earlier ones only lack some.
 pub const FORMAT: u8 = 4;

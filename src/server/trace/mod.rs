@@ -11,4 +11,5 @@ pub(crate) mod commands;
 pub(crate) mod laps;
 pub(crate) mod shared;
 pub(crate) mod stalls;
+mod waits;
 pub(crate) mod worker;
