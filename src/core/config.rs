@@ -287,6 +287,22 @@ pub mod store {
     pub const LOCK_TRIES: u32 = 64;
     /// See [`LOCK_TRIES`].
     pub const PAUSES_PER_LOCK_TRY: u32 = 8;
+    /// It repeats so many tries in one turn at most, which take about a millisecond.
+    pub const LOCK_TRIES_PER_TURN: u64 = 3072;
+
+    /// So many tries may pass the queue of a shard while its next sleeper wakes up. As many short commands take about
+    /// as long as that.
+    pub const QUEUE_PASSES_MAX: u32 = 1024;
+
+    /// After background work has skipped a shard so often in a row, a thread that may sleep waits for that shard.
+    pub const SKIPS_MAX: u8 = 3;
+    /// A skipped shard counts as so many slots of a sweep's step.
+    pub const SLOTS_PER_SKIP: usize = 32;
+
+    /// A search for keys to evict ends when it has skipped so many taken shards …
+    pub const SKIPPED_SHARDS_MAX: u32 = 32;
+    /// … and an eviction is blocked after so many such searches in a row that have found nothing.
+    pub const BLOCKED_SAMPLES_MAX: u32 = 8;
 
     /// How often DBSIZE tries to count the keys without a lock.
     pub const COUNT_TRIES: u32 = 16;

@@ -886,6 +886,10 @@ pub enum SeededBug {
     ScriptFlushUntold,
     /// A member that becomes the primary without a hand-over keeps the scripts that it has.
     StaleScriptsKept,
+    /// A full cache refuses a write because the shards from which it would evict are taken.
+    TakenShardRefusesWrite,
+    /// Background work skips a taken shard for ever.
+    SkippedShardStarves,
     /// A primary stops its clients before its heir has the scripts.
     ScriptsSentInPause,
     /// A former primary still has its CLIENT PAUSE when it is the primary again.

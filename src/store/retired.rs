@@ -5,12 +5,13 @@
 //! nothing of it can be freed, because a reader stands still, writers wait before they lock a shard.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crossbeam::utils::CachePadded;
 
 use crate::cell::Cell;
+use crate::congestion::Congestion;
 use crate::grace::Grace;
 use crate::lock_free::slots::{OwnedView, bytes_of};
 use crate::memory::own_domain;
@@ -62,13 +63,18 @@ pub(crate) struct Retired {
     /// Bytes in batches. It changes once for each batch.
     bytes: CachePadded<AtomicUsize>,
     bytes_max: AtomicUsize,
-    is_over_bound: AtomicBool,
+    /// Says whether those bytes have passed the bound.
+    pub(crate) congestion: Congestion,
 }
 
 impl Default for Retired {
     fn default() -> Self {
-        let (queues, bytes, is_over_bound) = Default::default();
-        Self { queues, bytes, bytes_max: AtomicUsize::new(BYTES_MAX), is_over_bound }
+        Self {
+            queues: Default::default(),
+            bytes: CachePadded::default(),
+            bytes_max: AtomicUsize::new(BYTES_MAX),
+            congestion: Congestion::default(),
+        }
     }
 }
 
@@ -109,7 +115,7 @@ impl Retired {
         queue.batches.push_back((grace, amount));
         let bytes = self.bytes.fetch_add(amount.bytes, Ordering::Relaxed) + amount.bytes;
         if bytes > self.bytes_max.load(Ordering::Relaxed) {
-            self.is_over_bound.store(true, Ordering::Relaxed);
+            self.congestion.set_over_bound(true);
         }
     }
 
@@ -143,9 +149,8 @@ impl Retired {
     }
 
     /// Whether a writer may go on.
-    #[inline(always)]
     pub(crate) fn admits_writer(&self) -> bool {
-        !self.is_over_bound.load(Ordering::Relaxed) || self.make_room()
+        !self.congestion.is_over_bound() || self.make_room()
     }
 
     #[cold]
@@ -154,7 +159,7 @@ impl Retired {
             return self.free_some() > 0;
         }
         // If another thread passes the bound just now, its next batch says so again.
-        self.is_over_bound.store(false, Ordering::Relaxed);
+        self.congestion.set_over_bound(false);
         true
     }
 }

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use crossbeam::utils::CachePadded;
 use dashmap::{DashMap, RwLock};
 
-pub use self::locks::{Access, Patience, ShardTaken};
+pub use self::locks::Access;
 pub(crate) use self::locks::{Writing, slept};
 pub(crate) use self::sampling::{Evictable, sample_number};
 pub(crate) use self::several::{HeldShards, Locked};
@@ -37,10 +37,13 @@ use crate::journal::Journal;
 use crate::lock_free::slots::Slot;
 use crate::lock_free::undo::Mark;
 use crate::observers::Observers;
+pub use crate::patience::{Patience, ShardTaken};
 use crate::shard::{Detached, Head, Settled, Shard, prefetch};
 use crate::shard_notes::ShardNotes;
+use crate::shard_queue::{ShardQueue, Standard};
 use crate::uses::Uses;
 use annulus_core::cell_size::SLOT_BYTES;
+use annulus_core::config::store::QUEUE_PASSES_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Spaces;
 use annulus_core::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, TAG_BITS, Token};
@@ -52,6 +55,7 @@ pub(crate) struct Table {
     /// Its hasher is never called, because every access passes its hash.
     map: DashMap<Slot<AtomicU64>, (), RandomState>,
     heads: Box<[Head]>,
+    pub(crate) queues: Box<[ShardQueue<Standard, QUEUE_PASSES_MAX>]>,
     pub(crate) outlets: Outlets,
     /// The shards whose locks have yet to be passed for a new listener.
     pub(crate) unpassed: Mutex<Range<usize>>,
@@ -77,6 +81,7 @@ impl Table {
         Self {
             map: DashMap::with_capacity_and_hasher_and_shard_amount(0, RandomState::new(), shards),
             heads: (0..shards).map(|_| Head::default()).collect(),
+            queues: (0..shards).map(|_| ShardQueue::default()).collect(),
             outlets: Outlets::new(shards),
             unpassed: Mutex::default(),
             notes: ShardNotes::new(shards),

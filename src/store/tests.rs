@@ -7,6 +7,7 @@ mod capture;
 mod dead;
 mod defragmenting;
 mod expiry;
+mod fairness;
 mod limit;
 mod locked_shards;
 pub(crate) mod long_values;
@@ -18,6 +19,8 @@ mod shards;
 mod spaces;
 mod threads;
 mod versions;
+
+use std::thread::{Scope, ScopedJoinHandle};
 
 use super::{OutOfMemory, Store, Updated};
 use annulus_core::config::{ShardCount, StoreConfig};
@@ -40,6 +43,22 @@ fn free_retired(store: &Store) {
     while store.attend_readers() || store.retired_bytes() > 0 {
         std::thread::yield_now();
     }
+}
+
+/// Starts a thread that must sleep on a shard, and returns when it has its place in a queue.
+fn spawn_sleeper<'s, R: Send + 's>(
+    scope: &'s Scope<'s, '_>,
+    store: &Store,
+    run: impl FnOnce() -> R + Send + 's,
+) -> ScopedJoinHandle<'s, R> {
+    let last_sleepers = || Vec::from_iter(store.table.queues.iter().map(|queue| queue.last_sleeper()));
+    let before = last_sleepers();
+    let thread = scope.spawn(run);
+    while last_sleepers() == before {
+        assert!(!thread.is_finished(), "the thread has not waited for a shard");
+        std::thread::yield_now();
+    }
+    thread
 }
 
 /// A copy of a key's cell.

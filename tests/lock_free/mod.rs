@@ -3,4 +3,5 @@
 
 mod model;
 mod orders;
+mod shard_queue;
 mod stopped;

@@ -4,7 +4,7 @@
 //! addresses change, so no observer is told, and no account changes. A pass may miss cells whose table is rebuilt
 //! between two steps, which costs only memory. The caller decides when a pass is worthwhile.
 
-use super::Table;
+use super::{Patience, Table};
 use crate::cell::relocating::Relocation;
 use crate::lock_free::slots::OwnedView;
 use crate::memory::in_domain;
@@ -60,7 +60,7 @@ impl Table {
             pass.leave_shard();
             return Defragmented::Partly;
         }
-        let shard = self.try_write(pass.shard).ok_or(InUse);
+        let shard = self.exclusive(pass.shard, Patience::Skips).map_err(|_| InUse);
         if shard.and_then(|mut shard| relocate_some(shard.writer(), pass)).is_ok() {
             return Defragmented::Partly;
         }

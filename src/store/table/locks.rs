@@ -1,7 +1,9 @@
 //! Locks the shards of the table.
 //!
-//! Invariant: only a caller whose [`Patience`] allows it sleeps on a lock. An exclusive lock has a [`Commit`], which
-//! takes effect before the lock is released, and retires what it has unlinked afterwards.
+//! Invariant: only a caller whose [`Patience`] allows it sleeps on a lock, and only in the shard's
+//! [queue](crate::shard_queue). While any thread sleeps, every try heeds the queue of its shard, so no thread may lock
+//! a shard twice, not even to read. An exclusive lock has a [`Commit`], which takes effect before the lock is released,
+//! and retires what it has unlinked afterwards.
 #![allow(unsafe_code)]
 
 use std::mem::ManuallyDrop;
@@ -11,23 +13,10 @@ use dashmap::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::Table;
 use crate::commit::Commit;
+use crate::patience::{Patience, ShardTaken};
 use crate::shard::{Settled, Shard};
 use crate::writer::{Exclusive, Parts, Writer};
 use annulus_core::config::retired::WRITER_PAUSE;
-use annulus_core::config::store::{LOCK_TRIES, PAUSES_PER_LOCK_TRY};
-
-/// What a thread does if another one holds a shard that it needs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Patience {
-    /// It tries the lock for some microseconds, and then gives up.
-    Spins,
-    /// It sleeps until it has the lock.
-    Sleeps,
-}
-
-/// An operation has done nothing, because another thread holds one of its shards.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ShardTaken;
 
 /// The result of an operation that [sleeps](Patience::Sleeps).
 #[inline(always)]
@@ -143,16 +132,6 @@ impl Drop for Writing<'_> {
     }
 }
 
-fn spin<G>(try_lock: impl Fn() -> Option<G>) -> Result<G, ShardTaken> {
-    for _ in 0..LOCK_TRIES {
-        if let Some(guard) = try_lock() {
-            return Ok(guard);
-        }
-        (0..PAUSES_PER_LOCK_TRY).for_each(|_| std::hint::spin_loop());
-    }
-    Err(ShardTaken)
-}
-
 impl Table {
     #[inline(always)]
     fn reading_under<'t>(&'t self, index: usize, lock: RwLockReadGuard<'t, Settled>) -> Reading<'t> {
@@ -165,30 +144,27 @@ impl Table {
         Writing { index, lock, committing: Committing { table: self, commit: Commit::default() } }
     }
 
-    /// Locks a shard for reading, however long that takes.
-    pub(super) fn reading(&self, index: usize) -> Reading<'_> {
-        self.reading_under(index, self.lock(index).read())
-    }
-
-    /// Locks a shard for reading, unless a thread writes it.
-    pub(crate) fn try_reading(&self, index: usize) -> Option<Reading<'_>> {
-        self.lock(index).try_read().map(|lock| self.reading_under(index, lock))
-    }
-
+    /// Whether a thread may take any shard that is free. Otherwise it must [contend](Self::contend) for it.
     #[inline(always)]
-    pub(super) fn shared(&self, index: usize, patience: Patience) -> Result<Reading<'_>, ShardTaken> {
-        self.shared_lock(index, patience).map(|lock| self.reading_under(index, lock))
+    pub(super) fn is_uncongested(&self) -> bool {
+        self.outlets.retired.congestion.is_clear()
     }
 
-    #[inline(always)]
-    fn shared_lock(
+    /// Gets the lock of a shard through its queue, by `try_lock` or else by `lock`.
+    fn contend<G>(
         &self,
         index: usize,
         patience: Patience,
-    ) -> Result<RwLockReadGuard<'_, Settled>, ShardTaken> {
-        match self.lock(index).try_read() {
-            Some(shard) => Ok(shard),
-            None => self.contend_to_read(index, patience),
+        try_lock: impl Fn() -> Option<G>,
+        lock: impl FnOnce() -> G,
+    ) -> Result<G, ShardTaken> {
+        let queue = &self.queues[index];
+        match patience.spin(|| queue.try_pass(&try_lock)) {
+            Some(guard) => Ok(guard),
+            None if patience == Patience::Sleeps => {
+                Ok(self.outlets.retired.congestion.with_sleeper(|| queue.wait(lock)))
+            }
+            None => Err(ShardTaken),
         }
     }
 
@@ -199,57 +175,9 @@ impl Table {
         index: usize,
         patience: Patience,
     ) -> Result<RwLockReadGuard<'_, Settled>, ShardTaken> {
-        match patience {
-            Patience::Spins => spin(|| self.lock(index).try_read()),
-            Patience::Sleeps => Ok(self.lock(index).read()),
-        }
+        self.contend(index, patience, || self.lock(index).try_read(), || self.lock(index).read())
     }
 
-    /// Locks a shard exclusively, however long that takes.
-    #[inline]
-    pub(super) fn write(&self, index: usize) -> Writing<'_> {
-        slept(self.writing(index, Patience::Sleeps))
-    }
-
-    /// Locks a shard exclusively.
-    #[inline(always)]
-    pub(super) fn writing(&self, index: usize, patience: Patience) -> Result<Writing<'_>, ShardTaken> {
-        self.before_lock(patience)?;
-        self.admit_writer(patience)?;
-        self.exclusive(index, patience).map(|lock| self.writing_under(index, lock))
-    }
-
-    /// Keeps a writer that holds no lock from retiring more memory while a reader that stands still holds too much.
-    #[inline(always)]
-    pub(super) fn admit_writer(&self, patience: Patience) -> Result<(), ShardTaken> {
-        if self.outlets.retired.admits_writer() { Ok(()) } else { self.wait_for_readers(patience) }
-    }
-
-    #[cold]
-    fn wait_for_readers(&self, patience: Patience) -> Result<(), ShardTaken> {
-        if patience == Patience::Spins {
-            return Err(ShardTaken);
-        }
-        while !self.outlets.retired.admits_writer() {
-            #[expect(clippy::disallowed_methods, reason = "a reader tells nobody when it unpins")]
-            std::thread::sleep(WRITER_PAUSE);
-        }
-        Ok(())
-    }
-
-    #[inline(always)]
-    fn exclusive(
-        &self,
-        index: usize,
-        patience: Patience,
-    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardTaken> {
-        match self.lock(index).try_write() {
-            Some(shard) => Ok(shard),
-            None => self.contend_to_write(index, patience),
-        }
-    }
-
-    /// While a thread sleeps on a lock, no other one gets that exclusively by trying.
     #[cold]
     #[inline(never)]
     fn contend_to_write(
@@ -257,30 +185,101 @@ impl Table {
         index: usize,
         patience: Patience,
     ) -> Result<RwLockWriteGuard<'_, Settled>, ShardTaken> {
-        match patience {
-            Patience::Spins => spin(|| self.lock(index).try_write()),
-            Patience::Sleeps => Ok(self.lock(index).write()),
+        self.contend(index, patience, || self.lock(index).try_write(), || self.lock(index).write())
+    }
+
+    /// Locks a shard for reading, however long that takes.
+    pub(super) fn reading(&self, index: usize) -> Reading<'_> {
+        slept(self.shared(index, Patience::Sleeps))
+    }
+
+    /// Locks a shard for reading, unless a thread writes it or waits for it.
+    pub(crate) fn try_reading(&self, index: usize) -> Option<Reading<'_>> {
+        self.shared(index, Patience::Skips).ok()
+    }
+
+    /// Locks a shard for reading.
+    #[inline(always)]
+    pub(super) fn shared(&self, index: usize, patience: Patience) -> Result<Reading<'_>, ShardTaken> {
+        if self.is_uncongested()
+            && let Some(lock) = self.lock(index).try_read()
+        {
+            return Ok(self.reading_under(index, lock));
+        }
+        self.contend_to_read(index, patience).map(|lock| self.reading_under(index, lock))
+    }
+
+    /// Locks a shard exclusively, for a thread that holds no other one.
+    #[inline(always)]
+    pub(super) fn writing(&self, index: usize, patience: Patience) -> Result<Writing<'_>, ShardTaken> {
+        self.before_lock(patience)?;
+        let lock = match self.try_write_uncongested(index) {
+            Some(lock) => lock,
+            None => self.admit_and_contend(index, patience)?,
+        };
+        Ok(self.writing_under(index, lock))
+    }
+
+    /// Locks a shard exclusively for work that frees memory, and that therefore does not wait for readers.
+    #[inline]
+    pub(super) fn exclusive(&self, index: usize, patience: Patience) -> Result<Writing<'_>, ShardTaken> {
+        let lock = match self.try_write_uncongested(index) {
+            Some(lock) => lock,
+            None => self.contend_to_write(index, patience)?,
+        };
+        Ok(self.writing_under(index, lock))
+    }
+
+    #[inline(always)]
+    fn try_write_uncongested(&self, index: usize) -> Option<RwLockWriteGuard<'_, Settled>> {
+        if self.is_uncongested() { self.lock(index).try_write() } else { None }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn admit_and_contend(
+        &self,
+        index: usize,
+        patience: Patience,
+    ) -> Result<RwLockWriteGuard<'_, Settled>, ShardTaken> {
+        self.admit_writer(patience)?;
+        self.contend_to_write(index, patience)
+    }
+
+    /// Keeps a writer that holds no lock from retiring more memory while a reader that stands still holds too much.
+    #[cold]
+    pub(super) fn admit_writer(&self, patience: Patience) -> Result<(), ShardTaken> {
+        while !self.outlets.retired.admits_writer() {
+            if patience != Patience::Sleeps {
+                return Err(ShardTaken);
+            }
+            #[expect(clippy::disallowed_methods, reason = "a reader tells nobody when it unpins")]
+            std::thread::sleep(WRITER_PAUSE);
+        }
+        Ok(())
+    }
+
+    /// Locks a shard if it is free, for a thread that has found the table [uncongested](Self::is_uncongested).
+    #[inline(always)]
+    pub(super) fn try_guard(&self, index: usize, access: Access) -> Option<Guard<'_>> {
+        match access {
+            Access::Shared => self.lock(index).try_read().map(Guard::Shared),
+            Access::Exclusive => self.lock(index).try_write().map(Guard::Exclusive),
         }
     }
 
-    /// Locks a shard for a thread that may hold others. The simulator switches no threads here.
-    #[inline]
-    pub(super) fn guard(
+    /// Locks a shard through its queue, for a thread that may hold others. The simulator switches no threads here.
+    #[cold]
+    pub(super) fn contend_for_guard(
         &self,
         index: usize,
         access: Access,
         patience: Patience,
     ) -> Result<Guard<'_>, ShardTaken> {
         match access {
-            Access::Shared => self.shared_lock(index, patience).map(Guard::Shared),
-            Access::Exclusive => self.exclusive(index, patience).map(Guard::Exclusive),
+            Access::Shared => self.contend_to_read(index, patience).map(Guard::Shared),
+            Access::Exclusive => self.contend_to_write(index, patience).map(Guard::Exclusive),
         }
-    }
-
-    /// Locks a shard exclusively, unless a thread has locked it.
-    #[inline]
-    pub(super) fn try_write(&self, index: usize) -> Option<Writing<'_>> {
-        self.lock(index).try_write().map(|lock| self.writing_under(index, lock))
     }
 
     /// Marks a point at which the simulator may switch threads. Without the feature `simulation` it does nothing.
@@ -308,7 +307,7 @@ impl Table {
     #[inline]
     pub(super) fn feign_taken(patience: Patience) -> Result<(), ShardTaken> {
         #[cfg(all(feature = "simulation", debug_assertions))]
-        if patience == Patience::Spins && crate::switching::is_used() && crate::switching::feigns_taken() {
+        if patience != Patience::Sleeps && crate::switching::is_used() && crate::switching::feigns_taken() {
             return Err(ShardTaken);
         }
         let _ = patience;

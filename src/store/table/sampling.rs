@@ -3,7 +3,7 @@
 //! Invariant: nothing here waits for the exclusive lock of a shard. A shard that is locked, perhaps by the caller, is
 //! left out. [`uses`](crate::uses) has the policy.
 
-use super::Table;
+use super::{Patience, Table};
 use crate::cell::Cell;
 use crate::lock_free::slots::WINDOW_PLACES;
 use crate::observers::Fate;
@@ -96,7 +96,7 @@ impl Table {
                 break;
             }
             *shards += 1;
-            let Some(shard) = self.try_write(index) else { continue };
+            let Ok(shard) = self.exclusive(index, Patience::Skips) else { continue };
             shard.visit_windows(place_of(random), |slots| {
                 let choose = |cell: &Cell| {
                     (evictable.includes(cell) && may_go(cell)).then(|| KeyHash::of(cell.key(), self.seed))
@@ -116,7 +116,7 @@ impl Table {
             && let Some(index) = shards.next()
         {
             steps -= 1;
-            let Some(shard) = self.try_write(index) else { continue };
+            let Ok(shard) = self.exclusive(index, Patience::Skips) else { continue };
             shard.visit_windows(place_of(random), |slots| {
                 age(slots, |cell| evictable.may_include(cell));
                 steps -= slots.len() as i64;
@@ -131,7 +131,7 @@ impl Table {
         chosen: Chosen,
         act: impl FnOnce(Writer<'_>, Found<'_>) -> R,
     ) -> Option<R> {
-        let mut shard = self.try_write(self.shard_of(chosen.hash.token()))?;
+        let mut shard = self.exclusive(self.shard_of(chosen.hash.token()), Patience::Skips).ok()?;
         let writer = shard.writer();
         let found = writer.shard().find_by(chosen.hash, |cell| chosen.is(cell))?;
         Some(act(writer, found))

@@ -19,7 +19,7 @@ use annulus_core::types::KeyHash;
 /// Several locked shards.
 pub(crate) struct Locked<'t> {
     pub(crate) access: Access,
-    /// The shard and its index, if there is exactly one. Otherwise they are in `several`, by ascending indexes.
+    /// The shard and its index, which spares a single one an allocation. Otherwise they are in `several`, ascending.
     only: Option<(usize, Guard<'t>)>,
     several: Vec<(usize, Guard<'t>)>,
     /// Whether readers take the locks of its shards.
@@ -59,32 +59,69 @@ impl Table {
         patience: Patience,
     ) -> Result<Locked<'_>, ShardTaken> {
         self.before_lock(patience)?;
-        if access == Access::Exclusive {
-            self.admit_writer(patience)?;
+        // One test serves all shards, because an operation that begins now passes a later sleeper only once.
+        if !self.is_uncongested() {
+            return self.lock_all_congested(hashes, access, patience);
         }
-        let committing = Committing { table: self, commit: Commit::default() };
         let mut indexes = hashes.map(|hash| self.shard_of(hash.token()));
-        let mut locked = Locked { access, only: None, several: Vec::new(), bars_readers: false, committing };
+        let mut locked = Locked::none(self, access);
         let Some(first) = indexes.next() else { return Ok(locked) };
         // Most programs have one key, and allocate nothing here.
         let Some(second) = indexes.find(|index| *index != first) else {
-            locked.only = Some((first, self.guard(first, access, patience)?));
+            let guard = match self.try_guard(first, access) {
+                Some(guard) => guard,
+                None => self.contend_for_guard(first, access, patience)?,
+            };
+            locked.only = Some((first, guard));
             return Ok(locked);
         };
         let mut all = Vec::with_capacity(2 + indexes.size_hint().0);
         all.extend([first, second].into_iter().chain(indexes));
-        locked.lock_ascending(all, patience)?;
+        locked.lock_ascending(all, patience, |index| self.try_guard(index, access))?;
+        Ok(locked)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn lock_all_congested(
+        &self,
+        hashes: impl Iterator<Item = KeyHash>,
+        access: Access,
+        patience: Patience,
+    ) -> Result<Locked<'_>, ShardTaken> {
+        if access == Access::Exclusive {
+            self.admit_writer(patience)?;
+        }
+        let mut locked = Locked::none(self, access);
+        locked
+            .lock_ascending(hashes.map(|hash| self.shard_of(hash.token())).collect(), patience, |_| None)?;
         Ok(locked)
     }
 }
 
 impl<'t> Locked<'t> {
-    fn lock_ascending(&mut self, mut indexes: Vec<usize>, patience: Patience) -> Result<(), ShardTaken> {
+    #[inline(always)]
+    fn none(table: &'t Table, access: Access) -> Self {
+        let committing = Committing { table, commit: Commit::default() };
+        Self { access, only: None, several: Vec::new(), bars_readers: false, committing }
+    }
+
+    /// Locks each shard by `try_at_once`, or else through its queue.
+    fn lock_ascending(
+        &mut self,
+        mut indexes: Vec<usize>,
+        patience: Patience,
+        try_at_once: impl Fn(usize) -> Option<Guard<'t>>,
+    ) -> Result<(), ShardTaken> {
         indexes.sort_unstable();
         indexes.dedup();
         self.several.reserve(indexes.len());
         for index in indexes {
-            self.several.push((index, self.committing.table.guard(index, self.access, patience)?));
+            let guard = match try_at_once(index) {
+                Some(guard) => guard,
+                None => self.committing.table.contend_for_guard(index, self.access, patience)?,
+            };
+            self.several.push((index, guard));
         }
         Ok(())
     }
@@ -96,8 +133,12 @@ impl<'t> Locked<'t> {
             self.committing.table.let_others_run();
         }
         Table::feign_taken(Patience::Spins)?;
-        let index = self.committing.table.shard_of(hash.token());
-        let guard = self.committing.table.guard(index, self.access, Patience::Spins)?;
+        let table = self.committing.table;
+        let index = table.shard_of(hash.token());
+        let guard = match table.is_uncongested().then(|| table.try_guard(index, self.access)) {
+            Some(Some(guard)) => guard,
+            _ => table.contend_for_guard(index, self.access, Patience::Spins)?,
+        };
         if self.is_empty() {
             self.only = Some((index, guard));
         } else {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the notes about the shard are true again when it is unlocked. The caller adjusts the memory account.
 
-use super::{Patience, Table};
+use super::{Patience, Table, slept};
 use crate::cell::Cell;
 use crate::observers::Fate;
 use crate::writer::{Exclusive, signed};
@@ -32,7 +32,7 @@ impl Table {
         if self.notes.dead(index) == 0 {
             return (Swept::default(), 0);
         }
-        let mut lock = self.write(index);
+        let mut lock = slept(self.writing(index, Patience::Sleeps));
         let mut writer = lock.writer();
         let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
         for found in writer.shard().slots().filter(|found| found.cell.is_dead()) {
@@ -86,7 +86,7 @@ impl Table {
         if !self.notes.may_have_expired(index, by) {
             return (swept, false);
         }
-        let mut lock = self.write(index);
+        let mut lock = slept(self.writing(index, Patience::Sleeps));
         let mut writer = lock.writer();
         swept.slots = writer.shard().places();
         for found in writer.shard().slots() {
