@@ -17,7 +17,7 @@ use annulus_core::config::huge_pages;
 use annulus_core::config::turn::{SWEEP_SLOTS, SWEEP_YIELD_MIN};
 use annulus_core::types::{Timestamp, WallTime};
 use annulus_store::defragmentation::{Defragmentation, PassPlanner};
-use annulus_store::{Sweeper, collapse_next_span};
+use annulus_store::{Patience, Sweeper, collapse_next_span};
 
 pub(crate) struct Keeper {
     thread: JoinHandle<()>,
@@ -85,7 +85,7 @@ impl Rounds {
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             self.advance_time();
             let store = &self.state.store;
-            let frees = store.attend_readers() | step(|| store.evict_excess());
+            let frees = store.attend_readers() | step(|| store.evict_excess(Patience::Sleeps) == Ok(true));
             let is_busy = frees | self.sweep() | self.defragment() | self.save();
             let pause_max = if self.collapse() { huge_pages::PAUSE } else { SYNC_INTERVAL };
             let until_sync = SYNC_INTERVAL.saturating_sub(self.synced_at.elapsed());

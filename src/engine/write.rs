@@ -151,7 +151,7 @@ impl State {
         &self,
         (hash, key): (KeyHash, &[u8]),
         new: Option<(&[u8], Expiry)>,
-        condition: Option<impl FnOnce(Option<LiveCell<'_>>) -> Result<bool, EngineError>>,
+        condition: Option<impl Fn(Option<LiveCell<'_>>) -> Result<bool, EngineError> + Copy>,
     ) -> Result<bool, EngineError> {
         check_not_nested()?;
         self.store.prefetch_slot(hash);

@@ -32,11 +32,16 @@ impl Store {
         }
         let mut locked = self.table.lock_all(std::iter::once(hash), Access::Exclusive, patience)?;
         self.remove_expired(&mut locked, hash, key, clock.catch_up(self.time()));
-        let updated = self.update_entry(locked.entry(hash, key), key, clock, decide);
-        if updated.is_ok() {
-            self.announcements().add_showing(key, events.get(), || locked.show_before_messages());
+        match self.update_entry(locked.entry(hash, key), key, clock, decide) {
+            Ok(updated) => {
+                self.announcements().add_showing(key, events.get(), || locked.show_before_messages());
+                Ok(Ok(updated))
+            }
+            Err(unstored) => {
+                drop(locked);
+                self.end_unstored(hash, unstored, patience).map(Err)
+            }
         }
-        Ok(updated)
     }
 
     fn remove_expired(&self, locked: &mut Locked<'_>, hash: KeyHash, key: &[u8], now: WallTime) {

@@ -4,17 +4,22 @@
 //! at the limit frees what it lacks and a little for the next writes of its thread, and the node's periodic work frees
 //! what exceeds a lowered limit. [`uses`](super::uses) chooses the keys. Without cache mode nothing here runs. A
 //! replica only chooses keys, which its node then removes from all replicas.
+//!
+//! Taken shards never cause a refusal. An eviction that they block says so, and its write releases its own shards.
+//! It ends with [`ShardTaken`] then, or sleeps on the other shards if it may, and starts again.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam::utils::CachePadded;
 
+use crate::eviction_credits::EvictionCredits;
 use crate::memory::{Exchange, Memory, OutOfMemory, own_domain};
-use crate::table::{Evictable, Table, sample_number};
+use crate::table::{Evictable, Patience, Search, ShardTaken, Table, sample_number};
 use annulus_core::cells::Source;
 use annulus_core::config::Eviction;
 use annulus_core::config::cache::{EVICTED_AHEAD_BYTES_MAX, EVICTED_AHEAD_SHARE};
-use annulus_core::config::store::{DOMAINS, LUMP_BYTES};
+use annulus_core::config::store::{BLOCKED_SAMPLES_MAX, DOMAINS, LUMP_BYTES};
+use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Version};
 
 /// One write makes room for at most the limit divided by this, so that it does not remove most other keys.
@@ -56,6 +61,46 @@ pub struct Victim {
     pub expires: bool,
 }
 
+/// Why a write under the lock of a shard was not stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Unstored {
+    Full(OutOfMemory),
+    /// Keys must be evicted for so many bytes, and their shards are taken.
+    EvictionBlocked(i64),
+}
+
+impl From<OutOfMemory> for Unstored {
+    #[inline]
+    fn from(full: OutOfMemory) -> Self {
+        Self::Full(full)
+    }
+}
+
+impl Unstored {
+    /// The limit that was met, for a caller that then unlocks its shards and [makes room](crate::Store::make_room).
+    pub(crate) const fn limit(self) -> OutOfMemory {
+        match self {
+            Self::Full(full) => full,
+            Self::EvictionBlocked(_) => OutOfMemory::Values,
+        }
+    }
+}
+
+/// The result of an eviction.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Evicted {
+    pub(crate) bytes: i64,
+    /// Whether it has ended early because shards were taken.
+    is_blocked: bool,
+}
+
+impl Evicted {
+    /// Fails if taken shards have kept it from freeing so many bytes.
+    pub(crate) const fn check(self, bytes: i64) -> Result<(), ShardTaken> {
+        if self.is_blocked && self.bytes < bytes { Err(ShardTaken) } else { Ok(()) }
+    }
+}
+
 /// What the threads of one domain have done.
 #[derive(Debug, Default)]
 struct Counts {
@@ -73,6 +118,7 @@ pub struct Evictor {
     samplers: AtomicU64,
     /// Size of the largest write that this replica has refused for memory and that no worker evicts for yet.
     refused_bytes: AtomicUsize,
+    pub(crate) credits: EvictionCredits,
 }
 
 impl Evictor {
@@ -130,68 +176,108 @@ impl Evictor {
         memory: &Memory,
         exchange: &Exchange,
         error: OutOfMemory,
-    ) -> Result<(), OutOfMemory> {
+    ) -> Result<(), Unstored> {
         if self.policy() == Eviction::Never || error != OutOfMemory::Values {
-            return Err(error);
+            return Err(error.into());
         }
         let bytes = exchange.values_bytes();
-        let freed = self.free_for(table, memory, bytes).ok();
-        let mut freed_bytes = freed.unwrap_or(0);
+        let first = self.free_for(table, memory, bytes, Patience::Skips).ok();
+        let mut evicted = first.unwrap_or_default();
         // Other writes may take what was freed. This one is stored at the latest when it has freed all that it takes,
         // or when others have removed the last keys that it counted on.
         while memory.exchange(exchange, Source::Client).is_err() {
-            let wanted = freed.map_or(0, |_| (bytes - freed_bytes).min(1));
-            let more = self.evict(table, wanted, |freed| memory.release(freed));
-            freed_bytes += more;
-            if more == 0 {
+            let wanted =
+                if first.is_some() && !evicted.is_blocked { (bytes - evicted.bytes).min(1) } else { 0 };
+            let more = self.evict(table, wanted, Patience::Skips, |freed| memory.release(freed));
+            evicted.bytes += more.bytes;
+            evicted.is_blocked |= more.is_blocked;
+            if more.bytes == 0 {
                 // What other threads have freed for their next writes may suffice.
                 memory.leave_to_domains(0);
-                let charged = memory.exchange(exchange, Source::Client);
-                return charged
-                    .or_else(|error| (freed_bytes > 0).then(|| memory.charge_anyway(bytes)).ok_or(error));
+                let Err(error) = memory.exchange(exchange, Source::Client) else { break };
+                seeded_bug!(TakenShardRefusesWrite => evicted.is_blocked = false);
+                evicted.check(bytes).map_err(|ShardTaken| Unstored::EvictionBlocked(bytes))?;
+                if evicted.bytes == 0 {
+                    return Err(error.into());
+                }
+                memory.charge_anyway(bytes);
+                break;
             }
         }
         Ok(())
     }
 
-    /// Frees what a write of `bytes` lacks, and a little for the next ones; returns how much. If that is not possible,
-    /// nothing is removed.
-    pub(crate) fn free_for(&self, table: &Table, memory: &Memory, bytes: i64) -> Result<i64, OutOfMemory> {
+    /// Frees what a write of `bytes` lacks, and a little for the next ones. If that is not possible, nothing is
+    /// removed.
+    pub(crate) fn free_for(
+        &self,
+        table: &Table,
+        memory: &Memory,
+        bytes: i64,
+        patience: Patience,
+    ) -> Result<Evicted, OutOfMemory> {
+        let max = memory.bytes_max().filter(|max| bytes.unsigned_abs() <= max / WRITE_SHARE_MAX as u64);
+        let max = max.ok_or(OutOfMemory::Values)?;
         // Above a lowered limit, a write frees only its own size, so that no single client waits for the rest.
         let lacking = bytes - memory.free_bytes().clamp(0, bytes.max(0));
-        let max = memory.bytes_max().filter(|max| bytes.unsigned_abs() <= max / WRITE_SHARE_MAX as u64);
-        let max = max.filter(|_| table.can_free(self.evictable(), self.next_sample(), lacking));
-        let ahead =
-            (max.ok_or(OutOfMemory::Values)? / EVICTED_AHEAD_SHARE).min(EVICTED_AHEAD_BYTES_MAX) as i64;
+        let mut search = self.search(patience);
+        if !table.can_free(&mut search, self.next_sample(), lacking) {
+            return match search.has_skipped() {
+                true => Ok(Evicted { bytes: 0, is_blocked: true }),
+                false => Err(OutOfMemory::Values),
+            };
+        }
+        let ahead = (max / EVICTED_AHEAD_SHARE).min(EVICTED_AHEAD_BYTES_MAX) as i64;
         memory.leave_to_domains(2 * ahead);
-        Ok(self.evict(table, lacking + bytes.min(LUMP_BYTES).max(ahead), |freed| memory.release(freed)))
+        let wanted = lacking + bytes.min(LUMP_BYTES).max(ahead);
+        Ok(self.evict(table, wanted, patience, |freed| memory.release(freed)))
     }
 
-    fn evictable(&self) -> Evictable {
-        Evictable { must_expire: self.policy() == Eviction::Volatile }
+    /// A search that does not spin, because any other shard will do as well as one that is taken.
+    fn search(&self, patience: Patience) -> Search {
+        let evictable = Evictable { must_expire: self.policy() == Eviction::Volatile };
+        if patience == Patience::Sleeps { Search::sleeping(evictable) } else { Search::skipping(evictable) }
     }
 
     /// Removes little used cells until so many bytes are freed, or no shard has a suitable cell. Passes the bytes of
-    /// each to `release`, and returns their sum.
-    pub(crate) fn evict(&self, table: &Table, bytes: i64, release: impl Fn(i64)) -> i64 {
-        let (mut freed_bytes, mut count) = (0, 0);
-        while freed_bytes < bytes {
-            let random = self.begin_sample();
-            table.prefetch_sample(self.next_sample());
-            let sample = table.sample(self.evictable(), random, |_| true, &mut 0);
-            if sample.chosen().next().is_none() {
+    /// each to `release`. A caller that sleeps is never blocked, but it too takes the shards that are free first.
+    pub(crate) fn evict(
+        &self,
+        table: &Table,
+        bytes: i64,
+        patience: Patience,
+        release: impl Fn(i64),
+    ) -> Evicted {
+        let mut evicted = Evicted::default();
+        let mut count = 0;
+        let mut blocked_samples = 0;
+        while evicted.bytes < bytes {
+            let is_blocked = blocked_samples == BLOCKED_SAMPLES_MAX;
+            if is_blocked && patience != Patience::Sleeps {
+                evicted.is_blocked = true;
                 break;
             }
-            for freed in sample.chosen().filter_map(|chosen| table.evict(chosen)) {
+            let mut search = self.search(if is_blocked { patience } else { Patience::Skips });
+            let random = self.begin_sample();
+            table.prefetch_sample(self.next_sample());
+            let sample = table.sample(&mut search, random, |_| true, &mut 0);
+            if sample.chosen().next().is_none() && !search.has_skipped() {
+                break;
+            }
+            let count_before = count;
+            for freed in sample.chosen().filter_map(|chosen| table.evict(&mut search, chosen)) {
                 release(freed);
-                (freed_bytes, count) = (freed_bytes + freed, count + 1);
-                if freed_bytes >= bytes {
+                evicted.bytes += freed;
+                count += 1;
+                if evicted.bytes >= bytes {
                     break;
                 }
             }
+            blocked_samples =
+                if count == count_before && search.has_skipped() { blocked_samples + 1 } else { 0 };
         }
         self.counts[own_domain()].evicted.fetch_add(count, Ordering::Relaxed);
-        freed_bytes
+        evicted
     }
 
     /// The number that says where the next sample of this thread begins.

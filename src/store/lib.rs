@@ -32,6 +32,7 @@ pub mod defragmentation;
 pub mod durability;
 mod entry;
 mod evict;
+mod eviction_credits;
 pub mod expired_fields;
 mod floors;
 mod grace;
@@ -130,11 +131,12 @@ use annulus_value::demand::Portion;
 use annulus_value::mutation::{Current, Mutation, NewValue};
 use cell::{Cell, CellRef};
 use entry::{Entry, Freed};
+use evict::Unstored;
 use floors::Floors;
 use memory::{Exchange, Memory};
 use observers::Observers;
 use promises::Promises;
-use table::{Table, slept};
+use table::Table;
 use unresolved::Unresolved;
 use writer::Exclusive;
 
@@ -343,7 +345,7 @@ impl Store {
     }
 
     /// Passes the key's live cell to `decide`, and carries out the effect that it returns, all under one exclusive
-    /// lock.
+    /// lock. If a full cache must release that lock to evict, `decide` is called again.
     ///
     /// # Errors
     /// [`OutOfMemory`] if the effect needs memory beyond the limit; then nothing was changed.
@@ -353,15 +355,20 @@ impl Store {
         hash: KeyHash,
         key: &[u8],
         clock: &mut HybridClock,
-        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+        mut decide: impl FnMut(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
     ) -> Result<Updated<R>, OutOfMemory> {
-        slept(self.try_update((hash, key), clock, Patience::Sleeps, decide))
+        loop {
+            if let Ok(updated) = self.try_update((hash, key), clock, Patience::Sleeps, &mut decide) {
+                return updated;
+            }
+        }
     }
 
-    /// Does what [`update`](Self::update) does, with any patience.
+    /// Makes one try of an [`update`](Self::update), with any patience.
     ///
     /// # Errors
-    /// The outer error is [`ShardTaken`].
+    /// The outer error is [`ShardTaken`]. It may follow the call of `decide`, if a full cache finds the shards taken
+    /// from which it would evict. Even a caller that sleeps gets it then, but room was made for its next try.
     #[inline(always)]
     pub fn try_update<'v, R>(
         &self,
@@ -372,7 +379,10 @@ impl Store {
     ) -> Result<Result<Updated<R>, OutOfMemory>, ShardTaken> {
         let entry = self.table.try_entry((hash, key), patience)?;
         clock.catch_up(self.time());
-        Ok(self.update_entry(entry, key, clock, decide))
+        match self.update_entry(entry, key, clock, decide) {
+            Ok(updated) => Ok(Ok(updated)),
+            Err(unstored) => self.end_unstored(hash, unstored, patience).map(Err),
+        }
     }
 
     #[inline(always)]
@@ -382,7 +392,7 @@ impl Store {
         key: &[u8],
         clock: &mut HybridClock,
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
-    ) -> Result<Updated<R>, OutOfMemory> {
+    ) -> Result<Updated<R>, Unstored> {
         let (mutation, answer) = decide(live(entry.cell().map(Cell::lend), clock.wall()));
         let mut copied_bytes = 0;
         let version = match mutation {
@@ -555,9 +565,9 @@ impl Store {
 
     /// Charges the change of a client's write. In cache mode, other keys may be removed for it.
     #[inline]
-    fn charge(&self, exchange: &Exchange) -> Result<(), OutOfMemory> {
+    fn charge(&self, key: &[u8], exchange: &Exchange) -> Result<(), Unstored> {
         let charged = self.memory.exchange(exchange, Source::Client);
-        charged.or_else(|error| self.evictor.make_room(&self.table, &self.memory, exchange, error))
+        charged.or_else(|error| self.charge_evicting(key, exchange, error))
     }
 
     fn remove<G: Exclusive>(&self, entry: Entry<'_, G>, stamp: Stamp) {
@@ -576,7 +586,7 @@ impl Store {
         expires_at: Option<WallTime>,
         value_type: ValueType,
         value: NewValue<'_>,
-    ) -> Result<usize, OutOfMemory> {
+    ) -> Result<usize, Unstored> {
         // A new expiry time is no new data.
         let keeps_value = || matches!(value, NewValue::Unchanged);
         self.journal().check_space().or_else(|full| match keeps_value() {
@@ -612,12 +622,16 @@ impl Store {
         (version, expires_at, value_type): (Version, Option<WallTime>, ValueType),
         value: NewValue<'_>,
         (kept_bytes, added): (usize, &[u8]),
-    ) -> Result<usize, OutOfMemory> {
+    ) -> Result<usize, Unstored> {
         let keeps_value = || matches!(value, NewValue::Unchanged);
         let bytes = cell_bytes(key.len(), kept_bytes + added.len(), expires_at.is_some());
         let growth = entry.growth_bytes();
         let exchange = Exchange::new(entry.cell(), bytes, false, growth);
-        if keeps_value() { self.charge_kept_value(&exchange) } else { self.charge(&exchange) }?;
+        if keeps_value() {
+            self.charge_kept_value(&exchange)?;
+        } else {
+            self.charge(key, &exchange)?;
+        }
         let kept = entry.cell().map_or(&[][..], |cell| &cell.value()[..kept_bytes]);
         let make = || Cell::new(version, expires_at, key, kept, added);
         let length = kept.len() + added.len();

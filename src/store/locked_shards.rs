@@ -4,6 +4,7 @@
 //! no other lock of the store, but may try further shards.
 
 use crate::cell::Cell;
+use crate::evict::Unstored;
 use crate::memory::Exchange;
 use crate::observers::Observers;
 use crate::table::{Access, Locked, Patience, ShardTaken, slept};
@@ -231,7 +232,8 @@ impl LockedShards<'_> {
         growth
     }
 
-    /// Charges the growth of writes that store something. A cache makes room in the other shards.
+    /// Charges the growth of writes that store something. A cache makes room in the shards that are free. If that
+    /// fails, its caller must unlock these and [make room](Store::try_make_room), which has the last word.
     #[inline]
     pub fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
         let charged = self.store.journal().check_space().and_then(|()| self.store.memory.charge(bytes));
@@ -258,7 +260,7 @@ impl LockedShards<'_> {
         table.journal.end_together();
         let charged = evictor.make_room(table, memory, &Exchange::of_values(bytes), error);
         table.journal.begin_together();
-        charged.or_else(|error| self.store.charge_reserve(bytes, entitlement.share, error))
+        charged.or_else(|unstored| self.store.charge_reserve(bytes, entitlement.share, unstored.limit()))
     }
 
     /// Has the changes take effect before the shards are unlocked, so that messages can follow them and wait for their
@@ -275,7 +277,8 @@ impl LockedShards<'_> {
     /// Changes a key as [`Store::update`] does.
     ///
     /// # Errors
-    /// [`OutOfMemory`] if the effect needs memory beyond the limit; then nothing was changed.
+    /// [`OutOfMemory`] if the effect needs memory beyond the limit; then nothing was changed. For a cache that is no
+    /// more final than the error of [`charge`](Self::charge).
     pub fn update<'v, R>(
         &mut self,
         hash: KeyHash,
@@ -283,6 +286,6 @@ impl LockedShards<'_> {
         clock: &mut HybridClock,
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
     ) -> Result<Updated<R>, OutOfMemory> {
-        self.store.update_entry(self.locked.entry(hash, key), key, clock, decide)
+        self.store.update_entry(self.locked.entry(hash, key), key, clock, decide).map_err(Unstored::limit)
     }
 }

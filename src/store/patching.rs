@@ -7,7 +7,8 @@
 
 use crate::cell::Cell;
 use crate::entry::Entry;
-use crate::memory::{Exchange, OutOfMemory};
+use crate::evict::Unstored;
+use crate::memory::Exchange;
 use crate::segments::{HeldValue, changes_value, resize};
 use crate::writer::Exclusive;
 use crate::{Store, is_long};
@@ -26,7 +27,7 @@ impl Store {
         version: Version,
         expires_at: Option<WallTime>,
         value: NewValue<'_>,
-    ) -> Result<usize, OutOfMemory> {
+    ) -> Result<usize, Unstored> {
         if entry.cell().is_none_or(Cell::is_dead) {
             let mut whole = Vec::new();
             value.apply_to(&mut whole);
@@ -44,10 +45,10 @@ impl Store {
         let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
         let exchange = Exchange::new(entry.cell(), bytes, false, 0);
         if matches!(value, NewValue::Unchanged) {
-            self.charge_kept_value(&exchange)
+            self.charge_kept_value(&exchange)?;
         } else {
-            self.charge(&exchange)
-        }?;
+            self.charge(key, &exchange)?;
+        }
         Ok(patch.bytes().len() + Self::patch(entry, version, expires_at, Difference::Patch(patch)))
     }
 

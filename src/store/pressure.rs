@@ -5,10 +5,10 @@
 
 use crate::Store;
 use crate::cell::Cell;
-use crate::evict::{Pressure, Victim, WRITE_SHARE_MAX};
-use crate::memory::OutOfMemory;
+use crate::evict::{Pressure, Unstored, Victim, WRITE_SHARE_MAX};
+use crate::memory::{Exchange, OutOfMemory};
 use crate::shard::Found;
-use crate::table::Evictable;
+use crate::table::{Evictable, Patience, Search, ShardTaken, slept};
 use crate::uses::Uses;
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::config::Eviction;
@@ -58,6 +58,7 @@ impl Store {
 
     /// Chooses the least used of a few keys, other than those that are `evicted` already; `None` if no key is left, or
     /// no `expiring` one. Adds the shards that it has looked at to `shards`: all of them, if few keys are left.
+    /// It sleeps on a shard only if those that are free have yielded no key.
     #[must_use]
     pub fn victim(
         &self,
@@ -66,15 +67,18 @@ impl Store {
         shards: &mut usize,
     ) -> Option<Victim> {
         let may_go = |cell: &Cell| !evicted(self.hash(cell.key()));
+        let evictable = Evictable { must_expire: expiring };
+        let mut search = Search::skipping(evictable);
         loop {
-            let sample = self.table.sample(
-                Evictable { must_expire: expiring },
-                self.evictor.begin_sample(),
-                may_go,
-                shards,
-            );
-            let chosen = sample.chosen().next()?;
-            let victim = self.table.with_chosen(chosen, |_, Found { cell, .. }| Victim {
+            if search.has_skipped() {
+                search = Search::sleeping(evictable);
+            }
+            let sample = self.table.sample(&mut search, self.evictor.begin_sample(), may_go, shards);
+            let chosen = match sample.chosen().next() {
+                None if search.has_skipped() => continue,
+                chosen => chosen?,
+            };
+            let victim = self.table.with_chosen(&mut search, chosen, |_, Found { cell, .. }| Victim {
                 key: cell.key().into(),
                 hash: chosen.hash,
                 version: cell.version(),
@@ -123,18 +127,73 @@ impl Store {
         }
     }
 
-    /// In cache mode, makes room for several cells that are about to be stored under the locks of their shards, in
-    /// which no keys can be removed any more. `bytes` is their size.
+    /// In cache mode, makes room for cells that are about to be stored under the locks of their shards, in which no
+    /// keys can be removed any more. `bytes` is their size. The caller holds no shard, because this may sleep on any.
     ///
     /// # Errors
     /// [`OutOfMemory`] if no room can be made; then nothing was removed.
     pub fn make_room(&self, bytes: usize) -> Result<(), OutOfMemory> {
+        slept(self.try_make_room(bytes, Patience::Sleeps))
+    }
+
+    /// Does what [`make_room`](Self::make_room) does, with any patience.
+    ///
+    /// # Errors
+    /// The outer error is [`ShardTaken`]: the shards that were free had too few keys, and those may be gone.
+    pub fn try_make_room(
+        &self,
+        bytes: usize,
+        patience: Patience,
+    ) -> Result<Result<(), OutOfMemory>, ShardTaken> {
         let bytes = bytes as i64;
         if self.evictor.policy() == Eviction::Never || self.memory.has_room(bytes) {
-            return Ok(());
+            return Ok(Ok(()));
         }
-        self.journal().check_space()?;
-        self.evictor.free_for(&self.table, &self.memory, bytes).map(drop)
+        let free = |()| self.evictor.free_for(&self.table, &self.memory, bytes, patience);
+        match self.journal().check_space().and_then(free) {
+            Ok(_) if self.memory.has_room(bytes) => Ok(Ok(())),
+            Ok(evicted) => evicted.check(bytes).map(Ok),
+            Err(full) => Ok(Err(full)),
+        }
+    }
+
+    /// Charges a client's write of one key, which the account has refused with `error`, after evicting for it.
+    #[cold]
+    pub(crate) fn charge_evicting(
+        &self,
+        key: &[u8],
+        exchange: &Exchange,
+        error: OutOfMemory,
+    ) -> Result<(), Unstored> {
+        match self.evictor.make_room(&self.table, &self.memory, exchange, error) {
+            Err(Unstored::EvictionBlocked(bytes)) if self.evictor.credits.redeem(self.hash(key), bytes) => {
+                self.memory.charge_anyway(bytes);
+                Ok(())
+            }
+            charged => charged,
+        }
+    }
+
+    /// Ends a write of one key that was not stored, after its shard was unlocked. If it may sleep, it makes the room
+    /// for its next try.
+    #[cold]
+    pub(crate) fn end_unstored(
+        &self,
+        hash: KeyHash,
+        unstored: Unstored,
+        patience: Patience,
+    ) -> Result<OutOfMemory, ShardTaken> {
+        match unstored {
+            Unstored::Full(full) => return Ok(full),
+            Unstored::EvictionBlocked(bytes) if patience == Patience::Sleeps => {
+                if let Err(full) = self.make_room(bytes as usize) {
+                    return Ok(full);
+                }
+                self.evictor.credits.grant(hash, bytes);
+            }
+            Unstored::EvictionBlocked(_) => {}
+        }
+        Err(ShardTaken)
     }
 
     /// Whether a write of so many bytes would have more keys evicted than an event loop should.
@@ -148,9 +207,15 @@ impl Store {
 
     /// In cache mode, removes a key if more memory is in use than the limit allows; returns whether it has. Only a
     /// standalone node may call this.
-    pub fn evict_excess(&self) -> bool {
-        self.evictor.policy() != Eviction::Never
-            && self.memory.bytes_max().is_some_and(|max| self.used_bytes() > max)
-            && self.evictor.evict(&self.table, 1, |freed| self.memory.release_at_once(freed)) > 0
+    ///
+    /// # Errors
+    /// [`ShardTaken`], unless it sleeps.
+    pub fn evict_excess(&self, patience: Patience) -> Result<bool, ShardTaken> {
+        if !self.evictor.evicts() || self.memory.bytes_max().is_none_or(|max| self.used_bytes() <= max) {
+            return Ok(false);
+        }
+        let evicted =
+            self.evictor.evict(&self.table, 1, patience, |freed| self.memory.release_at_once(freed));
+        evicted.check(1).map(|()| evicted.bytes > 0)
     }
 }

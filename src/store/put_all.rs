@@ -37,7 +37,7 @@ impl Store {
                 Err(OutOfMemory::Values) if self.evictor.evicts() => drop(shards),
                 Err(full) => return Ok(Err(full)),
             }
-            if let Err(full) = self.make_room(bytes) {
+            if let Err(full) = self.try_make_room(bytes, patience)? {
                 return Ok(Err(full));
             }
             entitlement.has_made_room = true;

@@ -23,7 +23,7 @@ use dashmap::{DashMap, RwLock};
 
 pub use self::locks::Access;
 pub(crate) use self::locks::{Writing, slept};
-pub(crate) use self::sampling::{Evictable, sample_number};
+pub(crate) use self::sampling::{Evictable, Search, sample_number};
 pub(crate) use self::several::{HeldShards, Locked};
 use crate::absences::Absences;
 use crate::announcements::Announcements;

@@ -17,6 +17,7 @@ mod replica;
 mod scan;
 mod shards;
 mod spaces;
+mod taken_cache;
 mod threads;
 mod versions;
 
@@ -99,7 +100,7 @@ impl<'s> Writer<'s> {
     fn update<'v, R>(
         &mut self,
         key: &[u8],
-        decide: impl FnOnce(Option<Current<'_>>, WallTime) -> (Mutation<'v>, R),
+        mut decide: impl FnMut(Option<Current<'_>>, WallTime) -> (Mutation<'v>, R),
     ) -> Result<Updated<R>, OutOfMemory> {
         let now = self.now();
         let hash = self.store.hash(key);

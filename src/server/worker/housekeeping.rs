@@ -16,7 +16,7 @@ use annulus_core::message::notification::KeyEvent;
 use annulus_core::message::trace::Work;
 use annulus_core::types::Timestamp;
 use annulus_store::expired_fields::Expiring;
-use annulus_store::{Store, Sweeper};
+use annulus_store::{Patience, Store, Sweeper};
 
 /// The state of the periodic work.
 pub(super) struct Housekeeping {
@@ -223,7 +223,7 @@ impl Housekeeping {
 fn evict_excess(engine: &mut Engine) -> bool {
     let (begun, mut evicted) = (engine.time.now(), false);
     let deadline = begun.after(turn::SWEEP_TIME_MAX);
-    while engine.shared.store.evict_excess() {
+    while engine.shared.store.evict_excess(Patience::Skips) == Ok(true) {
         evicted = true;
         if engine.time.now() >= deadline {
             break;

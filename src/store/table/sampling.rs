@@ -1,9 +1,10 @@
 //! The table in cache mode: samples cells to find some to evict.
 //!
-//! Invariant: nothing here waits for the exclusive lock of a shard. A shard that is locked, perhaps by the caller, is
-//! left out. [`uses`](crate::uses) has the policy.
+//! Invariant: a [`Search`] either sleeps on shards, for a caller that holds none, or skips those that are taken,
+//! perhaps by the caller. It counts these, so that its caller can tell a store without evictable keys from one whose
+//! shards are taken. [`uses`](crate::uses) has the policy.
 
-use super::{Patience, Table};
+use super::{Patience, ShardTaken, Table};
 use crate::cell::Cell;
 use crate::lock_free::slots::WINDOW_PLACES;
 use crate::observers::Fate;
@@ -11,6 +12,7 @@ use crate::shard::{Found, prefetch};
 use crate::unresolved::is_locked;
 use crate::uses::{Chosen, Sample, age};
 use crate::writer::{Exclusive, Writer, signed};
+use annulus_core::config::store::SKIPPED_SHARDS_MAX;
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::types::{KeyHash, Token};
 
@@ -30,6 +32,42 @@ impl Evictable {
     /// Whether a cell is such a value of a client, and no transaction holds it.
     fn includes(self, cell: &Cell) -> bool {
         self.may_include(cell) && cell.space().is_database() && !is_locked(Some(cell))
+    }
+}
+
+/// One look for cells to evict.
+pub(crate) struct Search {
+    evictable: Evictable,
+    patience: Patience,
+    skipped: u32,
+}
+
+impl Search {
+    /// A search that never waits, and that ends early if many shards are taken.
+    pub(crate) const fn skipping(evictable: Evictable) -> Self {
+        Self { evictable, patience: Patience::Skips, skipped: 0 }
+    }
+
+    /// A search that misses no shard. Its thread must hold none.
+    pub(crate) const fn sleeping(evictable: Evictable) -> Self {
+        Self { evictable, patience: Patience::Sleeps, skipped: 0 }
+    }
+
+    /// Whether it may have missed cells.
+    pub(crate) const fn has_skipped(&self) -> bool {
+        self.skipped > 0
+    }
+
+    const fn gives_up(&self) -> bool {
+        self.skipped >= SKIPPED_SHARDS_MAX
+    }
+
+    /// Gets a shard by `lock`, or counts it as skipped.
+    #[inline]
+    fn lock<G>(&mut self, lock: impl FnOnce(Patience) -> Result<G, ShardTaken>) -> Option<G> {
+        let shard = Table::feign_taken(self.patience).and_then(|()| lock(self.patience));
+        self.skipped += u32::from(shard.is_err());
+        shard.ok()
     }
 }
 
@@ -69,34 +107,44 @@ impl Table {
         shards.filter(move |shard| !evictable.must_expire || self.notes.expiring(*shard) > 0)
     }
 
-    /// Whether the evictable cells take at least `bytes`.
-    pub(crate) fn can_free(&self, evictable: Evictable, random: u64, mut bytes: i64) -> bool {
-        let mut shards = self.shards_with(evictable, random).filter_map(|index| self.try_reading(index));
-        bytes <= 0
-            || shards.any(|shard| {
-                shard.cells().filter(|cell| evictable.includes(cell)).any(|cell| {
-                    bytes -= signed(cell.charged_bytes());
-                    bytes <= 0
-                })
-            })
+    /// Whether the evictable cells that the search finds take at least `bytes`.
+    pub(crate) fn can_free(&self, search: &mut Search, random: u64, mut bytes: i64) -> bool {
+        if bytes <= 0 {
+            return true;
+        }
+        let evictable = search.evictable;
+        for index in self.shards_with(evictable, random) {
+            if search.gives_up() {
+                break;
+            }
+            let Some(shard) = search.lock(|patience| self.shared(index, patience)) else { continue };
+            for cell in shard.cells().filter(|cell| evictable.includes(cell)) {
+                bytes -= signed(cell.charged_bytes());
+                if bytes <= 0 {
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     /// Compares evictable cells that `may_go`, among neighbours in as many shards as it takes to have a choice. Adds
     /// the number of those to `shards`.
     pub(crate) fn sample(
         &self,
-        evictable: Evictable,
+        search: &mut Search,
         random: u64,
         may_go: impl Fn(&Cell) -> bool,
         shards: &mut usize,
     ) -> Sample {
+        let evictable = search.evictable;
         let mut sample = self.uses.sample();
         for index in self.shards_with(evictable, random) {
-            if !sample.goes_on(1) {
+            if !sample.goes_on(1) || search.gives_up() {
                 break;
             }
             *shards += 1;
-            let Ok(shard) = self.exclusive(index, Patience::Skips) else { continue };
+            let Some(shard) = search.lock(|patience| self.exclusive(index, patience)) else { continue };
             shard.visit_windows(place_of(random), |slots| {
                 let choose = |cell: &Cell| {
                     (evictable.includes(cell) && may_go(cell)).then(|| KeyHash::of(cell.key(), self.seed))
@@ -128,18 +176,20 @@ impl Table {
     /// Locks the shard of a cell that was chosen, and passes its slot to `act`, unless it was changed meanwhile.
     pub(crate) fn with_chosen<R>(
         &self,
+        search: &mut Search,
         chosen: Chosen,
         act: impl FnOnce(Writer<'_>, Found<'_>) -> R,
     ) -> Option<R> {
-        let mut shard = self.exclusive(self.shard_of(chosen.hash.token()), Patience::Skips).ok()?;
+        let mut shard =
+            search.lock(|patience| self.exclusive(self.shard_of(chosen.hash.token()), patience))?;
         let writer = shard.writer();
         let found = writer.shard().find_by(chosen.hash, |cell| chosen.is(cell))?;
         Some(act(writer, found))
     }
 
     /// Removes a cell; returns the bytes that this frees, in the table too.
-    pub(crate) fn evict(&self, chosen: Chosen) -> Option<i64> {
-        self.with_chosen(chosen, |mut writer, found| {
+    pub(crate) fn evict(&self, search: &mut Search, chosen: Chosen) -> Option<i64> {
+        self.with_chosen(search, chosen, |mut writer, found| {
             let (cell, hash) = (&*found.cell, chosen.hash);
             self.notes.note_removed(writer.index, cell.version().stamp);
             self.tell_observers(writer.commit, cell, Fate::Lost);

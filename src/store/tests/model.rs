@@ -193,8 +193,10 @@ fn expect(step: &Step, live: Option<&Entry>, now: u64) -> (Expected, Answer) {
 /// Runs a step that may change a key; returns its answer and the new version.
 fn run(writer: &mut Writer<'_>, key: &[u8], step: &Step) -> Result<(Answer, Option<Version>), OutOfMemory> {
     let mut made = bytes::Bytes::new();
-    let made = &mut made;
+    // The store is no cache, so it decides only once.
+    let mut made = Some(&mut made);
     let updated = writer.update(key, |current, now| {
+        let made = made.take().unwrap();
         let present = current.map(|current| current.version);
         let kept = |rejection| (Mutation::Keep, Err(rejection));
         let done = |mutation| (mutation, Ok(None));
