@@ -318,8 +318,11 @@ fn run_passes(
                 return Ok(Some(Hindrance::Large));
             }
             Some(Again::Room(bytes)) => {
+                let Ok(room) = engine.shared.store.try_make_room(bytes, engine.patience) else {
+                    return Ok(Some(Hindrance::Taken));
+                };
+                room?;
                 pass.has_made_room = true;
-                engine.shared.store.make_room(bytes)?;
             }
         }
         if !matches!(pass.manner, Manner::Evaluated(_)) {
