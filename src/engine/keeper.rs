@@ -28,11 +28,13 @@ pub(crate) struct Keeper {
 impl Keeper {
     pub(crate) fn start(state: Arc<State>, snapshots: Option<Snapshots>) -> io::Result<Self> {
         let ((stop, stopped), begun) = (channel(), Instant::now());
+        let mut sweeper = Sweeper::new(0, 1);
+        sweeper.set_patience(Patience::Sleeps);
         let rounds = Rounds {
             time: (state.store.time(), begun),
             state,
             snapshots,
-            sweeper: Sweeper::new(0, 1),
+            sweeper,
             defragmentation: Defragmentation::default(),
             planner: PassPlanner::default(),
             begun,

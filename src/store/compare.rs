@@ -6,7 +6,7 @@
 use crate::Store;
 use crate::cell::{Cell, DeadCellKind};
 use crate::peer_cell::{describe, rank};
-use crate::sweep::{Step, Sweeper};
+use crate::sweeper::{Step, Sweeper};
 use annulus_core::cells::ComparedCells;
 use annulus_core::message::peer::{Cell as PeerCell, CollectionFloor, SliceDigest};
 use annulus_core::types::{KeyHash, Stamp, Token, TokenSpan, WriterId};
@@ -153,18 +153,18 @@ impl Store {
         let records = self.floors.collected_bytes() > part.min(UNRECORDED_BYTES_MAX)
             && self.journal().is_on()
             && self.journal().check_space().is_ok();
-        self.sweep_shards(sweeper, slots_max, |shard| {
-            let (swept, table_bytes) = self.table.collect(shard, |token, cell| {
+        sweeper.advance(self.shard_count(), slots_max, |shard, patience| {
+            let (swept, table_bytes) = self.table.collect(shard, patience, |token, cell| {
                 let is_gone = is_collected(cell, self.floors.of(token));
                 if is_gone && records {
                     self.journal().record_dropped(self.hash(cell.key()), cell.key(), cell.version().stamp);
                 }
                 is_gone
-            });
+            })?;
             self.floors.note_collected(swept.bytes.unsigned_abs());
             self.memory.release_dead(-swept.bytes);
             self.memory.release(-table_bytes);
-            Step { slots: swept.slots, cells: swept.cells, stopped: false }
+            Ok(Step { slots: swept.slots, cells: swept.cells, stopped: false })
         })
     }
 

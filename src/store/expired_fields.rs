@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cell::Cell;
 use crate::observers::Observers;
-use crate::sweep::Step;
+use crate::sweeper::Step;
 use crate::{Store, Sweeper};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version, WallTime};
@@ -79,7 +79,7 @@ impl Store {
         wanted: impl Fn(KeyHash) -> bool,
     ) -> DueHashes {
         let mut due = DueHashes::default();
-        self.sweep_shards(sweeper, cells_max, |shard| {
+        sweeper.advance(self.shard_count(), cells_max, |shard, patience| {
             let mut work = 0;
             let visit = |cell: &Cell, fields: usize| {
                 let hash = self.hash(cell.key());
@@ -90,11 +90,11 @@ impl Store {
                 if work < cells_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
             let cells = match expiring {
-                Expiring::Fields => self.table.for_each_with_expired_fields(shard, now, visit),
-                Expiring::Keys => self.table.for_each_expired_key(shard, now, visit),
+                Expiring::Fields => self.table.for_each_with_expired_fields(shard, now, patience, visit)?,
+                Expiring::Keys => self.table.for_each_expired_key(shard, now, patience, visit)?,
             };
             due.cells += cells;
-            Step { slots: cells + work, cells: 0, stopped: false }
+            Ok(Step { slots: cells + work, cells: 0, stopped: false })
         });
         due
     }

@@ -72,6 +72,7 @@ mod slabs;
 mod space_counts;
 mod stream;
 mod sweep;
+mod sweeper;
 #[cfg(all(feature = "simulation", debug_assertions))]
 pub mod switching;
 mod table;
@@ -115,7 +116,8 @@ pub use segments::UnreadValue;
 pub use sharing::{Shareable, is_long};
 pub use slabs::{SlabUsage, collapse_next_span};
 pub use space_counts::CellCounts;
-pub use sweep::{Garbage, Sweeper};
+pub use sweep::Garbage;
+pub use sweeper::Sweeper;
 pub use table::defragmenting::{Defragmented, Defragmenter};
 pub use table::{Access, Patience, ShardTaken};
 

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use crate::Store;
 use crate::cell::{Cell, DeadCellKind};
 use crate::memory::Memory;
+use crate::sweeper::{Step, Sweeper};
 use crate::table::spaces::{Taken, TakenBytes};
 use crate::table::sweeping::Replaced;
 use crate::table::{Patience, ShardTaken, slept};
@@ -20,39 +21,6 @@ use annulus_core::patch::PATCHED_BYTES_ABOVE;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Stamp, WallTime};
-
-/// One worker's sweep over its share of the shards.
-#[derive(Debug)]
-pub struct Sweeper {
-    next: usize,
-    first: usize,
-    stride: usize,
-    round: bool,
-}
-
-impl Sweeper {
-    /// Sweeper `index` of `sweepers`, which share the shards.
-    #[must_use]
-    pub fn new(index: usize, sweepers: usize) -> Self {
-        Self { next: index, first: index, stride: sweepers.max(1), round: false }
-    }
-
-    /// Whether the last step has reached the end of the share.
-    #[must_use]
-    pub fn has_come_round(&self) -> bool {
-        self.round
-    }
-}
-
-/// The result of sweeping a shard.
-pub(crate) struct Step {
-    /// Visited slots.
-    pub(crate) slots: usize,
-    /// Affected cells.
-    pub(crate) cells: u32,
-    /// The shard is not finished: the next sweep continues there.
-    pub(crate) stopped: bool,
-}
 
 /// The former content of a cleared store; its memory is freed when it is dropped.
 pub struct Garbage {
@@ -141,13 +109,13 @@ impl Store {
     /// Removes expired cells from the next shards, until about `slots_max` slots were visited, or the whole share.
     /// Returns the number of removed cells. The last shard may exceed the limit.
     pub fn sweep(&self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
-        self.sweep_shards(sweeper, slots_max, |shard| {
-            let swept = self.table.sweep(shard, now, |cell| {
+        sweeper.advance(self.shard_count(), slots_max, |shard, patience| {
+            let swept = self.table.sweep(shard, now, patience, |cell| {
                 self.note_expired(cell);
                 true
-            });
+            })?;
             self.memory.release(-swept.bytes);
-            Step { slots: swept.slots, cells: swept.cells, stopped: false }
+            Ok(Step { slots: swept.slots, cells: swept.cells, stopped: false })
         })
     }
 
@@ -167,57 +135,30 @@ impl Store {
     /// other replicas as the values did.
     pub fn free_expired(&self, sweeper: &mut Sweeper, before: WallTime, slots_max: usize) -> u64 {
         seeded_bug!(ExpiredForgotten => return self.sweep(sweeper, before, slots_max));
-        self.sweep_shards(sweeper, slots_max, |shard| {
-            let (swept, stopped) = self.hollow_expired(shard, before, FREED_AT_ONCE_MAX);
-            Step { slots: swept.slots, cells: swept.cells, stopped }
+        sweeper.advance(self.shard_count(), slots_max, |shard, patience| {
+            let (swept, stopped) = self.hollow_expired(shard, before, FREED_AT_ONCE_MAX, patience)?;
+            Ok(Step { slots: swept.slots, cells: swept.cells, stopped })
         })
     }
 
     /// Does that for at most `cells_max` cells of one shard. Also returns whether it has stopped at that number.
-    pub(crate) fn hollow_expired(&self, shard: usize, before: WallTime, cells_max: u32) -> (Replaced, bool) {
+    pub(crate) fn hollow_expired(
+        &self,
+        shard: usize,
+        before: WallTime,
+        cells_max: u32,
+        patience: Patience,
+    ) -> Result<(Replaced, bool), ShardTaken> {
         let hollow = |cell: &Cell, expires_at| {
             seeded_bug!(ExpiredMarkedByOneClock =>
                 return Cell::dead(cell.version(), DeadCellKind::Expired, cell.key()));
             Cell::dead(cell.version(), DeadCellKind::Hollow { expires_at }, cell.key())
         };
-        let (swept, stopped) = self.table.replace_expired(shard, before, cells_max, hollow);
+        let (swept, stopped) = self.table.replace_expired(shard, before, cells_max, patience, hollow)?;
         self.memory.release(swept.bytes_before);
         self.memory.release_dead(-swept.bytes_after);
         self.memory.release_reserved(swept.bytes_after);
-        (swept, stopped)
-    }
-
-    /// Passes the sweeper's next shards to `sweep`, until about `slots_max` slots were visited, or the whole share.
-    /// Returns the number of affected cells.
-    pub(crate) fn sweep_shards(
-        &self,
-        sweeper: &mut Sweeper,
-        slots_max: usize,
-        mut sweep: impl FnMut(usize) -> Step,
-    ) -> u64 {
-        let (mut slots, mut cells) = (0, 0);
-        sweeper.round = false;
-        for _ in 0..self.table.shards().div_ceil(sweeper.stride) {
-            if slots >= slots_max {
-                break;
-            }
-            let step = sweep(sweeper.next);
-            slots += step.slots;
-            cells += u64::from(step.cells);
-            if step.stopped {
-                break;
-            }
-            self.resume(sweeper);
-        }
-        cells
-    }
-
-    fn resume(&self, sweeper: &mut Sweeper) {
-        sweeper.next += sweeper.stride;
-        if sweeper.next >= self.table.shards() {
-            sweeper.next = sweeper.first;
-            sweeper.round = true;
-        }
+        Ok((swept, stopped))
     }
 
     /// Flushes all spaces.

@@ -16,6 +16,7 @@ mod readers;
 mod replica;
 mod scan;
 mod shards;
+mod skipping;
 mod spaces;
 mod taken_cache;
 mod threads;
@@ -23,6 +24,7 @@ mod versions;
 
 use std::thread::{Scope, ScopedJoinHandle};
 
+use super::shard_queue::ShardQueue;
 use super::{OutOfMemory, Store, Updated};
 use annulus_core::config::{ShardCount, StoreConfig};
 use annulus_core::hybrid_clock::HybridClock;
@@ -52,7 +54,7 @@ fn spawn_sleeper<'s, R: Send + 's>(
     store: &Store,
     run: impl FnOnce() -> R + Send + 's,
 ) -> ScopedJoinHandle<'s, R> {
-    let last_sleepers = || Vec::from_iter(store.table.queues.iter().map(|queue| queue.last_sleeper()));
+    let last_sleepers = || Vec::from_iter(store.table.queues.iter().map(ShardQueue::last_sleeper));
     let before = last_sleepers();
     let thread = scope.spawn(run);
     while last_sleepers() == before {

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 
 use crate::load::expired_values::{ExpiredValues, Sweeps};
 use crate::load::{Loader, Wanted};
+use crate::table::{Patience, slept};
 use crate::unresolved::is_unresolved;
 use crate::{Store, Sweeper, charged};
 use annulus_core::config::StoreConfig;
@@ -33,7 +34,7 @@ impl Sweeps {
     /// Removes the cells of a shard that have expired by this time, and returns their bytes.
     fn remove_expired(&self, store: &Store, shard: usize, by: WallTime) -> i64 {
         let bytes = Cell::new(0);
-        let swept = store.table.sweep(shard, by, |cell| {
+        let swept = store.table.sweep(shard, by, Patience::Spins, |cell| {
             // The log may end with a patch of a long value, so its removal needs a record. A log with patches has these
             // records. The record of a transaction is needed to resolve its locks.
             let stays = self.has_met_patch && cell.value().len() > PATCHED_BYTES_ABOVE
@@ -41,7 +42,7 @@ impl Sweeps {
             bytes.set(bytes.get() + if stays { 0 } else { charged(cell) });
             !stays
         });
-        store.memory.release(-swept.bytes);
+        store.memory.release(-swept.unwrap_or_default().bytes);
         bytes.get()
     }
 }
@@ -97,7 +98,9 @@ impl Loader<'_> {
         for shard in (self.part.0..store.table.shards()).step_by(self.part.1) {
             let freed_bytes = match sweeps.values {
                 ExpiredValues::Removed { .. } => sweeps.remove_expired(store, shard, by),
-                ExpiredValues::Hollowed { .. } => store.hollow_expired(shard, by, u32::MAX).0.bytes_before,
+                ExpiredValues::Hollowed { .. } => {
+                    slept(store.hollow_expired(shard, by, u32::MAX, Patience::Sleeps)).0.bytes_before
+                }
             };
             sweeps.uncounted_bytes -= freed_bytes;
             sweeps.has_freed |= freed_bytes > 0;

@@ -2,11 +2,11 @@
 //! keys, and renew the notes of their shards.
 //!
 //! Invariant: no field of a live hash expires before the note of its shard. A locked hash is noted again when it is
-//! unlocked. Writers lower the note under the exclusive lock, and only one thread walks a shard, under the shared one.
+//! unlocked. Writers lower the note under the exclusive lock, and walks set it under the shared one.
 
 use std::ops::ControlFlow;
 
-use super::{Patience, Table};
+use super::{Patience, ShardTaken, Table};
 use crate::cell::{Cell, DeadCellKind};
 use crate::is_live;
 use crate::observers::Observers;
@@ -31,15 +31,15 @@ impl Table {
         &self,
         index: usize,
         now: WallTime,
+        patience: Patience,
         mut visit: impl FnMut(&Cell, usize) -> ControlFlow<()>,
-    ) -> usize {
+    ) -> Result<usize, ShardTaken> {
         if self.notes.soonest_field(index) > now {
-            return 0;
+            return Ok(0);
         }
-        self.let_others_run();
-        let (Ok(shard), mut soonest) = (self.shared(index, Patience::Spins), WallTime(u64::MAX)) else {
-            return 0;
-        };
+        self.before_lock(patience)?;
+        let shard = self.shared(index, patience)?;
+        let mut soonest = WallTime(u64::MAX);
         for (earlier, cell) in shard.cells().enumerate() {
             let cell = &*cell;
             if cell.is_dead()
@@ -54,11 +54,11 @@ impl Table {
             soonest = soonest.min(if expired > 0 { now } else { next.unwrap_or(soonest) });
             let removed = if is_gone { expired } else { expired.min(REMOVED_AT_ONCE_MAX) };
             if removed > 0 && visit(cell, removed).is_break() {
-                return earlier + 1;
+                return Ok(earlier + 1);
             }
         }
         self.notes.set_soonest_field(index, soonest);
-        shard.len()
+        Ok(shard.len())
     }
 
     /// The same for the keys that have expired by `now` and have no tombstone yet. Each counts as one field.
@@ -66,15 +66,15 @@ impl Table {
         &self,
         index: usize,
         now: WallTime,
+        patience: Patience,
         mut visit: impl FnMut(&Cell, usize) -> ControlFlow<()>,
-    ) -> usize {
+    ) -> Result<usize, ShardTaken> {
         if self.notes.soonest(index) > now {
-            return 0;
+            return Ok(0);
         }
-        self.let_others_run();
-        let (Ok(shard), mut soonest) = (self.shared(index, Patience::Spins), WallTime(u64::MAX)) else {
-            return 0;
-        };
+        self.before_lock(patience)?;
+        let shard = self.shared(index, patience)?;
+        let mut soonest = WallTime(u64::MAX);
         for (earlier, cell) in shard.cells().enumerate() {
             let cell = &*cell;
             let at = match cell.dead_kind() {
@@ -87,10 +87,10 @@ impl Table {
             let Some(at) = at else { continue };
             soonest = soonest.min(at);
             if at <= now && cell.space().is_database() && visit(cell, 1).is_break() {
-                return earlier + 1;
+                return Ok(earlier + 1);
             }
         }
         self.notes.set_soonest(index, soonest);
-        shard.len()
+        Ok(shard.len())
     }
 }

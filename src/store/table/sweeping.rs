@@ -1,8 +1,9 @@
 //! The table's part in sweeps: removes or replaces the expired and dead cells of one shard.
 //!
 //! Invariant: the notes about the shard are true again when it is unlocked. The caller adjusts the memory account.
+//! A shard without anything to do is not locked.
 
-use super::{Patience, Table, slept};
+use super::{Patience, ShardTaken, Table};
 use crate::cell::Cell;
 use crate::observers::Fate;
 use crate::writer::{Exclusive, signed};
@@ -28,11 +29,16 @@ pub(crate) struct Replaced {
 impl Table {
     /// Removes the dead cells of a shard for which `gone` returns `true`. Also returns the change of the table in
     /// bytes.
-    pub(crate) fn collect(&self, index: usize, gone: impl Fn(Token, &Cell) -> bool) -> (Swept, i64) {
+    pub(crate) fn collect(
+        &self,
+        index: usize,
+        patience: Patience,
+        gone: impl Fn(Token, &Cell) -> bool,
+    ) -> Result<(Swept, i64), ShardTaken> {
         if self.notes.dead(index) == 0 {
-            return (Swept::default(), 0);
+            return Ok((Swept::default(), 0));
         }
-        let mut lock = slept(self.writing(index, Patience::Sleeps));
+        let mut lock = self.writing(index, patience)?;
         let mut writer = lock.writer();
         let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
         for found in writer.shard().slots().filter(|found| found.cell.is_dead()) {
@@ -44,16 +50,25 @@ impl Table {
                 writer.remove(hash, found);
             }
         }
-        (swept, writer.shrink_if_sparse())
+        Ok((swept, writer.shrink_if_sparse()))
     }
 
     /// Removes the cells of a shard that have expired `by` this time, if `gone` agrees. Returns the number of visited
-    /// slots, the removed cells and the change in bytes. A shard that is taken is left for the next round.
-    pub(crate) fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell) -> bool) -> Swept {
-        let is_due = self.notes.may_have_expired(index, by);
-        let Some(Ok(mut lock)) = is_due.then(|| self.writing(index, Patience::Spins)) else {
-            return Swept::default();
-        };
+    /// slots, the removed cells and the change in bytes.
+    pub(crate) fn sweep(
+        &self,
+        index: usize,
+        by: WallTime,
+        patience: Patience,
+        gone: impl Fn(&Cell) -> bool,
+    ) -> Result<Swept, ShardTaken> {
+        if !self.notes.may_have_expired(index, by) {
+            return Ok(Swept::default());
+        }
+        self.before_lock(patience)?;
+        // A reader that stands still must not hold up the thread of an engine, which also syncs the log.
+        self.admit_writer(Patience::Skips)?;
+        let mut lock = self.exclusive(index, patience)?;
         let (mut writer, mut soonest) = (lock.writer(), WallTime(u64::MAX));
         let mut swept = Swept { slots: writer.shard().places(), ..Swept::default() };
         for found in writer.shard().slots() {
@@ -70,7 +85,7 @@ impl Table {
         }
         self.notes.set_soonest(index, soonest);
         swept.bytes += writer.shrink_if_sparse();
-        swept
+        Ok(swept)
     }
 
     /// Replaces the cells of a shard that have expired `by` this time, at most `cells_max` of them. `replace` gets each
@@ -80,13 +95,14 @@ impl Table {
         index: usize,
         by: WallTime,
         cells_max: u32,
+        patience: Patience,
         replace: impl Fn(&Cell, WallTime) -> Cell,
-    ) -> (Replaced, bool) {
+    ) -> Result<(Replaced, bool), ShardTaken> {
         let (mut swept, mut soonest) = (Replaced::default(), WallTime(u64::MAX));
         if !self.notes.may_have_expired(index, by) {
-            return (swept, false);
+            return Ok((swept, false));
         }
-        let mut lock = slept(self.writing(index, Patience::Sleeps));
+        let mut lock = self.writing(index, patience)?;
         let mut writer = lock.writer();
         swept.slots = writer.shard().places();
         for found in writer.shard().slots() {
@@ -96,7 +112,7 @@ impl Table {
                 continue;
             }
             if swept.cells == cells_max {
-                return (swept, true);
+                return Ok((swept, true));
             }
             let new = replace(cell, at);
             assert!(new.dead_kind().is_some(), "what takes the place of such a cell is not swept again");
@@ -107,6 +123,6 @@ impl Table {
             writer.replace(writer.hash_of(cell), found, new);
         }
         self.notes.set_soonest(index, soonest);
-        (swept, false)
+        Ok((swept, false))
     }
 }
