@@ -26,9 +26,14 @@ impl LocalRemovals {
         let is_wanted = |hash| self.0.iter().all(|(deferred, _)| *deferred != hash);
         let (store, now) = (&engine.shared.store, engine.clock.wall());
         let mut due = store.find_expired(Expiring::Fields, sweeper, now, SWEEP_SLOTS, is_wanted);
-        due.found.retain(|due| self.remove(engine, due));
-        engine.ends_turn = false;
+        self.remove_found(engine, &mut due.found);
         due
+    }
+
+    /// Makes the removals for these hashes, and keeps those for which that has succeeded.
+    pub(crate) fn remove_found(&mut self, engine: &mut Engine, found: &mut Vec<DueHash>) {
+        found.retain(|due| self.0.iter().all(|(hash, _)| *hash != due.hash) && self.remove(engine, due));
+        engine.ends_turn = false;
     }
 
     fn remove(&mut self, engine: &mut Engine, due: &DueHash) -> bool {

@@ -166,6 +166,7 @@ impl Worker {
     fn begin_turn(&mut self, events: &Events) {
         let Self { engine, layout, connections, .. } = self;
         engine.begin_turn();
+        annulus_store::Patience::renew();
         engine.begin_laps(connections.tracer.is_some());
         if !events.is_empty() {
             self.awake_until = engine.now.after(self.spin);
