@@ -3,7 +3,7 @@
 //!
 //! Invariant: no command returns an expired field, so only the existence of a hash without fields depends on this. A
 //! sweep takes a bounded time, and continues soon only while it finds enough for the cells that it examines, or
-//! until it has come round if subscribers wait for what it finds.
+//! until it has come round if subscribers wait for what it finds. Neither the search nor a removal spins on a shard.
 
 use crate::execute::engine::Engine;
 use crate::execute::expired_fields::LocalRemovals;
@@ -13,8 +13,8 @@ use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::config::turn;
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::types::Timestamp;
-use annulus_store::Sweeper;
-use annulus_store::expired_fields::Expiring;
+use annulus_store::expired_fields::{DueHash, Expiring};
+use annulus_store::{Patience, Sweeper};
 
 /// The sweep continues soon if it has examined fewer cells than this for each expired field.
 const CELLS_PER_FIELD_MAX: usize = 512;
@@ -41,10 +41,20 @@ impl FieldSweep {
 
     /// Goes on with the removals that wait for a helper or for held keys.
     pub(super) fn resume(&mut self, engine: &mut Engine, may_write: bool) {
-        if self.local.resume(engine, may_write) {
+        if skipping(engine, |engine| self.local.resume(engine, may_write)) {
             // The worker then sends invalidations.
             engine.publishing.set_due(true);
         }
+    }
+
+    /// A sweeper for a helper, if shards were skipped too often.
+    pub(crate) fn take_overdue(&mut self) -> Option<Sweeper> {
+        self.sweeper.take_overdue()
+    }
+
+    /// Removes the expired fields of the hashes that this helper has found.
+    pub(crate) fn remove_found(&mut self, engine: &mut Engine, mut found: Vec<DueHash>) {
+        skipping(engine, |engine| self.local.remove_found(engine, &mut found));
     }
 
     /// Sweeps for a while, as a part of this job; returns `true` if it should continue soon.
@@ -58,13 +68,14 @@ impl FieldSweep {
             return false;
         }
         let (begun, mut fields, mut cells, mut is_unfinished) = (engine.time.now(), 0, 0, false);
+        self.sweeper.set_patience(engine.patience);
         let awaits_removals = self.proposed.settle(&engine.shared.store, engine.now);
         loop {
             let due = match layout.ring_mut() {
                 Some(ring) => {
                     self.proposed.step(self.expiring, ring, &engine.shared.store, &mut self.sweeper)
                 }
-                None => Some(self.local.step(engine, &mut self.sweeper)),
+                None => Some(skipping(engine, |engine| self.local.step(engine, &mut self.sweeper))),
             };
             let Some(due) = due else { break };
             fields += due.found.iter().map(|due| due.fields).sum::<usize>();
@@ -86,4 +97,12 @@ impl FieldSweep {
         }
         continues
     }
+}
+
+/// Runs removals that give up at once if their shard is taken. They are then deferred, as requests are.
+fn skipping<R>(engine: &mut Engine, remove: impl FnOnce(&mut Engine) -> R) -> R {
+    let patience = std::mem::replace(&mut engine.patience, Patience::Skips);
+    let result = remove(engine);
+    engine.patience = patience;
+    result
 }

@@ -2,15 +2,20 @@
 //! closes connections at their timeouts, and logs warnings.
 //!
 //! Invariant: each round handles a bounded number of slots and connections; a timeout is noticed within about a second.
+//! A round skips the shards that are taken, and leaves those that are always taken to a [helper](overdue).
+
+mod overdue;
 
 use std::sync::atomic::Ordering;
 
+use self::overdue::{OverdueJob, OverdueWork};
 use crate::execute::engine::Engine;
 use crate::layout::field_sweep::FieldSweep;
 use crate::layout::{Frees, Layout};
 use crate::machine::purge::Purge;
 use crate::worker::connections::Connections;
 use annulus_cluster::background::{Job, OtherWork};
+use annulus_core::config::store::SKIPS_MAX;
 use annulus_core::config::turn;
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::message::trace::Work;
@@ -33,6 +38,9 @@ pub(super) struct Housekeeping {
     pub(super) fields: FieldSweep,
     /// Announces expired keys whose cells stay for other nodes.
     keys: FieldSweep,
+    /// In how many rounds in a row taken shards have blocked the eviction of a cache's excess.
+    blocked_evictions: u8,
+    overdue: Option<OverdueJob>,
     purge: Purge,
     /// Whether the warning about dead cells was logged.
     dead_cells_logged: bool,
@@ -53,6 +61,8 @@ impl Housekeeping {
             collector: Sweeper::new(index, workers),
             fields: FieldSweep::new(Expiring::Fields, index, workers),
             keys: FieldSweep::new(Expiring::Keys, index, workers),
+            blocked_evictions: 0,
+            overdue: None,
             purge: Purge::default(),
             dead_cells_logged: false,
             shards_at: Timestamp::default(),
@@ -71,8 +81,9 @@ impl Housekeeping {
         let mut sweeps = (frees != Frees::Nothing && self.keys.run(engine, layout, self.job))
             | self.sweep(engine, frees)
             | (frees != Frees::Nothing && self.fields.run(engine, layout, self.job));
+        self.attend_overdue(engine, frees);
         engine.lap(Work::Expiry);
-        sweeps |= frees == Frees::Cells && evict_excess(engine);
+        sweeps |= frees == Frees::Cells && self.evict_excess(engine);
         engine.lap(Work::Eviction);
         if sweeps {
             engine.shared.freeing.step();
@@ -93,6 +104,49 @@ impl Housekeeping {
         self.log_dead_cells(&engine.shared.store);
         self.meet_deadlines(engine, connections);
         self.look_at_shards(engine);
+    }
+
+    /// Takes the result of the helper that has waited for overdue shards, and gives it the next ones. A worker that
+    /// may sleep waits for them itself.
+    fn attend_overdue(&mut self, engine: &mut Engine, frees: Frees) {
+        if let Some(job) = &self.overdue {
+            let Some(done) = job.take() else { return };
+            self.overdue = None;
+            engine.recorder.totals.expired += done.expired_keys;
+            if frees == Frees::Cells {
+                self.fields.remove_found(engine, done.due_hashes);
+            }
+        }
+        if frees == Frees::Cells {
+            let work = OverdueWork {
+                keys: self.sweeper.take_overdue(),
+                fields: self.fields.take_overdue(),
+                has_excess: self.blocked_evictions == SKIPS_MAX,
+            };
+            self.overdue = work.begin(engine, self.index);
+        }
+    }
+
+    /// Evicts keys of a cache that holds more than its limit, because that was lowered or its saved values are
+    /// larger; returns `true` if it should continue soon.
+    fn evict_excess(&mut self, engine: &mut Engine) -> bool {
+        let begun = engine.time.now();
+        let deadline = begun.after(turn::SWEEP_TIME_MAX);
+        let mut has_evicted = false;
+        loop {
+            let evicted = engine.shared.store.evict_excess(Patience::Skips);
+            self.blocked_evictions =
+                if evicted.is_err() { SKIPS_MAX.min(self.blocked_evictions + 1) } else { 0 };
+            has_evicted |= evicted == Ok(true);
+            if evicted != Ok(true) || engine.time.now() >= deadline {
+                break;
+            }
+        }
+        if has_evicted {
+            let background_ns = engine.time.now().nanos_since(begun);
+            engine.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+        }
+        has_evicted
     }
 
     /// Continues a pass that empties sparse slabs; returns `true` while one runs.
@@ -136,6 +190,8 @@ impl Housekeeping {
     /// Removes expired cells or, in a cluster, frees their values; returns `true` if many had expired, so that it
     /// should continue soon.
     fn sweep(&mut self, engine: &mut Engine, frees: Frees) -> bool {
+        self.sweeper.set_patience(engine.patience);
+        self.collector.set_patience(engine.patience);
         let collected = matches!(frees, Frees::Values { .. })
             && engine.shared.store.collect(&mut self.collector, turn::SWEEP_SLOTS) > 0;
         let is_due = engine.shared.store.had_expiring() && engine.now >= self.sweeps_at;
@@ -216,24 +272,6 @@ impl Housekeeping {
         }
         self.deadline_slot = end;
     }
-}
-
-/// Evicts keys of a cache that holds more than its limit, because that was lowered or its saved values are
-/// larger; returns `true` if it should continue soon.
-fn evict_excess(engine: &mut Engine) -> bool {
-    let (begun, mut evicted) = (engine.time.now(), false);
-    let deadline = begun.after(turn::SWEEP_TIME_MAX);
-    while engine.shared.store.evict_excess(Patience::Skips) == Ok(true) {
-        evicted = true;
-        if engine.time.now() >= deadline {
-            break;
-        }
-    }
-    if evicted {
-        let background_ns = engine.time.now().nanos_since(begun);
-        engine.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
-    }
-    evicted
 }
 
 /// Whether a shard with this number of cells is logged.

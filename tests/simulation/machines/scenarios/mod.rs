@@ -33,6 +33,7 @@ mod ring;
 mod round_trips;
 mod starts;
 mod stops;
+mod taken_shards;
 mod tracking;
 mod transactions;
 mod zones;
