@@ -6,22 +6,27 @@
 //! before it and not taken yet. An answer that depends on a change must wait until the group of that change is saved;
 //! [`Journal::take_awaited`] says which one this is. Without a commit log nothing is recorded.
 //!
+//! No thread holds two domains, so one that stands still in its own holds up the taker of a group, but no other writer.
+//! The taker first announces which group it closes, and then visits one domain after another. A writer that finds its
+//! domain still in that group closes it there, and records in the next one. A change that follows one in the next
+//! group finds the announcement too, which makes the cut consistent.
+//!
 //! ```text
 //! threads ─► a buffer for each domain ─► take: one group ─► commit log ─► set_saved ─► waiting answers
 //! ```
 
-use std::array;
 use std::cell::{Cell as ThreadCell, RefCell};
 use std::collections::HashSet;
 use std::mem::{self, ManuallyDrop};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
 use crate::memory::{OutOfMemory, own_domain};
 use crate::observers::{ActiveObservers, Observers};
+use crate::patience::Patience;
 use crate::sharing::{Shareable, is_long};
 use crate::unsaved_keys::UnsavedKeys;
 use annulus_core::config::durability::{CROWDED_BYTES, UNSAVED_BYTES_MAX};
@@ -218,9 +223,19 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 /// What the threads of one domain have recorded.
 #[derive(Default)]
 struct Domain {
-    /// The number of the group that these records will be in; the same in all domains.
+    /// The number of the group that these records will be in; the same in all domains, except while one is being taken.
     group: u64,
     records: Records,
+    /// Its part of the group that is being taken, if a writer has come before the taker.
+    closed: Records,
+}
+
+impl Domain {
+    #[cold]
+    fn close_group(&mut self) {
+        mem::swap(&mut self.records, &mut self.closed);
+        self.group += 1;
+    }
 }
 
 /// The disk of this node, and those of followers without which a mirror's primary has no majority.
@@ -246,6 +261,8 @@ pub struct Journal {
     /// Whether a domain has more than [`CROWDED_BYTES`].
     is_crowded: AtomicBool,
     domains: [CachePadded<Mutex<Domain>>; DOMAINS],
+    /// The groups before this one are closed. It guards no data, and the locks of shards order the reads of it.
+    open_from: CachePadded<AtomicU64>,
     /// The last group with a change of each key.
     keys: OnceLock<UnsavedKeys>,
     /// Number of removals. Like the next two, it has a cache line apart from the flags that every request reads.
@@ -266,6 +283,7 @@ impl Journal {
     pub fn begin(&self, saved: u64) {
         // A member of a mirror that returns to its files counts from an earlier group again.
         self.keys.get_or_init(UnsavedKeys::new).rewind(saved);
+        self.open_from.store(0, Ordering::Relaxed);
         for domain in &self.domains {
             lock(domain).group = saved + 1;
         }
@@ -409,6 +427,16 @@ impl Journal {
         self.removals.fetch_add(1, Ordering::Relaxed) + 1
     }
 
+    /// Locks the domain of this thread, in the group that is open.
+    #[inline]
+    fn open_domain(&self) -> MutexGuard<'_, Domain> {
+        let mut domain = lock(&self.domains[own_domain()]);
+        if domain.group < self.open_from.load(Ordering::Relaxed) {
+            domain.close_group();
+        }
+        domain
+    }
+
     #[inline(never)]
     fn record(&self, hash: KeyHash, removals: u64, record: &Record<'_>, shareable: Shareable<'_>) {
         let recording = RECORDING.get();
@@ -419,12 +447,12 @@ impl Journal {
                     hashes.push(hash);
                 } else if records.is_empty() {
                     // A snapshot that has seen this change must wait for the open group.
-                    self.last.fetch_max(lock(&self.domains[own_domain()]).group, Ordering::Release);
+                    self.last.fetch_max(self.open_domain().group, Ordering::Release);
                 }
                 records.push_after(removals, record, shareable);
             });
         } else {
-            let mut domain = lock(&self.domains[own_domain()]);
+            let mut domain = self.open_domain();
             self.note_length(&domain);
             domain.records.push_after(removals, record, shareable);
             let group = domain.group;
@@ -507,7 +535,7 @@ impl Journal {
 
     /// Records the [position](Record::Position) with which the next changes of this thread begin a mirror's group.
     pub fn record_boundary(&self, position: &Record<'_>) {
-        let mut domain = lock(&self.domains[own_domain()]);
+        let mut domain = self.open_domain();
         domain.records.push(position);
         // The group may be applied without the records before it.
         domain.records.removals = None;
@@ -515,7 +543,7 @@ impl Journal {
     }
 
     fn await_next_group(&self, before_taken: impl FnOnce(u64)) {
-        let mut domain = lock(&self.domains[own_domain()]);
+        let mut domain = self.open_domain();
         // Without a record there would be no group.
         domain.records.push_nothing(self.removals.load(Ordering::Relaxed));
         let group = domain.group;
@@ -579,26 +607,39 @@ impl Journal {
         self.saved.store(group, Ordering::SeqCst);
     }
 
-    /// Takes the next group, of which each domain fills one of `into`; returns its number, or `None` if nothing has
-    /// changed.
+    /// Whether no writer stays in a domain for longer than an event loop spins. An event loop asks this before it
+    /// [takes](Self::take) a group, and otherwise leaves that to a thread that may sleep.
+    #[must_use]
+    pub fn is_free(&self) -> bool {
+        self.domains.iter().all(|domain| {
+            let is_held = || matches!(domain.try_lock(), Err(TryLockError::WouldBlock));
+            Patience::Spins.spin(|| (!is_held()).then_some(())).is_some()
+        })
+    }
+
+    /// Takes the next group, of which each domain fills one of the empty buffers `into`; returns its number, or `None`
+    /// if nothing has changed. Only one thread at a time takes groups.
     pub fn take(&self, into: &mut [Records; DOMAINS]) -> Option<u64> {
-        // All domains are locked at once, or the group would have a change without earlier ones of other threads.
-        let mut domains: [MutexGuard<'_, Domain>; DOMAINS] =
-            array::from_fn(|index| lock(&self.domains[index]));
-        if domains.iter().all(|domain| domain.records.is_empty()) {
-            return None;
+        let group_of = |domain: MutexGuard<'_, Domain>| (!domain.records.is_empty()).then_some(domain.group);
+        let group = self.domains.iter().find_map(|domain| group_of(lock(domain)))?;
+        self.open_from.store(group + 1, Ordering::Relaxed);
+        for (domain, records) in self.domains.iter().zip(into.iter_mut()) {
+            let mut domain = lock(domain);
+            if domain.group == group {
+                mem::swap(&mut domain.records, records);
+                domain.group += 1;
+            } else {
+                assert_eq!(domain.group, group + 1, "two threads take groups at once");
+                mem::swap(&mut domain.closed, records);
+            }
         }
+        // Until here, a writer may have set these for the records of this group.
         for flag in [&self.is_behind, &self.is_crowded].into_iter().filter(|it| it.load(Ordering::Relaxed)) {
             flag.store(false, Ordering::Relaxed);
         }
         // Once a hash has had expiring fields, any patch may be one of such a hash.
         if self.observers.any(Observers::TIMED_HASHES, Ordering::Relaxed) {
-            domains[0].records.generation = Generation::ExpiringFields;
-        }
-        let group = domains[0].group;
-        for (domain, records) in domains.iter_mut().zip(into) {
-            mem::swap(&mut domain.records, records);
-            domain.group += 1;
+            into[0].generation = Generation::ExpiringFields;
         }
         Some(group)
     }
@@ -635,7 +676,7 @@ impl Journal {
     /// Records what any thread has [collected](Self::collect), behind the records of this one.
     pub fn add_collected(&self, records: &Records) {
         if !records.is_empty() {
-            lock(&self.domains[own_domain()]).records.append(records);
+            self.open_domain().records.append(records);
         }
     }
 
@@ -643,7 +684,7 @@ impl Journal {
         if hashes.is_empty() {
             return;
         }
-        let mut domain = lock(&self.domains[own_domain()]);
+        let mut domain = self.open_domain();
         self.note_length(&domain);
         domain.records.append(records);
         let group = domain.group;
@@ -660,7 +701,11 @@ fn lock(domain: &Mutex<Domain>) -> MutexGuard<'_, Domain> {
 
 #[cfg(test)]
 mod tests {
+    use std::array;
+    use std::thread;
+
     use super::*;
+    use crate::memory::in_domain;
     use annulus_core::types::{Version, WriterId};
 
     fn keys(records: &[Records]) -> Vec<Vec<u8>> {
@@ -719,6 +764,39 @@ mod tests {
         assert!(journal.check_space().is_err());
         journal.take(&mut array::from_fn(|_| Records::default()));
         assert!(journal.check_space().is_ok(), "they are being saved");
+    }
+
+    #[test]
+    fn a_writer_that_stands_still_holds_up_no_other_and_the_group_stays_a_cut() {
+        let journal = Journal::default();
+        journal.begin(0);
+        let record = |domain, key: &[u8]| {
+            in_domain(domain, || journal.record_dropped(KeyHash(1), key, Stamp(1)));
+            journal.take_awaited()
+        };
+        record(0, b"early");
+        record(2, b"before");
+        let mut records = array::from_fn(|_| Records::default());
+        assert!(journal.is_free());
+        thread::scope(|scope| {
+            let stopped = lock(&journal.domains[1]);
+            assert!(!journal.is_free());
+            let taker = scope.spawn(|| journal.take(&mut records));
+            // The taker passes the first domain, and waits for the second one.
+            let passed = (0..1_000_000).find(|_| {
+                thread::yield_now();
+                journal.domains[0].try_lock().is_ok_and(|domain| domain.group == 2)
+            });
+            assert!(passed.is_some(), "the taker holds a domain while it waits");
+            assert_eq!(record(0, b"cause"), Some(2));
+            assert_eq!(record(2, b"effect"), Some(2), "a change is in an earlier group than its cause");
+            drop(stopped);
+            assert_eq!(taker.join().unwrap(), Some(1));
+        });
+        assert_eq!(keys(&records), [&b"early"[..], b"before"]);
+        records.iter_mut().for_each(Records::clear);
+        assert_eq!(journal.take(&mut records), Some(2));
+        assert_eq!(keys(&records), [&b"cause"[..], b"effect"]);
     }
 
     #[test]

@@ -437,8 +437,12 @@ impl Leading {
             && (host.mirror().handover.queued_bytes() < UNWRITTEN_BYTES_MAX || is_bounded())
     }
 
-    /// Makes a group of what was recorded, and sends it. Workers call this too, when they end a turn.
+    /// Has a worker make a group of what was recorded, and send it. The thread does so instead if the worker would wait
+    /// for another one, which may have lost its core in the middle of a record.
     pub(super) fn send(&mut self, host: &Host, history: &mut MemberGroups) {
+        if host.journal().last() > history.last_cut && !host.journal().is_free() {
+            return host.mirror().wake();
+        }
         let audience = if self.pacing.flush_at().is_some() { Audience::Prompt } else { Audience::All };
         self.send_to(host, history, audience);
         if self.owes_flush() {
