@@ -94,7 +94,8 @@ impl Retired {
     /// Takes all `retirees`, which are unlinked already, and frees about as much that was retired earlier.
     #[inline(never)]
     pub(crate) fn add(&self, retirees: &mut Vec<Retiree>) {
-        let mut queue = self.queues[own_domain()].lock().unwrap_or_else(PoisonError::into_inner);
+        let own = own_domain();
+        let mut queue = self.queues[own].try_lock().unwrap_or_else(|_| self.other_queue(own));
         let (mut grace, mut batches) = (None, 0);
         for mut retiree in retirees.drain(..) {
             queue.open = Amount { items: queue.open.items + 1, bytes: queue.open.bytes + retiree.shrink() };
@@ -108,6 +109,14 @@ impl Retired {
             retirees.shrink_to(KEPT_ITEMS_MAX);
             self.free_batches(&mut queue, batches + 1, Grace::has_passed);
         }
+    }
+
+    /// The periodic work of another worker may hold a writer's queue, and lose its core there. Any queue will do, so
+    /// the writer waits only if all are taken.
+    #[cold]
+    fn other_queue(&self, own: usize) -> MutexGuard<'_, Queue> {
+        let free = (own + 1..DOMAINS).chain(0..own).find_map(|domain| self.queues[domain].try_lock().ok());
+        free.unwrap_or_else(|| self.queues[own].lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn end_batch(&self, queue: &mut Queue, grace: Grace) {
@@ -161,5 +170,31 @@ impl Retired {
         // If another thread passes the bound just now, its next batch says so again.
         self.congestion.set_over_bound(false);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::memory::in_domain;
+
+    #[test]
+    fn a_writer_does_not_wait_for_the_thread_that_frees_its_queue() {
+        let retired = Retired::default();
+        let (done, is_done) = channel();
+        std::thread::scope(|scope| {
+            let _freeing = retired.queues[0].lock().unwrap();
+            scope.spawn(|| {
+                in_domain(0, || retired.add(&mut vec![Retiree::other(BATCH_BYTES, ())]));
+                done.send(()).unwrap();
+            });
+            is_done.recv_timeout(Duration::from_secs(20)).expect("the writer waits");
+        });
+        while retired.bytes() > 0 {
+            retired.free_some();
+        }
     }
 }
