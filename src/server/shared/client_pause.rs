@@ -1,10 +1,13 @@
 //! The state of CLIENT PAUSE on this node, and of the pause of changes for which the log has no room.
 //!
 //! Invariant: after each change, every worker reviews its sessions before it runs another request. Only the sessions
-//! of a node with a pause look at this state, so other requests pay nothing for it.
+//! of a node with a pause look at this state, so other requests pay nothing for it. Without a pause no worker takes a
+//! lock here, so none waits for another that has lost its core.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crossbeam::atomic::AtomicCell;
 
 use crate::machine::log_queue::{AuditRoom, audit_room};
 use annulus_core::config::capture::HOLD_INTERVAL;
@@ -23,10 +26,12 @@ pub(crate) enum Paused {
 pub(crate) struct ClientPause {
     /// What waits, and until when.
     state: Mutex<Option<(Paused, Timestamp)>>,
+    /// Whether there is such a state. It changes under that lock.
+    is_set: AtomicBool,
     /// Since when, and who has begun it. It is locked after `state`.
     cause: Mutex<Option<(Timestamp, Culprit)>>,
     /// The room in the log, as the workers were last told.
-    audit_room: Mutex<AuditRoom>,
+    audit_room: AtomicCell<AuditRoom>,
     /// Number of the connections that wait.
     pub(crate) waiting: AtomicU64,
     /// The time from which a backup may hold writes again, in nanoseconds since the start.
@@ -38,25 +43,29 @@ impl ClientPause {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn state_if_set(&self) -> Option<MutexGuard<'_, Option<(Paused, Timestamp)>>> {
+        self.is_set.load(Ordering::SeqCst).then(|| self.state())
+    }
+
     /// Whether sessions must look at the pause. Its time may be over.
     pub(crate) fn is_present(&self) -> bool {
-        self.audit_room() != AuditRoom::Enough || self.state().is_some()
+        self.audit_room() != AuditRoom::Enough || self.is_set.load(Ordering::SeqCst)
     }
 
     pub(crate) fn audit_room(&self) -> AuditRoom {
-        *self.audit_room.lock().unwrap_or_else(PoisonError::into_inner)
+        self.audit_room.load()
     }
 
-    /// Takes over the present room in the log; returns whether it has changed.
+    /// Takes over the present room in the log; returns whether it has changed. If two workers race, the next call
+    /// corrects the result.
     pub(super) fn adopt_audit_room(&self) -> bool {
-        let mut adopted = self.audit_room.lock().unwrap_or_else(PoisonError::into_inner);
         let present = audit_room();
-        std::mem::replace(&mut *adopted, present) != present
+        self.audit_room.swap(present) != present
     }
 
     /// What waits at `now`, and until when.
     pub(crate) fn at(&self, now: Timestamp) -> Option<(Paused, Timestamp)> {
-        self.state().filter(|(_, until)| now < *until)
+        self.state_if_set()?.filter(|(_, until)| now < *until)
     }
 
     pub(crate) fn waiting(&self) -> u64 {
@@ -75,12 +84,14 @@ impl ClientPause {
         self.cause.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert((now, culprit));
         let (earlier, earlier_until) = state.filter(|(_, until)| now < *until).unwrap_or((paused, until));
         *state = Some((paused.max(earlier), until.max(earlier_until)));
+        self.is_set.store(true, Ordering::SeqCst);
     }
 
     /// Ends the pause if it lasts no longer than until `time`, and then returns its beginning and its culprit.
     pub(super) fn end_by(&self, time: Timestamp) -> Option<(Timestamp, Culprit)> {
-        let mut state = self.state();
+        let mut state = self.state_if_set()?;
         state.take_if(|(_, until)| *until <= time)?;
+        self.is_set.store(false, Ordering::SeqCst);
         self.cause.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
