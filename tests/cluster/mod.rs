@@ -61,4 +61,5 @@ mod topology;
 mod tracking;
 mod upgrade;
 mod versions;
+mod waits;
 mod walks;

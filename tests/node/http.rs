@@ -15,7 +15,7 @@ fn ask(address: SocketAddr, request: &str) -> (u16, String) {
 }
 
 /// The same with another name of the node.
-fn ask_as(address: SocketAddr, request: &str, host: &str) -> (u16, String) {
+pub(super) fn ask_as(address: SocketAddr, request: &str, host: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     write!(stream, "{request}\r\nHost: {host}\r\nConnection: close\r\n\r\n").unwrap();
@@ -27,7 +27,7 @@ fn ask_as(address: SocketAddr, request: &str, host: &str) -> (u16, String) {
 
 /// The value of a metric without labels.
 #[track_caller]
-fn value(metrics: &str, name: &str) -> u64 {
+pub(super) fn value(metrics: &str, name: &str) -> u64 {
     let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
     value.unwrap_or_else(|| panic!("there is no {name} in {metrics}"))
 }
@@ -153,7 +153,7 @@ fn keys_are_shown_to_those_with_the_token_or_on_this_machine_alone() {
 }
 
 /// Opens the events of the console; returns the status line and the rest of the reply.
-fn follow(address: SocketAddr) -> (String, BufReader<TcpStream>) {
+pub(super) fn follow(address: SocketAddr) -> (String, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     write!(stream, "GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();

@@ -54,3 +54,4 @@ mod unix;
 pub(crate) mod users;
 mod values;
 pub(crate) mod versions;
+pub(crate) mod waits;

@@ -21,13 +21,15 @@ pub struct Tally {
     committed: Option<u64>,
     /// The last state in which each follower was whole.
     states: BTreeMap<NodeNumber, FollowerState>,
+    /// The members that have reported further groups since [`Self::forget_progress`], each with its last one.
+    progress: Vec<(NodeNumber, u64)>,
 }
 
 impl Tally {
     /// The tally of the primary `own`, whose term begins with the group `first`.
     #[must_use]
     pub const fn new(own: NodeNumber, members: BTreeSet<NodeNumber>, first: u64) -> Self {
-        Self { own, members, first, committed: None, states: BTreeMap::new() }
+        Self { own, members, first, committed: None, states: BTreeMap::new(), progress: Vec::new() }
     }
 
     /// The first group of the term.
@@ -55,7 +57,24 @@ impl Tally {
         if !counts || state.held > last {
             return None;
         }
-        self.states.insert(node, state).is_none_or(|before| before.beat != state.beat).then_some(state.beat)
+        let before = self.states.insert(node, state);
+        if before.is_none_or(|before| before.held < state.held) && self.members.contains(&node) {
+            self.progress.push((node, state.held));
+        }
+        before.is_none_or(|before| before.beat != state.beat).then_some(state.beat)
+    }
+
+    /// The member that was waited for, if enough members have only just come to hold this group. If no follower has
+    /// reported it, that is the primary, whose own disk was last.
+    #[must_use]
+    pub fn last_to_hold(&self, group: u64) -> NodeNumber {
+        let holders = self.progress.iter().filter(|(_, held)| *held >= group);
+        holders.min_by_key(|(_, held)| *held).map_or(self.own, |(node, _)| *node)
+    }
+
+    /// Begins the time that [`Self::last_to_hold`] looks at.
+    pub fn forget_progress(&mut self) {
+        self.progress.clear();
     }
 
     /// The value of each member, the highest first.
@@ -154,4 +173,27 @@ fn a_majority_of_whole_members_commits_once_it_holds_a_group_of_the_term() {
     assert_eq!([0, 11, 12, 11].map(|own| tally.commit(own, 12)), [None, Some(11), Some(12), Some(12)]);
     assert_eq!((tally.held_by_all(12), tally.memory_bytes_max()), (9, Some(9)));
     assert!(annulus_core::invariant::violated(|| _ = tally.commit(11, 11)).contains("has made"));
+}
+
+#[test]
+fn the_member_whose_answer_completes_a_group_was_waited_for() {
+    let mut tally = Tally::new(NodeNumber(1), (1..=3).map(NodeNumber).collect(), 1);
+    let mut last_to_hold = |group, answers: &[(_, u64)]| {
+        tally.forget_progress();
+        for &(node, held) in answers {
+            let state = FollowerState {
+                standing: Standing::Whole,
+                held,
+                beat: Beat::default(),
+                saves: true,
+                is_full: false,
+                memory_bytes_max: None,
+            };
+            tally.note(NodeNumber(node), state, 20);
+        }
+        tally.last_to_hold(group).0
+    };
+    assert_eq!(last_to_hold(10, &[(4, 10), (2, 10), (3, 5)]), 2, "3 lacks the group, and 4 is no member");
+    assert_eq!(last_to_hold(10, &[(2, 12), (3, 10)]), 3, "2 had it before");
+    assert_eq!(last_to_hold(12, &[(2, 12), (3, 10)]), 1, "no follower has news");
 }

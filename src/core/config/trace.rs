@@ -14,6 +14,21 @@ pub const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
 /// The time from which a stall or one piece of work is recorded as an absence of the worker.
 pub const ABSENCE_MIN: Duration = Duration::from_millis(1);
 
+/// The time from which a wait is traced, and attributed to a member or a stall. Shorter ones are only counted.
+pub const LONG_WAIT_NS_MIN: u64 = 1_000_000;
+
+/// What a worker finds this soon after the turn of a stall has waited for the stall, and so has what it finds within
+/// one part in [`AFTER_STALL_PARTS`] of the stall's length.
+pub const AFTER_STALL_NS: u64 = 1_000_000;
+/// See [`AFTER_STALL_NS`].
+pub const AFTER_STALL_PARTS: u64 = 16;
+
+/// Number of the last commits of which a primary remembers whose answer has completed them.
+pub const COMMITS_REMEMBERED: usize = 64;
+
+/// Number of the last stalls of each event to which further waits can be added.
+pub const STALLS_OPEN: usize = 8;
+
 /// For how long after a stall a worker watches its CPU time.
 pub const WATCH_AFTER_STALL: Duration = Duration::from_secs(60);
 

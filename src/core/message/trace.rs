@@ -17,10 +17,10 @@ use crate::types::{NodeNumber, Timestamp};
 
 pub use culprit::{Culprit, UsedKey, Work};
 pub use lookout::Lookout;
-pub use wait::WaitReason;
+pub use wait::{RecordedWait, WaitReason};
 
 /// The first byte of a reply to `LATENCY TRACE`. It changes whenever the records do. Earlier ones only lack some.
-pub const FORMAT: u8 = 4;
+pub const FORMAT: u8 = 5;
 
 /// What precedes the records in a reply.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -46,12 +46,14 @@ pub enum TraceRecord {
     Lost,
     /// Up to format 3, a helper worked on the command with this name.
     Helper(Range<Timestamp>, String),
-    /// Requests of any worker may have waited for this: a command on a helper, a pause or a sync.
+    /// In format 4, requests of any worker may have waited for this: a command on a helper, a pause or a sync.
     Hold(Range<Timestamp>, Culprit),
     /// The key of a sampled request.
     Used(UsedKey),
     /// This node follows a primary, whose trace `LATENCY TRACE PRIMARY` returns.
     Follows,
+    /// A request of any connection has waited for a millisecond or more. This may precede the connection's records.
+    Wait(RecordedWait),
 }
 
 /// What happened on a connection.
@@ -133,7 +135,7 @@ pub enum EventKind {
     Cluster,
     /// A snapshot began or ended.
     Snapshot,
-    /// Up to format 3, a sync of the commit log took long.
+    /// A sync of the commit log took long, whether or not a request has waited for it.
     SlowSync,
 }
 

@@ -8,6 +8,7 @@ mod error_codes;
 mod latencies;
 mod rate;
 mod stages;
+mod wait_times;
 
 use std::borrow::Cow;
 
@@ -20,6 +21,7 @@ pub use latencies::Latencies;
 use rate::Rate;
 pub(crate) use stages::LeveledStages;
 pub use stages::{Stage, Timing};
+pub use wait_times::{WaitHistogram, WaitTimes};
 
 /// The kind of an error reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -209,7 +211,7 @@ pub struct Totals {
 /// Which histograms a copy of a recorder has. They take much more memory than its counters.
 #[derive(Default)]
 pub struct Histograms {
-    /// Those of all operations, and that of turns.
+    /// Those of all operations, of turns and of waits.
     pub all: bool,
     /// Those of the operations with these numbers.
     pub operations: BTreeSet<usize>,
@@ -240,6 +242,8 @@ pub struct Recorder {
     pub turns: Latencies,
     /// Latencies of replicated requests by stage.
     pub stages: LeveledStages,
+    /// How long requests have waited, and for what.
+    pub wait_times: WaitTimes,
     /// Counters of other parts of a worker. All workers have the same names in the same order.
     pub counters: Vec<(&'static str, u64)>,
 }
@@ -266,6 +270,7 @@ impl Recorder {
             totals: Totals::default(),
             turns: Latencies::default(),
             stages: LeveledStages::new(operations),
+            wait_times: WaitTimes::default(),
             counters: Vec::new(),
         }
     }
@@ -295,6 +300,7 @@ impl Recorder {
             totals,
             turns,
             stages,
+            wait_times: if wanted.all { self.wait_times.clone() } else { WaitTimes::default() },
             counters,
         }
     }
@@ -477,6 +483,7 @@ impl Recorder {
         ours.bytes_per_second = [0, 1].map(|way| ours.bytes_per_second[way] + theirs.bytes_per_second[way]);
         self.turns.merge(&other.turns);
         self.stages.merge(&other.stages);
+        self.wait_times.merge(&other.wait_times);
         for ((_, ours), (_, theirs)) in self.counters.iter_mut().zip(&other.counters) {
             *ours += theirs;
         }

@@ -340,7 +340,7 @@ pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
         Asked::Help => context.help(CLIENT_HELP),
         Asked::Pause => pause(context, arguments)?,
         Asked::Unpause => {
-            context.engine.shared.end_client_pause(context.engine.time, Timestamp(u64::MAX));
+            context.engine.shared.end_client_pause(Timestamp(u64::MAX));
             reply::ok(context.out.bytes());
         }
         Asked::Caching => tracking::commands::cache(context, &arguments[2])?,

@@ -10,7 +10,7 @@ use crate::machine::threads::{self, JoinHandle};
 use crate::shared::Shared;
 use annulus_core::config::durability::SYNC_INTERVAL;
 use annulus_core::config::trace::SLOW_SYNC;
-use annulus_core::message::trace::Work;
+use annulus_core::message::trace::EventKind;
 use annulus_core::types::Timestamp;
 use annulus_store::durability::{CommitLog, DiskFile};
 
@@ -30,9 +30,9 @@ pub(super) struct SyncedLog {
     syncing: Option<Syncing>,
 }
 
-fn trace_if_slow(shared: &Shared, clock: Clock, begun: Timestamp, ended: Timestamp) {
+fn trace_if_slow(shared: &Shared, begun: Timestamp, ended: Timestamp) {
     if ended >= begun.after(SLOW_SYNC) {
-        shared.record_hold(clock, begun..ended, Work::Sync.into());
+        shared.traces.note(begun..ended, EventKind::SlowSync, "A sync of the commit log was slow.");
     }
 }
 
@@ -50,7 +50,7 @@ impl SyncedLog {
             let begun = self.clock.now();
             self.file.sync()?;
             self.synced_at = self.clock.now();
-            trace_if_slow(&self.shared, self.clock, begun, self.synced_at);
+            trace_if_slow(&self.shared, begun, self.synced_at);
             let took = self.synced_at.nanos_since(begun);
             self.shared.saving.sync_ns.store(took, Ordering::Relaxed);
         }
@@ -66,7 +66,7 @@ impl SyncedLog {
         if self.syncing.is_none() && self.file.is_dirty() && now >= self.synced_at.after(SYNC_INTERVAL) {
             let (mut file, group) = self.file.begin_sync()?;
             let (shared, clock) = (Arc::clone(&self.shared), self.clock);
-            let sync = move || file.sync().inspect(|()| trace_if_slow(&shared, clock, now, clock.now()));
+            let sync = move || file.sync().inspect(|()| trace_if_slow(&shared, now, clock.now()));
             let thread = threads::spawn("sync", sync)?;
             self.syncing = Some(Syncing { thread, group, begun: now });
             self.synced_at = now;

@@ -29,8 +29,7 @@ use annulus_core::config::metrics::{
 use annulus_core::message::control::{ControlMessage, CopyState, KeyCopy};
 use annulus_core::message::description::survey::Survey;
 use annulus_core::message::description::{Cluster, ClusterNode};
-use annulus_core::metrics::Histograms;
-use annulus_core::metrics::Recorder;
+use annulus_core::metrics::{Histograms, Recorder, WaitTimes};
 use annulus_core::placement::{Placement, replicas};
 use annulus_core::types::{Level, NodeNumber, Timestamp, ValueType, WallTime};
 
@@ -114,9 +113,12 @@ const STEPS: usize = 100;
 /// By operation, and the name of the level, which is empty for requests without one.
 type Counts = BTreeMap<(usize, &'static str), Vec<u64>>;
 
-/// How many requests took how long, after each of the last intervals.
+/// How many requests took how long, and how long they waited, after each of the last intervals.
 #[derive(Default)]
-struct RecentCounts(VecDeque<Counts>);
+struct RecentCounts {
+    latencies: VecDeque<Counts>,
+    waits: VecDeque<WaitTimes>,
+}
 
 impl RecentCounts {
     /// Adds the present counts; returns how many requests were added in the window, by operation and level.
@@ -133,16 +135,33 @@ impl RecentCounts {
             .map(|(of, latencies)| (of, latencies.between(&bounds_ns)))
             .collect();
         let mut added = counts.clone();
-        for (of, counts) in self.0.front().into_iter().flatten() {
+        for (of, counts) in self.latencies.front().into_iter().flatten() {
             let Some(added) = added.get_mut(of) else { continue };
             // After CONFIG RESETSTAT there are fewer than before.
             added.iter_mut().zip(counts).for_each(|(now, before)| *now = now.saturating_sub(*before));
         }
-        self.0.push_back(counts);
-        if self.0.len() > WATCH_WINDOW {
-            self.0.pop_front();
+        self.latencies.push_back(counts);
+        if self.latencies.len() > WATCH_WINDOW {
+            self.latencies.pop_front();
         }
         added
+    }
+
+    /// Adds the present waits; returns the number and the sum of those that were added in the window, by reason.
+    fn add_waits(&mut self, present: &WaitTimes) -> Value {
+        let mut added = Map::new();
+        for (reason, waits) in present.by_reason() {
+            let earlier = self.waits.front().and_then(|all| all.by_reason().find(|(it, _)| *it == reason));
+            let earlier = earlier.map(|(_, waits)| *waits).unwrap_or_default();
+            let count = waits.count().saturating_sub(earlier.count());
+            let sum_us = waits.sum_ns().saturating_sub(earlier.sum_ns()) / 1000;
+            added.insert(reason.name().into(), json!({ "count": count, "sum_us": sum_us }));
+        }
+        self.waits.push_back(present.clone());
+        if self.waits.len() > WATCH_WINDOW {
+            self.waits.pop_front();
+        }
+        added.into()
     }
 }
 
@@ -192,7 +211,7 @@ fn state(
                 (json!(own_report(shared, now)), json!(own_culprits(shared)));
         }
     }
-    state["stalls"] = shared.stalls.worst().into_iter().map(stall).collect();
+    state["stalls"] = shared.stalls.worst().iter().map(|it| stall(shared, it)).collect();
     let Some(mut collected) = collected else { return state };
     let Some(merged) = collected.counters else { return state };
     let counters = stats_counters(shared, now, &merged);
@@ -203,6 +222,7 @@ fn state(
         state["counters"][name] = value.into();
     }
     state["requests_per_second"] = merged.totals.requests_per_second.into();
+    state["waits"] = history.add_waits(&merged.wait_times);
     let added = history.add(&merged);
     let (mut levels, mut operations) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
     for ((number, level), counts) in &added {
@@ -218,8 +238,15 @@ fn state(
     state
 }
 
-fn stall(Stall { ended_at, took, culprit }: Stall) -> Value {
-    json!({ "at_ms": ended_at.0, "duration_us": took.as_micros() as u64, "cause": culprit.to_string() })
+fn stall(shared: &Shared, Stall { cause, ended_at, took, waiting, .. }: &Stall) -> Value {
+    json!({
+        "at_ms": ended_at.0,
+        "duration_us": took.as_micros() as u64,
+        "cause": cause.describe(shared.cluster.as_deref()),
+        "event": cause.event(),
+        "waits": waiting.count,
+        "waited_us": waiting.sum.as_micros() as u64,
+    })
 }
 
 /// Adds the cluster as this node and the others report it, and what has happened to it.

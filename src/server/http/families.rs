@@ -12,7 +12,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use annulus_core::metrics::Latencies;
+use annulus_core::metrics::{Latencies, WaitHistogram};
 
 /// Metrics with one name.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 136] = [
+pub(super) static FAMILIES: [Family; 138] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -67,6 +67,11 @@ pub(super) static FAMILIES: [Family; 136] = [
     histogram(
         "operation_duration_seconds",
         "Seconds that requests took in the node, by operation, consistency level and stage; `total` is the whole.",
+    ),
+    histogram("wait_duration_seconds", "Seconds that requests waited, by reason."),
+    histogram(
+        "node_wait_duration_seconds",
+        "Seconds that requests waited for each follower or replica, in waits of a millisecond or more.",
     ),
     counter("errors", "Requests answered with an error, by kind."),
     counter("hits", "Lookups of keys that existed."),
@@ -295,10 +300,21 @@ const BOUNDS_NS: [u64; 14] = [
 
 impl From<&Latencies> for Value {
     fn from(latencies: &Latencies) -> Self {
-        let seconds = BOUNDS_NS.map(|ns| if ns == u64::MAX { f64::INFINITY } else { ns as f64 / 1e9 });
+        let seconds = BOUNDS_NS.map(bound_in_seconds);
         let buckets = seconds.into_iter().zip(latencies.between(&BOUNDS_NS)).collect();
         Self::Histogram { sum_seconds: latencies.total_ns() as f64 / 1e9, buckets }
     }
+}
+
+impl From<&WaitHistogram> for Value {
+    fn from(waits: &WaitHistogram) -> Self {
+        let buckets = waits.buckets().map(|(bound_ns, count)| (bound_in_seconds(bound_ns), count)).collect();
+        Self::Histogram { sum_seconds: waits.sum_ns() as f64 / 1e9, buckets }
+    }
+}
+
+fn bound_in_seconds(ns: u64) -> f64 {
+    if ns == u64::MAX { f64::INFINITY } else { ns as f64 / 1e9 }
 }
 
 /// Labels, by name.

@@ -1,6 +1,6 @@
 //! The values of all metrics, for Prometheus: under their own names, and those of `redis_exporter`.
 //!
-//! Invariant: the number of series is bounded: by operations, consistency levels and stages, and by nodes. Names and
+//! Invariant: the number of series is bounded: by operations, consistency levels, stages, reasons and nodes. Names and
 //! texts are in [`families`](super::families).
 
 use super::families::{FAMILIES, Family, Labels, Samples, Value, counter, gauge};
@@ -86,6 +86,7 @@ fn encode(shared: &Shared, now: Timestamp, merged: &Recorder, health: &Health) -
         }
     }
     add_latencies(&mut samples, merged);
+    add_waits(&mut samples, shared, merged);
     if let (Some(handle), Some(cluster)) = (&shared.cluster, shared.described(now)) {
         samples.add("operations_under_way", merged.totals.operations_under_way);
         shared.programs.gauges().into_iter().for_each(|(name, value)| samples.add(name, value));
@@ -123,6 +124,20 @@ fn add_latencies(samples: &mut Samples, merged: &Recorder) {
     for (number, level, stages) in merged.stages.iter() {
         for stage in Stage::ALL.into_iter().filter(|stage| stages.of(*stage).count() > 0) {
             add(number, level.name(), stage.name(), stages.of(stage).into());
+        }
+    }
+}
+
+/// The waits for each reason, and for each node that is still in the cluster.
+fn add_waits(samples: &mut Samples, shared: &Shared, merged: &Recorder) {
+    for (reason, waits) in merged.wait_times.by_reason() {
+        samples.add_labelled("wait_duration_seconds", vec![("reason", reason.name().into())], waits.into());
+    }
+    let Some(snapshot) = shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else { return };
+    for (member, waits) in merged.wait_times.by_member() {
+        if let Some(node) = snapshot.topology.nodes.get(&member) {
+            let labels = vec![("node", node.name.to_string())];
+            samples.add_labelled("node_wait_duration_seconds", labels, waits.into());
         }
     }
 }

@@ -19,6 +19,8 @@ pub(super) struct ForAll {
     pub(super) group: u64,
     /// From this time on, a missing member closes the connection: its replies are written, and would report a success.
     pub(super) until: Timestamp,
+    /// Since when they wait only for the members beyond a majority.
+    pub(super) committed_at: Option<Timestamp>,
 }
 
 /// A worker's part in the commits of a mirror.
@@ -51,7 +53,7 @@ impl Confirming {
         if named == Some(Level::All) {
             store.journal().begin_group();
             let (client, until) = (ConnectionId { slot, session: session.id }, engine.now.after(WAIT_MIN));
-            self.for_all.push(ForAll { client, group: store.journal().last(), until });
+            self.for_all.push(ForAll { client, group: store.journal().last(), until, committed_at: None });
         } else if levels.contains(&Some(Level::Linearizable)) {
             store.journal().begin_group();
         } else if !has_lease() {
@@ -88,6 +90,16 @@ impl Confirming {
             self.for_lease.insert(client.slot, (client, engine.time.now()));
         }
         Some(awaited)
+    }
+
+    /// Records that the groups up to this one are committed for a client, which may still wait for all members.
+    #[inline]
+    pub(crate) fn record_commit(&mut self, client: ConnectionId, group: u64, now: Timestamp) {
+        for waiting in self.for_all.iter_mut().take_while(|waiting| waiting.group <= group) {
+            if waiting.client == client {
+                waiting.committed_at.get_or_insert(now);
+            }
+        }
     }
 
     /// The last group whose replies may leave a connection, if those up to `saved` are committed.

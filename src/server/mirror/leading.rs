@@ -476,13 +476,20 @@ impl Leading {
 
     fn commit(&mut self, host: &Host, history: &mut MemberGroups) {
         let (held, before) = (history.held(host), self.tally.committed());
-        let Some(committed) = self.tally.commit(held, history.position().number) else { return };
+        let Some(committed) = self.tally.commit(held, history.position().number) else {
+            return self.tally.forget_progress();
+        };
         if before.is_none() {
             host.change_grants(Grants::open);
         }
         // Every group of the journal is one of the mirror's.
         let own_number = |number: u64| (history.last_cut + number).saturating_sub(history.position().number);
-        let is_news = host.mirror().set_held_by_all(own_number(self.tally.held_by_all(held)));
+        let mirror = host.mirror();
+        let held_by_all = self.tally.held_by_all(held);
+        mirror.last_of_majority.record(own_number(committed), || self.tally.last_to_hold(committed));
+        mirror.last_of_all.record(own_number(held_by_all), || self.tally.last_to_hold(held_by_all));
+        self.tally.forget_progress();
+        let is_news = mirror.set_held_by_all(own_number(held_by_all));
         if Some(committed) > before {
             self.pacing.note_committed(committed, host.clock.now());
             host.journal().set_saved(own_number(committed));

@@ -138,5 +138,5 @@ pub(super) fn take_over(host: &Host, handed_back: Option<u64>) -> Vec<NodeNumber
 /// in order to switch over, as they do with Redis, and count on that to end the pause.
 pub(super) fn step_down(host: &Host) {
     seeded_bug!(PauseOutlivesTerm => return);
-    host.shared.end_client_pause(host.clock, Timestamp(u64::MAX));
+    host.shared.end_client_pause(Timestamp(u64::MAX));
 }

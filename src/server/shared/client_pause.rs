@@ -5,7 +5,7 @@
 //! lock here, so none waits for another that has lost its core.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam::atomic::AtomicCell;
 
@@ -28,8 +28,8 @@ pub(crate) struct ClientPause {
     state: Mutex<Option<(Paused, Timestamp)>>,
     /// Whether there is such a state. It changes under that lock.
     is_set: AtomicBool,
-    /// Since when, and who has begun it. It is locked after `state`.
-    cause: Mutex<Option<(Timestamp, Culprit)>>,
+    /// Who has begun it. It is locked after `state`.
+    culprit: Mutex<Option<Arc<Culprit>>>,
     /// The room in the log, as the workers were last told.
     audit_room: AtomicCell<AuditRoom>,
     /// Number of the connections that wait.
@@ -68,6 +68,12 @@ impl ClientPause {
         self.state_if_set()?.filter(|(_, until)| now < *until)
     }
 
+    /// The command that has begun the present pause. A request asks when it begins to wait, because the pause has ended
+    /// when it goes on.
+    pub(crate) fn culprit(&self) -> Option<Arc<Culprit>> {
+        self.culprit.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     pub(crate) fn waiting(&self) -> u64 {
         self.waiting.load(Ordering::Relaxed)
     }
@@ -81,17 +87,22 @@ impl ClientPause {
     /// Begins a pause. As in Valkey, one that is on becomes neither shorter nor weaker.
     pub(super) fn begin(&self, now: Timestamp, paused: Paused, until: Timestamp, culprit: Culprit) {
         let mut state = self.state();
-        self.cause.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert((now, culprit));
+        if state.is_none_or(|(_, until)| until <= now) {
+            *self.culprit.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(culprit));
+        }
         let (earlier, earlier_until) = state.filter(|(_, until)| now < *until).unwrap_or((paused, until));
         *state = Some((paused.max(earlier), until.max(earlier_until)));
         self.is_set.store(true, Ordering::SeqCst);
     }
 
-    /// Ends the pause if it lasts no longer than until `time`, and then returns its beginning and its culprit.
-    pub(super) fn end_by(&self, time: Timestamp) -> Option<(Timestamp, Culprit)> {
-        let mut state = self.state_if_set()?;
-        state.take_if(|(_, until)| *until <= time)?;
-        self.is_set.store(false, Ordering::SeqCst);
-        self.cause.lock().unwrap_or_else(PoisonError::into_inner).take()
+    /// Ends the pause if it lasts no longer than until `time`; returns whether it has.
+    pub(super) fn end_by(&self, time: Timestamp) -> bool {
+        let Some(mut state) = self.state_if_set() else { return false };
+        let has_ended = state.take_if(|(_, until)| *until <= time).is_some();
+        if has_ended {
+            self.is_set.store(false, Ordering::SeqCst);
+            *self.culprit.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        }
+        has_ended
     }
 }

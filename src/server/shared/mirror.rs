@@ -3,6 +3,7 @@
 //! Invariant: only the thread `mirror` changes the role. It applies groups of another primary only when every worker
 //! has adopted a role in which it changes nothing. The lease changes only under the lock of the heartbeats.
 
+mod awaited;
 pub(crate) mod handover;
 pub(crate) mod sessions;
 
@@ -18,6 +19,7 @@ use annulus_core::config::mirror::LEASE;
 use annulus_core::message::topology::{GroupPosition, MirrorChange, Standing};
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp, WallTime};
 
+use awaited::AwaitedMembers;
 use handover::Handover;
 use sessions::MovingSessions;
 
@@ -116,6 +118,9 @@ pub(crate) struct MirrorHandle {
     /// The last group of the journal that all members hold, and whether a reply waits for a later one.
     held_by_all: AtomicU64,
     awaits_all: AtomicBool,
+    /// Who was the last of a majority to hold each of the latest groups, and who was the last of all.
+    pub(crate) last_of_majority: AwaitedMembers,
+    pub(crate) last_of_all: AwaitedMembers,
     /// How many members are whole and connected, times 256, plus the number of all members.
     in_step: AtomicUsize,
     /// What this node wants of the topology log.
@@ -159,6 +164,8 @@ impl MirrorHandle {
             differences: AtomicU64::new(0),
             held_by_all: AtomicU64::new(0),
             awaits_all: AtomicBool::new(false),
+            last_of_majority: AwaitedMembers::default(),
+            last_of_all: AwaitedMembers::default(),
             in_step: AtomicUsize::new(0),
             wish: Mutex::default(),
             status: Mutex::new(MemberStatus { standing, position, is_ready: false, followers: Vec::new() }),

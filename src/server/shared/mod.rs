@@ -290,9 +290,8 @@ impl Shared {
     }
 
     /// Ends the pause of clients if it lasts no longer than until `time`, and tells the workers.
-    pub(crate) fn end_client_pause(&self, clock: Clock, time: Timestamp) {
-        if let Some((since, culprit)) = self.clients.pause.end_by(time) {
-            self.record_hold(clock, since..clock.glance(), culprit);
+    pub(crate) fn end_client_pause(&self, time: Timestamp) {
+        if self.clients.pause.end_by(time) {
             self.announce_pause();
         }
     }

@@ -3,6 +3,7 @@
 //! Invariant: a user sees only the keys that it may read. A client of a follower reads first that member's stalls, and
 //! then the primary's, so it resets both.
 
+use std::cmp::Reverse;
 use std::fmt::Write;
 use std::sync::PoisonError;
 
@@ -11,8 +12,9 @@ use crate::execute::errand::Errand;
 use crate::execute::query::Query;
 use crate::session::Session;
 use crate::session::addressed::passing_member;
+use crate::shared::Shared;
 use crate::shared::mirror::WorkerRole;
-use crate::trace::stalls::{Series, Stall};
+use crate::trace::stalls::{Cause, Series, Stall, Waiting};
 use annulus_command::Reply;
 use annulus_command::error::{CommandError, check_names};
 use annulus_command::spec::find;
@@ -21,7 +23,7 @@ use annulus_core::config::trace::READERS_MAX;
 use annulus_core::config::work::{SLOW_ARGUMENT_BYTES_MAX, STEPS_OF_PERMISSION};
 use annulus_core::message::member::MemberQuestion;
 use annulus_core::message::trace::{
-    self, ConnectionStep, Culprit, Head, TraceRecord, UsedKey, WorkerAbsence,
+    self, ConnectionStep, Culprit, Head, RecordedWait, TraceRecord, UsedKey, WorkerAbsence,
 };
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
@@ -31,7 +33,7 @@ use annulus_value::budget::Budget;
 const HELP: &[&str] = &[
     "LATENCY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "DOCTOR",
-    "    Describe the worst stalls, each with its command, key and client.",
+    "    Describe the stalls for which requests have waited most, each with its cause.",
     "LATEST [WITHCAUSES]",
     "    For each event: name, time and milliseconds of its last stall, the maximum, the sum and the number.",
     "HISTORY <event> [WITHCAUSES], GRAPH <event>",
@@ -92,23 +94,23 @@ pub(crate) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         word => Ok(word.is_some()),
     };
     let (shared, session) = (&context.engine.shared, &*context.session);
-    let series_named = |name: &[u8]| {
-        shared.stalls.series().iter().find(|(work, _)| work.event().as_bytes() == name).map(|it| it.1.clone())
-    };
-    let cause = |stall: &Stall| Reply::text(shown(session, stall.culprit.clone()).to_string());
+    let series_named = |name: &[u8]| shared.stalls.series().get(str::from_utf8(name).ok()?).cloned();
+    let cause = |stall: &Stall| Reply::text(describe(shared, session, &stall.cause));
     match LATENCY.choose(arguments)? {
         Asked::Help => context.help(HELP),
         Asked::Histogram => histogram(context, arguments)?,
         Asked::Latest => {
             let has_causes = has_option(2, "withcauses")?;
-            let event = |Series { latest, worst, sum, count }: &Series| {
+            let event = |Series { latest, worst, longest, sum, count, .. }: &Series| {
                 let last = latest.back().unwrap_or(worst);
-                let totals = [worst.took.as_millis() as i64, sum.as_millis() as i64, *count as i64];
-                let name = [Reply::text(worst.culprit.work.event())].into_iter();
+                let totals = [longest.as_millis() as i64, sum.as_millis() as i64, *count as i64];
+                let name = [Reply::text(worst.cause.event())].into_iter();
                 let numbers = time_and_length(last).chain(totals.map(Reply::Integer));
                 Reply::array(name.chain(numbers).chain(has_causes.then(|| cause(last))))
             };
-            let events = Reply::array(shared.stalls.series().values().map(event));
+            let mut all: Vec<Series> = shared.stalls.series().values().cloned().collect();
+            all.sort_by_key(|series| Reverse(series.waiting.sum));
+            let events = Reply::array(all.iter().map(event));
             context.reply(&events);
         }
         Asked::History => {
@@ -168,10 +170,10 @@ fn forget(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
     Ok(())
 }
 
-fn graph(Series { latest, worst, .. }: &Series) -> String {
+fn graph(Series { latest, worst, longest, .. }: &Series) -> String {
     let lengths = || latest.iter().map(|stall| stall.took.as_millis());
     let (low, high) = (lengths().min().unwrap_or(0), lengths().max().unwrap_or(0));
-    let (event, most) = (worst.culprit.work.event(), worst.took.as_millis());
+    let (event, most) = (worst.cause.event(), longest.as_millis());
     let bar = |ms: u128| {
         format!("{ms:>7} ms {}\n", "#".repeat((BAR_MAX * ms as f64 / high as f64).ceil() as usize))
     };
@@ -187,18 +189,29 @@ fn advice(Context { engine, session, .. }: &Context<'_>) -> String {
             "This node keeps no stalls. CONFIG SET latency-monitor-threshold 10 has it begin.\n".into()
         }
         (true, _) => format!("This node has had no stall of {threshold_ms} ms or more.\n"),
-        (false, _) => "These are the worst stalls of this node since its start or LATENCY RESET.\n\n".into(),
+        (false, _) => "These are the worst stalls of this node since its start or LATENCY RESET.\n\
+            Those that have caused the most waiting come first.\n\n"
+            .into(),
     };
-    for Stall { ended_at, took, culprit } in worst {
-        let (ms, age_s) = (took.as_millis(), engine.time.wall().0.saturating_sub(ended_at.0) / 1000);
-        let _ = writeln!(
-            text,
-            "{ms} ms, {age_s} s ago, {}: {}",
-            culprit.work.event(),
-            shown(session, culprit.clone())
-        );
+    for Stall { cause, ended_at, took, waiting, .. } in worst {
+        let age_s = engine.time.wall().0.saturating_sub(ended_at.0) / 1000;
+        let words = describe(&engine.shared, session, &cause);
+        let _ = write!(text, "{} ms, {age_s} s ago, {}: {words}; ", took.as_millis(), cause.event());
+        let _ = match waiting {
+            Waiting { count: 0, .. } => writeln!(text, "no other request is known to have waited"),
+            Waiting { count: 1, sum } => writeln!(text, "1 request waited {} ms", sum.as_millis()),
+            Waiting { count, sum } => writeln!(text, "{count} requests waited {} ms in all", sum.as_millis()),
+        };
     }
     text
+}
+
+/// A cause in words, with a key only if the user of the session may read it.
+fn describe(shared: &Shared, session: &Session, cause: &Cause) -> String {
+    match cause {
+        Cause::Work(culprit) => shown(session, culprit.clone()).to_string(),
+        other => other.describe(shared.cluster.as_deref()),
+    }
 }
 
 /// Whether the user of a session may learn the name of a key. A name that was cut might be that of any key.
@@ -239,7 +252,10 @@ fn without_foreign_keys(session: &Session, records: &[u8]) -> Vec<u8> {
     for record in trace::records(records).flatten() {
         let record = match record {
             TraceRecord::Used(key) if !may_see(session, Some(&key)) => continue,
-            TraceRecord::Hold(time, culprit) => TraceRecord::Hold(time, shown(session, culprit)),
+            TraceRecord::Wait(wait) => {
+                let culprit = wait.culprit.map(|culprit| shown(session, culprit));
+                TraceRecord::Wait(RecordedWait { culprit, ..wait })
+            }
             TraceRecord::Worker(worker, time, WorkerAbsence::Held(culprit)) => {
                 TraceRecord::Worker(worker, time, WorkerAbsence::Held(shown(session, culprit)))
             }

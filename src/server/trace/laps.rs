@@ -7,18 +7,22 @@
 use std::mem;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::execute::engine::Engine;
-use crate::machine::clock::{Clock, thread_time};
+use crate::machine::clock::thread_time;
 use crate::machine::simulate;
 use crate::session::Session;
 use crate::shared::Shared;
-use crate::trace::stalls::Stall;
+use crate::trace::stalls::{Cause, Waiting};
 use annulus_command::counted::{operation_name, tells_secrets};
 use annulus_command::spec::COMMANDS;
 use annulus_command::words::Words;
-use annulus_core::config::trace::{ABSENCE_MIN, CPU_READINGS_PER_STALL, WATCH_AFTER_STALL, WORK_STRETCH_MAX};
+use annulus_core::config::trace::{
+    ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, WATCH_AFTER_STALL,
+    WORK_STRETCH_MAX,
+};
 use annulus_core::message::trace::{Culprit, TraceRecord, UsedKey, Work, WorkerAbsence};
 use annulus_core::types::Timestamp;
 
@@ -36,6 +40,32 @@ pub(crate) struct Laps {
     watches_until: Timestamp,
     /// Whether the last long lap was watched. Otherwise its thread may not have run, although it seems to have worked.
     pub(crate) is_certain: bool,
+    /// The laps of this turn and of the last one that were stalls, in their order.
+    pub(super) stalled: Vec<StalledLap>,
+    /// The number of connections that had work when this turn began.
+    pub(super) active_connections: usize,
+}
+
+/// A lap that is kept among the stalls, and for which requests may yet be found to have waited.
+pub(super) struct StalledLap {
+    pub(super) time: Range<Timestamp>,
+    /// It identifies the stall.
+    pub(super) cause: Arc<Cause>,
+    pub(super) turn_began_at: Timestamp,
+    pub(super) turn_ended_at: Option<Timestamp>,
+}
+
+impl StalledLap {
+    /// Whether the worker has hardly slept between the lap and this time, so that what it finds then may be older.
+    pub(super) fn delays(&self, found_at: Timestamp) -> bool {
+        let slept_ns_max = AFTER_STALL_NS.max(self.time.end.nanos_since(self.time.start) / AFTER_STALL_PARTS);
+        self.turn_ended_at.is_none_or(|ended_at| found_at.nanos_since(ended_at) <= slept_ns_max)
+    }
+
+    /// Whether it is the work of requests, so that one client has waited for itself.
+    pub(super) fn runs_requests(&self) -> bool {
+        matches!(*self.cause, Cause::Work(Culprit { work: Work::Command | Work::Requests, .. }))
+    }
 }
 
 const NEVER: Timestamp = Timestamp(u64::MAX);
@@ -43,9 +73,18 @@ const NEVER: Timestamp = Timestamp(u64::MAX);
 impl Default for Laps {
     /// No lap is recorded until a turn begins, and so none on a helper.
     fn default() -> Self {
-        let (ended_at, wakes_by, is_traced, cpu_time, watches_until, is_certain) = Default::default();
-        let (long_ns, reads_cpu_at) = (u64::MAX, NEVER);
-        Self { ended_at, wakes_by, long_ns, is_traced, cpu_time, reads_cpu_at, watches_until, is_certain }
+        Self {
+            ended_at: Timestamp::default(),
+            wakes_by: None,
+            long_ns: u64::MAX,
+            is_traced: false,
+            cpu_time: Duration::ZERO,
+            reads_cpu_at: NEVER,
+            watches_until: Timestamp::default(),
+            is_certain: false,
+            stalled: Vec::new(),
+            active_connections: 0,
+        }
     }
 }
 
@@ -68,6 +107,9 @@ impl Engine {
             if is_traced {
                 self.laps.judge(&(self.now..self.now));
             }
+        }
+        if !self.laps.stalled.is_empty() {
+            self.laps.age_stalls();
         }
         self.laps.ended_at = self.now;
         if let Some(due) = self.laps.wakes_by.filter(|due| self.now.nanos_since(*due) >= long_ns) {
@@ -105,15 +147,25 @@ impl Engine {
     }
 
     #[cold]
-    fn record_absence(&self, time: Range<Timestamp>, culprit: Culprit) {
-        let Self { shared, publishing, .. } = self;
+    fn record_absence(&mut self, time: Range<Timestamp>, culprit: Culprit) {
+        let Self { shared, publishing, laps, .. } = self;
         let absence = || WorkerAbsence::Held(culprit.clone());
         shared.traces.add(|| TraceRecord::Worker(publishing.worker, time.clone(), absence()));
-        shared.keep_stall(self.time, &time, culprit);
+        if shared.is_stall(&time) {
+            let nobody = Waiting::default();
+            let cause = shared.stalls.add(Cause::Work(culprit), time.clone(), self.time.wall(), nobody);
+            laps.stalled.push(StalledLap { time, cause, turn_began_at: self.now, turn_ended_at: None });
+        }
     }
 }
 
 impl Laps {
+    /// Marks the stalls of the turn that has ended, and forgets those of the turn before.
+    #[cold]
+    fn age_stalls(&mut self) {
+        self.stalled.retain_mut(|lap| lap.turn_ended_at.replace(self.ended_at).is_none());
+    }
+
     /// Reads the CPU time. If the lap was long, returns whether the thread has worked in it.
     #[cold]
     fn judge(&mut self, time: &Range<Timestamp>) -> Option<bool> {
@@ -133,19 +185,10 @@ impl Laps {
 }
 
 impl Shared {
-    /// Keeps a stall that has just ended, if it was long enough.
-    fn keep_stall(&self, clock: Clock, time: &Range<Timestamp>, culprit: Culprit) {
-        let took = Duration::from_nanos(time.end.nanos_since(time.start));
+    /// Whether a lap or a wait is long enough to be kept among the stalls.
+    pub(super) fn is_stall(&self, time: &Range<Timestamp>) -> bool {
         let threshold = self.settings.stall_threshold();
-        if took >= threshold && !threshold.is_zero() {
-            self.stalls.add(Stall { ended_at: clock.wall(), took, culprit });
-        }
-    }
-
-    /// Records something that has just ended, and for which the requests of any worker may have waited.
-    pub(crate) fn record_hold(&self, clock: Clock, time: Range<Timestamp>, culprit: Culprit) {
-        self.traces.add(|| TraceRecord::Hold(time.clone(), culprit.clone()));
-        self.keep_stall(clock, &time, culprit);
+        !threshold.is_zero() && Duration::from_nanos(time.end.nanos_since(time.start)) >= threshold
     }
 
     /// A request as a culprit. Its `words` are those of the slow log, and its `sender` may have left.

@@ -1,6 +1,8 @@
 //! Tells where the time of requests has gone, and what has held them up.
 //!
-//! Every worker times its `laps`, `blame` finds the culprit of a long one, and the node keeps it among its `stalls`.
+//! Every worker times its `laps`, and `blame` finds the culprit of a long one. It also records the `waits` of its
+//! requests, among them those for `commits`, and finds the input that lay `unread` during a long lap. Long laps and
+//! long waits are the node's `stalls`, which rank by the waiting that they have caused.
 //! While a client reads the trace, `attend` also records the steps of each connection, with the state in `worker`, and
 //! `net::tap` adds the reads and writes of sockets.
 //! The records wait in `shared` until a reader takes them with `commands`.
@@ -8,8 +10,10 @@
 mod attend;
 mod blame;
 pub(crate) mod commands;
+mod commits;
 pub(crate) mod laps;
 pub(crate) mod shared;
 pub(crate) mod stalls;
+mod unread;
 mod waits;
 pub(crate) mod worker;

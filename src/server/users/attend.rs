@@ -24,14 +24,14 @@ impl Connections {
     /// those of subscribers that have lost a channel. The same step tells the sessions whether the node has a monitor,
     /// a pause or a count of writes.
     #[inline]
-    pub(crate) fn adopt_users(&mut self, engine: &Engine) {
+    pub(crate) fn adopt_users(&mut self, engine: &mut Engine) {
         if engine.shared.users.version() != self.users.version {
             self.adopt_changed_users(engine);
         }
     }
 
     #[cold]
-    fn adopt_changed_users(&mut self, engine: &Engine) {
+    fn adopt_changed_users(&mut self, engine: &mut Engine) {
         self.users.version = engine.shared.users.version();
         let are_up_to_date = engine.shared.users.are_up_to_date();
         let users = engine.shared.users.current();

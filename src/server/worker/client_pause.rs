@@ -21,6 +21,7 @@ use annulus_command::functions::{changes_libraries, function_key};
 use annulus_command::spec::{Code, NodeCommand, ProgramCommand, Spec, Subject, entry, find};
 use annulus_core::message::Request as NativeRequest;
 use annulus_core::message::peer::Content;
+use annulus_core::message::trace::WaitReason;
 use annulus_core::protocol::FrameLimits;
 use annulus_core::protocol::client::decode_request;
 use annulus_core::protocol::frame::{Split, split_frame};
@@ -123,19 +124,19 @@ impl Connections {
     /// Records a connection whose request has just been held back.
     #[cold]
     pub(super) fn hold_back(&mut self, engine: &Engine, slot: usize) {
-        self.held_back.push(self.slab[slot].id(slot));
+        self.held_back.push((self.slab[slot].id(slot), engine.now, engine.shared.clients.pause.culprit()));
         engine.shared.clients.pause.waiting.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Has all requests that are held back judged anew.
-    pub(crate) fn release_held_back(&mut self, engine: &Engine) {
+    pub(crate) fn release_held_back(&mut self, engine: &mut Engine) {
         self.release_if(engine, |_| true);
     }
 
     /// Ends a pause whose time is over, and looks at the room in the log. A request whose client has left, or whose
     /// node stops, is dropped.
-    pub(super) fn attend_client_pause(&mut self, engine: &Engine) {
-        engine.shared.end_client_pause(engine.time, engine.now);
+    pub(super) fn attend_client_pause(&mut self, engine: &mut Engine) {
+        engine.shared.end_client_pause(engine.now);
         engine.shared.attend_audit_room();
         let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
         self.release_if(engine, |connection| {
@@ -145,16 +146,22 @@ impl Connections {
         });
     }
 
-    fn release_if(&mut self, engine: &Engine, releases: impl Fn(&mut Connection) -> bool) {
-        for client in mem::take(&mut self.held_back) {
+    fn release_if(&mut self, engine: &mut Engine, releases: impl Fn(&mut Connection) -> bool) {
+        for (client, since, culprit) in mem::take(&mut self.held_back) {
             if let Some(connection) = self.slab.client_mut(client) {
                 if !releases(connection) {
-                    self.held_back.push(client);
+                    self.held_back.push((client, since, culprit));
                     continue;
                 }
                 (connection.session.readiness, connection.active_at) = (Readiness::Ready, engine.now);
                 self.queue(client.slot);
             }
+            engine.record_wait(
+                client.session,
+                WaitReason::ClientPause,
+                since..engine.now,
+                culprit.as_deref(),
+            );
             engine.shared.clients.pause.waiting.fetch_sub(1, Ordering::Relaxed);
         }
     }

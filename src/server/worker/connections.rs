@@ -67,7 +67,11 @@ pub(crate) struct Connections {
     /// Those whose replies wait until changes are saved.
     pub(crate) held: HeldReplies,
     /// Those whose next request waits for the end of CLIENT PAUSE.
-    pub(super) held_back: Vec<ConnectionId>,
+    pub(super) held_back: Vec<(
+        ConnectionId,
+        annulus_core::types::Timestamp,
+        Option<std::sync::Arc<annulus_core::message::trace::Culprit>>,
+    )>,
     pub(crate) confirming: Confirming,
     pub(crate) users: WorkerUsers,
     pub(crate) channels: WorkerChannels,

@@ -21,10 +21,13 @@ use crate::worker::transactions::prepare_reply;
 use annulus_command::CommandError;
 use annulus_command::program_error::ProgramError;
 use annulus_core::config::work;
-use annulus_core::message::trace::Work;
+use annulus_core::message::trace::{Culprit, WaitReason, Work};
 use annulus_program::Outcome;
 use annulus_store::Store;
 use annulus_value::budget::Budget;
+
+/// The last large command, which stands in for the holder of a key.
+static LARGE: std::sync::Mutex<Option<Culprit>> = std::sync::Mutex::new(None);
 
 impl Connections {
     /// Adds the program of a request, whose connection already waits.
@@ -73,6 +76,10 @@ impl Connections {
         let result = pending.deferred.resume(engine);
         Store::set_author(None);
         let sender = connection.map(|it| (&it.session, it.peer));
+        if let Some((_, operation, words)) = pending.request.as_ref().filter(|_| pending.deferred.is_large) {
+            *LARGE.lock().expect("it is not poisoned") =
+                Some(engine.shared.culprit(*operation, words, sender));
+        }
         engine.lap_at(engine.time.glance(), |engine| match &pending.request {
             Some((_, operation, words)) => engine.shared.culprit(*operation, words, sender),
             None => Work::Command.into(),
@@ -93,7 +100,10 @@ impl Connections {
         if let Some((_, operation, words)) = request.as_ref().filter(|_| deferred.is_large) {
             let sender = self.slab.client(client).map(|it| (&it.session, it.peer));
             let culprit = engine.shared.culprit(*operation, words, sender);
-            engine.shared.record_hold(engine.time, arrived..engine.time.glance(), culprit);
+            engine.record_wait(client.session, WaitReason::Helper, arrived..engine.now, Some(&culprit));
+        } else {
+            let culprit = LARGE.lock().expect("it is not poisoned").clone();
+            engine.record_wait(client.session, WaitReason::Key, arrived..engine.now, culprit.as_ref());
         }
         if let (Ok(outcome), Some(actor)) = (&result, deferred.actor.take()) {
             flushes::audit(outcome, || actor);

@@ -181,6 +181,7 @@ impl Worker {
             self.handle_event(event);
         }
         self.layout.receive_passed(&mut self.engine, &mut self.connections);
+        self.connections.charge_unread_input(&mut self.engine);
     }
 
     /// Goes on with the commands that have waited, and then runs new requests.

@@ -26,7 +26,6 @@ use annulus_command::spec::{self, Subject};
 use annulus_core::config::durability::HELD_TURNS_MAX;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::work::SLOW_ARGUMENT_BYTES_MAX;
-use annulus_core::message::trace::ConnectionStep;
 use annulus_core::metrics::{HeldRequests, Timing};
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
@@ -219,26 +218,22 @@ impl Connections {
     /// Sends the replies that need not wait any more.
     #[inline]
     pub(crate) fn release_saved(&mut self, engine: &mut Engine) {
-        while let Some((_, held)) = self.held.queue.pop_saved(engine.shared.store.journal()) {
-            self.release(engine, held);
+        while let Some((group, held)) = self.held.queue.pop_saved(engine.shared.store.journal()) {
+            self.release(engine, group, held);
         }
     }
 
     #[inline(never)]
-    fn release(&mut self, engine: &mut Engine, HeldTurn { client, requests }: HeldTurn) {
+    fn release(&mut self, engine: &mut Engine, group: u64, HeldTurn { client, requests }: HeldTurn) {
         if let Some(requests) = &requests {
             self.log_wait(engine, self.slab.client(client).map(|_| client.slot), requests);
+            self.record_commit_wait(engine, client, group, requests.held_at);
         }
+        self.confirming.record_commit(client, group, engine.now);
         self.release_output(engine, client);
         let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
         let (ran_ns, waited_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
         let disk_ns = if engine.shared.commits_by_majority() { 0 } else { waited_ns };
-        if self.tracer.is_some() {
-            self.trace_step(
-                client,
-                ConnectionStep::Waited { time: held_at..engine.now, disk_ns, replica: None },
-            );
-        }
         let flush_ns = engine.time.now().nanos_since(engine.now);
         let timing = Timing {
             queue_ns: 0,

@@ -7,6 +7,7 @@ use support::power::strace;
 
 use crate::cluster::metrics::assert_stages_add_up;
 use crate::node::durability::Directory;
+use crate::node::waits::stalls;
 
 /// How long each sync takes at least.
 const SYNC_US: f64 = 50_000.0;
@@ -51,6 +52,13 @@ fn a_slow_sync_is_shown_in_the_latency_the_disk_stage_and_the_slow_log() {
     let mut metrics = String::new();
     http.stream.read_to_string(&mut metrics).unwrap();
     assert_stages_add_up(&metrics, "disk");
+    assert!(metrics.contains(r#"annulus_wait_duration_seconds_count{reason="log"}"#));
+    let is_listed = |line: &String| line.contains("log-sync: a sync of the commit log; 1 request waited");
+    wait_until("a wait for the log is among the stalls", || {
+        client.call(&["LATENCY", "RESET"]);
+        assert_eq!(client.call(&["SET", "again", "1"]), Reply::ok());
+        stalls(&mut client).iter().any(is_listed)
+    });
     assert!(client.info_text("levelstat_set_none").unwrap().contains(",execution_p50_usec="));
 }
 

@@ -32,6 +32,7 @@ pub(super) struct Events {
 
 impl Events {
     pub(super) fn add(&mut self, time: Range<i64>, kind: EventKind, text: String) {
+        let culprit = (kind == EventKind::SlowSync).then(|| Arc::new(Work::Sync.into()));
         let kind = match kind {
             EventKind::Election => "election",
             EventKind::Recovery => "recovery",
@@ -39,7 +40,20 @@ impl Events {
             EventKind::Snapshot => "snapshot",
             EventKind::SlowSync => "slow_sync",
         };
-        self.keep(Event { time, kind, text, culprit: None });
+        self.keep(Event { time, kind, text, culprit });
+    }
+
+    /// Adds a time in which a request has waited for a command or a pause. Waits that overlap are one event.
+    pub(super) fn add_wait(&mut self, time: Range<i64>, culprit: Culprit) {
+        let is_same = |event: &&mut Event| {
+            event.time.start < time.end
+                && time.start < event.time.end
+                && event.culprit.as_deref() == Some(&culprit)
+        };
+        match self.kept.iter_mut().rev().find(is_same) {
+            Some(event) => event.time = event.time.start.min(time.start)..event.time.end.max(time.end),
+            None => self.add_culprit(time, None, culprit.into()),
+        }
     }
 
     /// Adds the absence of a `worker`, or something that any request may have waited for.
@@ -95,6 +109,16 @@ impl Events {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_waits_for_one_pause_are_one_event() {
+        let mut events = Events::default();
+        for ms in [50..200, 0..201, 199..201, 300..400] {
+            events.add_wait(ms.start * 1_000_000..ms.end * 1_000_000, Work::Pause.into());
+        }
+        let shared: Vec<i64> = events.during(0..i64::MAX).map(|(_, ns)| ns / 1_000_000).collect();
+        assert_eq!(shared, [201, 100]);
+    }
 
     #[test]
     fn an_election_outlasts_many_slow_syncs_and_is_reported_once() {

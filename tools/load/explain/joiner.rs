@@ -131,6 +131,11 @@ impl Joiner {
                 TraceRecord::Hold(time, it) => {
                     self.events.add_culprit(own_time(&range(&time)), None, it.into());
                 }
+                TraceRecord::Wait(wait) => {
+                    if let Some(culprit) = wait.culprit {
+                        self.events.add_wait(own_time(&range(&wait.time)), culprit);
+                    }
+                }
                 TraceRecord::Used(key) => self.hot_keys.add(key, 1),
                 TraceRecord::Follows => self.follows = true,
                 TraceRecord::Lost => {

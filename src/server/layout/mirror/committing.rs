@@ -78,6 +78,11 @@ impl Connections {
         // A large change may take any time, as long as no member is missing.
         let due = if overdue > held && engine.check_level(Level::All).is_err() { overdue } else { held };
         let mut ended: Vec<ForAll> = self.confirming.for_all.drain(..due).collect();
+        for ForAll { client, group, committed_at, .. } in &ended {
+            if let Some(since) = *committed_at {
+                self.record_wait_for_member(engine, *client, since, mirror.last_of_all.of(*group));
+            }
+        }
         // These are closed first, because they no longer hold back the replies of their connections.
         for ForAll { client, .. } in ended.drain(held..) {
             if self.slab.client(client).is_some() {

@@ -32,6 +32,7 @@ fn record_timings(engine: &mut Engine, finished: &[Finished], now: Timestamp) {
     for alike in finished.chunk_by(|one, next| measured(one, now) == measured(next, now)) {
         if let Some((operation, level, timing)) = measured(&alike[0], now) {
             engine.recorder.record_many(operation, level, &timing, alike.len() as u64);
+            engine.record_ring_waits(alike, &timing);
         }
     }
 }
