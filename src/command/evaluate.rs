@@ -5,6 +5,7 @@
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
+use crate::Read;
 use crate::cells::Cells;
 use crate::multi_key::{put_if_none, relocate, same_name_in, transfer};
 use crate::parse::Bounds;
@@ -55,6 +56,9 @@ impl Command<'_> {
             _ if self.tells_version() => Err(StringError::VersionInProgram.into()),
             Self::Read { key, read } => {
                 let mut is_paid = false;
+                if read.needs_only_head() {
+                    cells.expect_head();
+                }
                 loop {
                     let reply = cells.read_view(key, |found| match found {
                         Some((current, value))
@@ -70,7 +74,10 @@ impl Command<'_> {
                         }
                     });
                     match reply {
-                        Ok(reply) => return Ok(reply),
+                        Ok(reply) => {
+                            cells.count_lookup();
+                            return Ok(reply);
+                        }
                         Err(bytes) => cells.spend(bytes / BYTES_PER_STEP)?,
                     }
                     is_paid = true;
@@ -79,7 +86,13 @@ impl Command<'_> {
             Self::Update { key, update: update @ Update::Remove { .. } } => {
                 update.apply(key, cells, bounds, |reply| versions::delv_reply(&reply))
             }
-            Self::Update { key, update } => update.apply(key, cells, bounds, own),
+            Self::Update { key, update } => {
+                let reply = update.apply(key, cells, bounds, own);
+                if update.profile().reads {
+                    cells.count_lookup();
+                }
+                reply
+            }
             Self::PerKey { each, keys, arguments } => {
                 let of_key = |place| each.of_key(&arguments[place], || &arguments[place + 1]);
                 let mut replies = (0..keys).map(|number| of_key(each.place(number)).evaluate(cells, bounds));
@@ -108,5 +121,14 @@ impl Command<'_> {
             Self::Memory(_) => Err(ProgramError::NotInScript.into()),
             Self::Scan(_) => Err(Rejection::Unsupported.into()),
         }
+    }
+}
+
+impl Read {
+    /// Whether its reply depends only on the key's existence, type and expiry time.
+    #[inline]
+    #[must_use]
+    pub const fn needs_only_head(self) -> bool {
+        matches!(self, Self::Exists | Self::Type | Self::Expiry { .. })
     }
 }

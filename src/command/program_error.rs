@@ -47,9 +47,6 @@ pub enum ProgramError {
     /// No client gets this text, because a helper evaluates the program again.
     #[error("ERR nothing was changed: the command needs more work than a worker does at once")]
     MeterSpent,
-    /// No client gets this text either, because the request runs again later.
-    #[error("ERR nothing was changed: another command is using the keys")]
-    ShardTaken,
     #[error("ERR nothing was changed: the reply is longer than the limit of {0} bytes: ask for less at once")]
     ReplyTooLong(usize),
     #[error(

@@ -558,10 +558,36 @@ impl Spec {
         places.filter_map(move |(number, index)| Some((access(number), whole.get(index)?)))
     }
 
+    /// Which of its keys count as hits or misses. As in Valkey, those are the keys that it only reads.
+    #[inline]
+    pub const fn counted_reads(&self) -> CountedReads {
+        match (self.flags.has(Flags::READONLY), self.names_one_key) {
+            (true, true) => CountedReads::OnlyKey,
+            (true, false) => CountedReads::Sources,
+            (false, false)
+                if self.accesses[0].0 == KeyAccess::READ.0 || self.accesses[1].0 == KeyAccess::READ.0 =>
+            {
+                CountedReads::Sources
+            }
+            (false, _) => CountedReads::Nothing,
+        }
+    }
+
     /// Whether an unauthenticated client may send it.
     pub const fn is_allowed_unauthenticated(&self) -> bool {
         self.flags.has(Flags::NO_AUTH)
     }
+}
+
+/// The keys of a command whose lookups count in `keyspace_hits` and `keyspace_misses`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CountedReads {
+    /// None of them.
+    Nothing,
+    /// Its only key.
+    OnlyKey,
+    /// Those that it only reads.
+    Sources,
 }
 
 /// Whether the reply to a SET depends on the present value: it is that value with GET, and tells with a comparison

@@ -446,8 +446,26 @@ pub enum SeededBug {
     ClaimedChangeIgnored,
     /// A large program takes effect before an EXEC that has found its watched key unchanged.
     CheckOfWatchIsNoRead,
-    /// A key is not reserved for the blocked client that a push has woken.
+    /// A key is not locked for the blocked client that a push has woken.
     WokenWaiterOvertaken,
+    /// A write that is no program does not check the key locks.
+    WritePassesKeyLock,
+    /// A read without a lock does not check them.
+    ReadPassesKeyLock,
+    /// A command about all keys does not wait for woken clients.
+    ScanSeesOwedKey,
+    /// A command about all keys lets pushes wake further clients while it waits.
+    ScanNeverGetsItsTurn,
+    /// A request that waits for a key may be passed any number of times.
+    PassedRequestWaitsOn,
+    /// A woken client tries its keys in the order of its command, and not in that of their wake-ups.
+    WaiterTakesLaterPush,
+    /// The task of a connection that the node closes is not cancelled.
+    ClosedClientKeepsTask,
+    /// A helper commits the job of a task that was cancelled.
+    CancelledJobCommits,
+    /// A kill is answered while a helper still commits a request of its victim.
+    KillOvertakesCommit,
     /// The next process of a mirror's primary goes on with the term of the last one.
     TermResumed,
     /// The reports of a minority choose a primary.

@@ -8,16 +8,16 @@ use std::time::Duration;
 use crate::Engine;
 use crate::error::EngineError;
 use crate::state::{State, string_of};
-use annulus_core::config::engine::{PAGE_BYTES, PAGE_KEYS, PREFETCHED_KEYS};
+use annulus_core::config::engine::{PAGE_BYTES, PAGE_KEYS};
 use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version, WallTime};
-use annulus_store::{Access, LiveCell, Need, Patience};
+use annulus_store::accessor::{Precedence, Reader};
+use annulus_store::reading::Sightings;
+use annulus_store::{LiveCell, Need, Patience};
 
 /// The version of a string, and its value.
 pub(crate) type Versioned<'v> = Option<(Version, &'v [u8])>;
-
-type Values = Vec<Option<Vec<u8>>>;
 
 impl Engine {
     /// A copy of the key's value.
@@ -55,14 +55,15 @@ impl Engine {
     /// other, because their memory is fetched together.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Vec<u8>>>, EngineError> {
         let state = &self.state;
-        let mut hashed = Vec::with_capacity(keys.len());
-        keys.iter()
-            .map(K::as_ref)
-            .try_for_each(|key| state.hash(key).map(|hash| hashed.push((hash, key))))?;
-        let keys = hashed;
-        let unlocked = (0..UNLOCKED_TRIES).find_map(|_| state.copy_unlocked(&keys));
-        let values = unlocked.unwrap_or_else(|| state.copy_locked(&keys));
-        state.await_saved().and(values)
+        let keys = keys.iter().map(K::as_ref);
+        let hashes = keys.clone().map(|key| state.hash(key)).collect::<Result<Vec<_>, _>>()?;
+        let mut copies = Copies { state, values: Vec::with_capacity(hashes.len()), failure: None };
+        let accessor = state.store.accessor(Patience::Sleeps, Precedence::Normal);
+        accessor
+            .read_all(&hashes, keys, Need::Value, UNLOCKED_TRIES, &mut Sightings::default(), &mut copies)
+            .expect("it sleeps on shards, and an engine locks no key");
+        state.await_saved()?;
+        copies.failure.map_or(Ok(copies.values), Err)
     }
 
     /// All keys with their values, in no order and without collections. A key that exists during the whole scan comes
@@ -105,46 +106,33 @@ impl State {
         self.await_saved()?;
         Ok(read(found.transpose()?.as_ref().map(|(version, value)| (*version, &value[..]))))
     }
-
-    /// Returns `None` if a key needs its lock, or has changed or expired meanwhile.
-    fn copy_unlocked(&self, keys: &[(KeyHash, &[u8])]) -> Option<Result<Values, EngineError>> {
-        let (mut values, mut sightings) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
-        let (mut soonest, mut failure) = (None, None);
-        for some in keys.chunks(PREFETCHED_KEYS) {
-            let _pinned = self.store.pin();
-            some.iter().for_each(|(hash, _)| self.store.prefetch_slot_to_read(*hash));
-            self.store.prefetch_cells(some.iter().map(|(hash, _)| *hash));
-            for key in some {
-                let copy = |cell: Option<LiveCell<'_>>| {
-                    soonest = cell.and_then(LiveCell::expires_at).into_iter().chain(soonest).min();
-                    copy_of(cell)
-                };
-                let (value, sighting) = self.store.sight(*key, (WallTime(0), Need::Value), || true, copy)?;
-                match value {
-                    Ok(value) => values.push(value),
-                    Err(error) => failure = failure.or(Some(error)),
-                }
-                sightings.push(sighting);
-            }
-        }
-        let are_live = soonest.is_none_or(|at| at > self.now());
-        let is_unchanged = |(key, sighting): (&_, _)| self.store.is_unchanged(*key, sighting);
-        (are_live && keys.iter().zip(sightings).all(is_unchanged)).then(|| failure.map_or(Ok(values), Err))
-    }
-
-    #[cold]
-    fn copy_locked(&self, keys: &[(KeyHash, &[u8])]) -> Result<Values, EngineError> {
-        let hashes = keys.iter().map(|(hash, _)| *hash);
-        let shards =
-            self.store.try_lock_shards(hashes, Access::Shared, Patience::Sleeps).expect("it has slept");
-        let now = self.now();
-        keys.iter().map(|(hash, key)| copy_of(shards.cell(*hash, key, now))).collect()
-    }
 }
 
-#[inline]
-fn copy_of(cell: Option<LiveCell<'_>>) -> Result<Option<Vec<u8>>, EngineError> {
-    cell.map(|cell| string_of(cell).map(<[u8]>::to_vec)).transpose()
+/// The values of several keys.
+struct Copies<'s> {
+    state: &'s State,
+    values: Vec<Option<Vec<u8>>>,
+    failure: Option<EngineError>,
+}
+
+impl Reader for Copies<'_> {
+    #[inline]
+    fn read(&mut self, cell: Option<LiveCell<'_>>) -> bool {
+        match cell.map(string_of).transpose() {
+            Ok(value) => self.values.push(value.map(<[u8]>::to_vec)),
+            Err(error) => _ = self.failure.get_or_insert(error),
+        }
+        true
+    }
+
+    fn restart(&mut self) {
+        self.values.clear();
+        self.failure = None;
+    }
+
+    fn now(&self) -> WallTime {
+        self.state.now()
+    }
 }
 
 /// The keys and values of a [scan](Engine::scan).

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::Lookups;
 use crate::calls::Calls;
 use crate::estimates::Estimates;
 use crate::library::Edition;
@@ -29,7 +30,7 @@ use annulus_command::parse::{Bounds, database, parse};
 use annulus_command::program_error::ProgramError;
 use annulus_command::role::{ChannelUse, Role};
 use annulus_command::spec::{
-    Code, CommandId, Flags, KeyAccess, NodeCommand, ProgramCommand, Spec, Subject, entry, find,
+    Code, CommandId, CountedReads, Flags, KeyAccess, NodeCommand, ProgramCommand, Spec, Subject, entry, find,
 };
 use annulus_command::users::error::{Forbidden, UserError};
 use annulus_command::words::Words;
@@ -215,13 +216,12 @@ impl Evaluator {
             meter,
             events,
             exceeded: None,
+            last_lookup: None.into(),
+            lookups: Lookups::default(),
+            is_head_only: false,
         };
-        let Outcome { reply: out, effects, selected, blocked, refusals, flushes, databases, errors, .. } =
-            outcome;
-        refusals.clear();
-        flushes.clear();
-        databases.clear();
-        errors.clear();
+        outcome.clear_records();
+        let Outcome { reply: out, effects, refusals, flushes, databases, errors, .. } = outcome;
         let space = setting.space;
         let mut run = Run {
             program,
@@ -250,13 +250,38 @@ impl Evaluator {
         if meter.is_spent() {
             return run.finish_spent();
         }
-        *blocked = run.blocked.take().filter(|_| !setting.is_block && run.scripts == 0).map(Box::new);
-        if blocked.is_some() && program.is_woken_try() {
+        outcome.blocked = run.blocked.take().filter(|_| !setting.is_block && run.scripts == 0).map(Box::new);
+        if outcome.blocked.is_some() && program.is_woken_try() {
             run.cells.writes.clear();
             run.effects.clear();
         }
-        *selected = Some(run.space).filter(|selected| *selected != space);
+        outcome.lookups = run.cells.lookups;
+        outcome.selected = Some(run.space).filter(|selected| *selected != space);
         run.finish()
+    }
+}
+
+/// Counts a hit or a miss for each key that a command with several keys only reads.
+#[inline(never)]
+fn count_sources(cells: &mut Overlay<'_>, bounds: &Bounds, spec: &Spec, arguments: &Arguments<'_>) {
+    if spec.counted_reads() == CountedReads::Nothing {
+        return;
+    }
+    let mut key = Vec::new();
+    let only_reads = spec.flags.has(Flags::READONLY);
+    for (_, name) in spec.accessed_keys(arguments).filter(|it| only_reads || it.0 == KeyAccess::READ) {
+        let stored = match bounds.space {
+            Space::DEFAULT => name,
+            space => {
+                key.clear();
+                space.put_key(name, &mut key);
+                &key
+            }
+        };
+        if bounds.check_key(stored).is_ok() {
+            cells.version(stored);
+            cells.count_lookup();
+        }
     }
 }
 
@@ -664,6 +689,9 @@ impl Run<'_> {
             command if command.tells_version() => Err(ProgramError::NoVersion.into()),
             command => {
                 let start = out.len();
+                if let Command::MultiKey { .. } = command {
+                    count_sources(&mut self.cells, &bounds, spec, arguments);
+                }
                 write_resp(&command.evaluate(&mut self.cells, &bounds)?, resp, out);
                 // A spent meter ends the program after this command.
                 let _ = self.cells.meter.charge_copy(0, out.len() - start);
@@ -687,6 +715,17 @@ impl Run<'_> {
             refuse(arguments)?;
         }
         let (bounds, start, meter) = (self.bounds(self.space), out.len(), self.cells.meter);
+        let counts_last_lookup = match spec.counted_reads() {
+            CountedReads::Nothing => false,
+            CountedReads::OnlyKey => {
+                self.cells.last_lookup.set(None);
+                true
+            }
+            CountedReads::Sources => {
+                count_sources(&mut self.cells, &bounds, spec, arguments);
+                false
+            }
+        };
         let arguments = self.words.in_space(self.space, spec, arguments);
         spec.key_places(&arguments).try_for_each(|place| bounds.check_key(&arguments[place]))?;
         if self.cells.purpose == Purpose::Adds {
@@ -706,6 +745,9 @@ impl Run<'_> {
         };
         let result = run(&mut call);
         self.blocked = call.blocked;
+        if counts_last_lookup {
+            self.cells.count_lookup();
+        }
         // The command may have popped what it could not return.
         if let Err(CommandError::AnswerTooLarge(bytes_max)) = result {
             self.end(ProgramError::ReplyTooLong(bytes_max));

@@ -210,9 +210,27 @@ pub struct Outcome {
     /// In a pipeline, the numbers of the commands whose replies are errors, with the offsets of these.
     #[serde(skip)]
     pub errors: Vec<(usize, usize)>,
+    #[serde(skip)]
+    pub lookups: Lookups,
+}
+
+/// How many of the keys that a program has read for its client were there, and how many were not.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Lookups {
+    pub hits: u32,
+    pub misses: u32,
 }
 
 impl Outcome {
+    /// Forgets what an earlier evaluation has recorded about its commands.
+    #[inline]
+    pub(crate) fn clear_records(&mut self) {
+        self.refusals.clear();
+        self.flushes.clear();
+        self.databases.clear();
+        self.errors.clear();
+    }
+
     /// Whether it has parts that do not travel between nodes. They are rare, so the node of the client evaluates such a
     /// program again.
     #[inline]

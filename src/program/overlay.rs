@@ -3,8 +3,11 @@
 //! Invariant: nothing below the overlay changes. A write is kept as edits of the value below, so a small change of a
 //! long value is small. The keys and bytes in the overlay are bounded, and its buffers serve the next program too.
 
+use std::cell::Cell;
+
 use hashbrown::HashTable;
 
+use crate::Lookups;
 use crate::estimates::Estimates;
 use crate::source::{Found, Source};
 use annulus_command::CommandError;
@@ -204,6 +207,10 @@ pub struct Overlay<'a> {
     pub purpose: Purpose,
     /// The limit that was exceeded, which ends the program.
     pub(crate) exceeded: Option<ProgramError>,
+    /// Whether the last lookup has found its key, until that is counted.
+    pub(crate) last_lookup: Cell<Option<bool>>,
+    pub(crate) lookups: Lookups,
+    pub(crate) is_head_only: bool,
 }
 
 impl Overlay<'_> {
@@ -234,10 +241,13 @@ impl Overlay<'_> {
     #[inline]
     fn found(&mut self, key: &[u8]) -> Option<Found<'_>> {
         let hash = KeyHash::of(key, self.hash_seed);
-        match self.writes.place(hash, key) {
-            Some(place) => self.found_at(place),
-            None => self.source.get(hash, key),
-        }
+        let Some(place) = self.writes.place(hash, key) else {
+            let found = self.source.get(hash, key);
+            self.last_lookup.set(Some(found.is_some()));
+            return found;
+        };
+        self.last_lookup.set(Some(self.writes.entries[place].exists));
+        self.found_at(place)
     }
 
     fn found_at(&self, place: usize) -> Option<Found<'_>> {
@@ -344,6 +354,23 @@ impl Cells for Overlay<'_> {
 
     fn read_view<R>(&mut self, key: &[u8], read: impl FnOnce(Option<(Current<'_>, View<'_>)>) -> R) -> R {
         read(self.found(key).map(|found| (found.cell, found.view())))
+    }
+
+    fn expect_head(&mut self) {
+        self.is_head_only = true;
+        self.source.set_head_only(true);
+    }
+
+    #[inline]
+    fn count_lookup(&mut self) {
+        match self.last_lookup.take() {
+            Some(true) => self.lookups.hits += 1,
+            Some(false) => self.lookups.misses += 1,
+            None => {}
+        }
+        if std::mem::take(&mut self.is_head_only) {
+            self.source.set_head_only(false);
+        }
     }
 
     fn events(&self) -> &Events {

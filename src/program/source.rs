@@ -42,6 +42,9 @@ pub trait Source {
     /// the result of the evaluation, fetches the key, and evaluates again.
     fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
 
+    /// Notes whether the next keys are asked for only their existence, type and expiry time.
+    fn set_head_only(&mut self, _is_head_only: bool) {}
+
     /// The same answer for a key that was asked for before.
     fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
 

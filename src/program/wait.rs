@@ -86,13 +86,15 @@ pub struct Wait {
     command: Commands,
     shape: Shape,
     keys: Vec<WaitedKey>,
-    /// Whether one try covers all keys, as on a standalone node.
+    /// Whether one try can cover all keys, as on a standalone node.
     is_local: bool,
     /// The number of keys, from the first on, at which a try has left the waiter.
     registered: usize,
     /// The number of those, from the first on, that were found empty.
     found_empty: usize,
     needs_whole: bool,
+    /// The number of the key that the next try takes, although others may be woken too.
+    first_woken: Option<usize>,
     under_way: Option<Scope>,
     arrived: Timestamp,
     deadline: Option<Timestamp>,
@@ -133,6 +135,7 @@ impl Wait {
             registered: 0,
             found_empty: 0,
             needs_whole,
+            first_woken: None,
             under_way: None,
             arrived,
             deadline: None,
@@ -197,11 +200,33 @@ impl Wait {
 
     /// Has a key tried again, which had something at `version`.
     pub fn wake(&mut self, key: &[u8], version: Version) {
-        let needs_whole = self.is_local || self.shape.form == Form::Move;
+        let needs_whole = self.shape.form == Form::Move || self.is_local && self.keys.len() == 1;
         for waited in self.keys.iter_mut().filter(|waited| *waited.key == *key) {
             (waited.seen, waited.is_woken) = (waited.seen.max(version), !needs_whole);
         }
         self.needs_whole |= needs_whole;
+    }
+
+    /// On a node with all keys, has the next try take what the earliest wake-up has brought. `rank` orders the keys
+    /// that are locked for this client. Those of one commit keep the order of the command.
+    pub fn follow_wake_ups(&mut self, rank: impl Fn(Waiter, &WaitedKey) -> Option<u64>) {
+        seeded_bug!(WaiterTakesLaterPush => return self.try_all_keys());
+        if self.keys.len() == 1 || self.needs_whole {
+            return;
+        }
+        let ranks: Vec<Option<u64>> =
+            self.registered().iter().map(|waited| rank(self.waiter, waited)).collect();
+        let Some(earliest) = ranks.iter().flatten().min() else { return };
+        let mut first =
+            (0..).zip(&ranks).filter(|(_, rank)| **rank == Some(*earliest)).map(|(number, _)| number);
+        self.first_woken = first.next();
+        // A read of streams returns the entries of all that one commit has written.
+        self.needs_whole = self.shape.form == Form::Read && first.next().is_some();
+    }
+
+    /// Has the next try cover all keys.
+    pub const fn try_all_keys(&mut self) {
+        self.needs_whole = true;
     }
 
     /// Ends it as soon as no try is under way.
@@ -253,7 +278,10 @@ impl Wait {
                 tried_key.is_none_or(|number| number <= self.registered),
                 "the first tries go in the order of the keys"
             ),
-            (tried_key.is_none() || !self.is_local, "a try on a standalone node covers all keys"),
+            (
+                tried_key.is_none() || !self.is_local || self.registered == self.keys.len(),
+                "the first try on a standalone node covers all keys"
+            ),
             (self.under_way.is_none() || self.decided.is_none(), "no try follows the one that has decided"),
         ])
     }
@@ -274,7 +302,10 @@ impl Wait {
             return Some(Scope::Looks { sent: first, end, missing: end - first });
         }
         let untried = Some(self.found_empty).filter(|number| *number < self.keys.len());
-        untried.or_else(|| self.keys.iter().position(|waited| waited.is_woken)).map(Scope::Key)
+        untried
+            .or(self.first_woken)
+            .or_else(|| self.keys.iter().position(|waited| waited.is_woken))
+            .map(Scope::Key)
     }
 
     /// The number of the key that the last try has looked at, if it is one of several looks.
@@ -302,6 +333,7 @@ impl Wait {
         program.blocking = Some(Try { waiter: self.waiter, is_repeated, only_looks });
         program.setting.durable = self.durable;
         self.set_due(scope, false);
+        self.first_woken = None;
         self.under_way = Some(scope);
         program
     }
@@ -348,7 +380,7 @@ impl Wait {
             }
             (None, Scope::Key(number)) => {
                 // The proposer of this key has removed the waiter. If it has woken it since, a renewal has put it back.
-                let is_back = self.keys[number].is_woken;
+                let is_back = self.keys[number].is_woken || self.is_local;
                 seeded_bug!(ServedWaiterStays => let is_back = false);
                 if number < self.registered && !is_back {
                     self.registered -= 1;

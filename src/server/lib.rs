@@ -27,6 +27,7 @@ mod monitor;
 mod net;
 mod preflight;
 mod ring;
+mod scheduler;
 mod sentinel;
 mod session;
 mod shared;
@@ -97,7 +98,6 @@ use shared::aside::Helpers;
 use shared::background::BackgroundBudget;
 use shared::cluster::{ClusterHandle, ClusterSnapshot};
 use shared::freeing::Freeing;
-use shared::holds::Holds;
 use shared::messages::ToWorker;
 use shared::mirror::MirrorHandle;
 use shared::saving::Saving;
@@ -436,7 +436,6 @@ fn share(
         answer_script: admin::in_script::answer_script,
         freeing: Freeing::new(count, config.owns_process),
         helpers: Helpers::new(count),
-        holds: Holds::default(),
         saving: saving(config, membership),
         background: background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count))),
         kills: Default::default(),

@@ -2,8 +2,9 @@
 //!
 //! Invariant: an expired cell is announced by whoever removes it, which is the sweep or the next write of its key.
 
+use crate::accessor::{Accessor, WouldBlock};
 use crate::announcements::Announcements;
-use crate::table::{Access, Locked, Patience, ShardTaken};
+use crate::table::{Access, Locked};
 use crate::{LiveCell, LockedShards, OutOfMemory, Store, Updated, is_live};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::message::notification::KeyEvent;
@@ -17,39 +18,42 @@ impl Store {
         &self.table.announcements
     }
 
-    /// Does what [`try_update`](Self::try_update) does. If it `ANNOUNCES`, it then adds the `events` that `decide` has
-    /// found.
-    #[inline(always)]
-    pub fn update_with_events<'v, const ANNOUNCES: bool, R, const N: usize>(
-        &self,
-        (hash, key): (KeyHash, &[u8]),
-        (clock, patience): (&mut HybridClock, Patience),
-        events: &std::cell::Cell<[Option<KeyEvent>; N]>,
-        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
-    ) -> Result<Result<Updated<R>, OutOfMemory>, ShardTaken> {
-        if !ANNOUNCES {
-            return self.try_update((hash, key), clock, patience, decide);
-        }
-        let mut locked = self.table.lock_all(std::iter::once(hash), Access::Exclusive, patience)?;
-        self.remove_expired(&mut locked, hash, key, clock.catch_up(self.time()));
-        match self.update_entry(locked.entry(hash, key), key, clock, decide) {
-            Ok(updated) => {
-                self.announcements().add_showing(key, events.get(), || locked.show_before_messages());
-                Ok(Ok(updated))
-            }
-            Err(unstored) => {
-                drop(locked);
-                self.end_unstored(hash, unstored, patience).map(Err)
-            }
-        }
-    }
-
     fn remove_expired(&self, locked: &mut Locked<'_>, hash: KeyHash, key: &[u8], now: WallTime) {
         let entry = locked.entry(hash, key);
         if let Some(stamp) = entry.cell().filter(|cell| !is_live(cell, now)).map(|cell| cell.version().stamp)
         {
             self.remove(entry, stamp);
             self.announcements().add(key, KeyEvent::Expired);
+        }
+    }
+}
+
+impl Accessor<'_> {
+    /// Does what [`update`](Self::update) does. If it `ANNOUNCES`, it then adds the `events` that `decide` has found.
+    #[inline(always)]
+    pub fn update_with_events<'v, const ANNOUNCES: bool, R, const N: usize>(
+        self,
+        (hash, key): (KeyHash, &[u8]),
+        clock: &mut HybridClock,
+        events: &std::cell::Cell<[Option<KeyEvent>; N]>,
+        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
+    ) -> Result<Result<Updated<R>, OutOfMemory>, WouldBlock> {
+        if !ANNOUNCES {
+            return self.update((hash, key), clock, decide);
+        }
+        let store = self.store;
+        let mut locked = store.table.lock_all(std::iter::once(hash), Access::Exclusive, self.patience)?;
+        self.check((hash, key), Access::Exclusive)?;
+        store.remove_expired(&mut locked, hash, key, clock.catch_up(store.time()));
+        match store.update_entry(locked.entry(hash, key), key, clock, decide) {
+            Ok(updated) => {
+                store.announcements().add_showing(key, events.get(), || locked.show_before_messages());
+                Ok(Ok(updated))
+            }
+            Err(unstored) => {
+                drop(locked);
+                Ok(Err(store.end_unstored(hash, unstored, self.patience)?))
+            }
         }
     }
 }

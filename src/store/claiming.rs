@@ -95,6 +95,8 @@ impl Store {
         if claim.is_exclusive.swap(false, Ordering::SeqCst) {
             self.table.claims.exclusive.fetch_sub(1, Ordering::SeqCst);
         }
+        drop(all);
+        self.key_locks().wake_others();
     }
 
     /// Whether a claim has not ended.
@@ -182,18 +184,5 @@ impl Store {
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Result<R, ShardTaken> {
         self.table.try_read(key, patience, |cell| read(live(cell.map(Cell::lend), now)))
-    }
-
-    /// The count of uses of a live key in a cache, which this does not raise.
-    ///
-    /// # Errors
-    /// [`ShardTaken`].
-    pub fn try_uses(
-        &self,
-        key: (KeyHash, &[u8]),
-        now: WallTime,
-        patience: Patience,
-    ) -> Result<Option<u8>, ShardTaken> {
-        self.table.try_read(key, patience, |cell| live(cell.map(Cell::lend), now).and(cell).map(Cell::uses))
     }
 }

@@ -13,6 +13,7 @@
 //! order.
 
 mod absences;
+pub mod accessor;
 #[cfg(feature = "allocator")]
 mod allocator;
 mod announcements;
@@ -38,6 +39,7 @@ mod floors;
 mod grace;
 mod holdings;
 mod journal;
+pub mod key_locks;
 mod largest;
 mod load;
 #[doc(hidden)]
@@ -346,47 +348,6 @@ impl Store {
         self.promises.prefetch(hash);
     }
 
-    /// Passes the key's live cell to `decide`, and carries out the effect that it returns, all under one exclusive
-    /// lock. If a full cache must release that lock to evict, `decide` is called again.
-    ///
-    /// # Errors
-    /// [`OutOfMemory`] if the effect needs memory beyond the limit; then nothing was changed.
-    #[inline]
-    pub fn update<'v, R>(
-        &self,
-        hash: KeyHash,
-        key: &[u8],
-        clock: &mut HybridClock,
-        mut decide: impl FnMut(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
-    ) -> Result<Updated<R>, OutOfMemory> {
-        loop {
-            if let Ok(updated) = self.try_update((hash, key), clock, Patience::Sleeps, &mut decide) {
-                return updated;
-            }
-        }
-    }
-
-    /// Makes one try of an [`update`](Self::update), with any patience.
-    ///
-    /// # Errors
-    /// The outer error is [`ShardTaken`]. It may follow the call of `decide`, if a full cache finds the shards taken
-    /// from which it would evict. Even a caller that sleeps gets it then, but room was made for its next try.
-    #[inline(always)]
-    pub fn try_update<'v, R>(
-        &self,
-        (hash, key): (KeyHash, &[u8]),
-        clock: &mut HybridClock,
-        patience: Patience,
-        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
-    ) -> Result<Result<Updated<R>, OutOfMemory>, ShardTaken> {
-        let entry = self.table.try_entry((hash, key), patience)?;
-        clock.catch_up(self.time());
-        match self.update_entry(entry, key, clock, decide) {
-            Ok(updated) => Ok(Ok(updated)),
-            Err(unstored) => self.end_unstored(hash, unstored, patience).map(Err),
-        }
-    }
-
     #[inline(always)]
     fn update_entry<'v, R, G: Exclusive>(
         &self,
@@ -667,7 +628,7 @@ fn live(cell: Option<CellRef<'_>>, now: WallTime) -> Option<LiveCell<'_>> {
 }
 
 /// Whether the cell has a value that has not expired.
-#[inline]
+#[inline(always)]
 fn is_live(cell: &Cell, now: WallTime) -> bool {
     // `never_expires` is false for dead cells.
     cell.never_expires() || (cell.dead_kind().is_none() && !expired(cell, now))

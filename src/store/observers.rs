@@ -3,11 +3,11 @@
 //! Invariant: a write reads the byte under its shard's lock. An observer that locks a shard after it was switched
 //! on therefore learns of every later change there. [`observing`](crate::observing) tells the observers.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 /// A set of observers.
 #[derive(Clone, Copy)]
-pub(crate) struct Observers(u8);
+pub(crate) struct Observers(u16);
 
 impl Observers {
     /// The commit log, and the followers of a mirror.
@@ -22,6 +22,8 @@ impl Observers {
     pub(crate) const TIMED_HASHES: Self = Self(64);
     /// No observer: one was switched on, and some writer may not know that yet. Reads take locks meanwhile.
     pub(crate) const NEW_LISTENER: Self = Self(128);
+    /// No observer either: the table of key locks may have entries.
+    pub(crate) const KEY_LOCKS: Self = Self(1 << 15);
 
     /// Those that learn of a key as soon as a command looks at it.
     pub(crate) const OF_LOOKUPS: Self =
@@ -29,12 +31,13 @@ impl Observers {
     /// A value that is overwritten in place creates no key, and neither gains nor loses its expiring fields.
     pub(crate) const OF_OVERWRITES: Self = Self(Self::OF_LOOKUPS.0 | Self::TRACKING.0);
     /// Those that concern a read without a lock.
-    pub(crate) const OF_UNLOCKED_READS: Self = Self(Self::USES.0 | Self::CLAIMS.0 | Self::NEW_LISTENER.0);
-    pub(crate) const ALL: Self = Self(u8::MAX);
+    pub(crate) const OF_UNLOCKED_READS: Self =
+        Self(Self::USES.0 | Self::CLAIMS.0 | Self::NEW_LISTENER.0 | Self::KEY_LOCKS.0);
+    pub(crate) const ALL: Self = Self(!Self::KEY_LOCKS.0);
 }
 
 #[derive(Default)]
-pub(crate) struct ActiveObservers(AtomicU8);
+pub(crate) struct ActiveObservers(AtomicU16);
 
 impl ActiveObservers {
     #[inline]

@@ -2,30 +2,30 @@
 //!
 //! Invariant: all strings are stored at one moment and in one group of the commit log, or none is.
 
+use crate::accessor::{Accessor, WouldBlock};
 use crate::cell::Cell;
 use crate::memory::Exchange;
-use crate::{Access, Entitlement, OutOfMemory, Patience, ShardTaken, Shareable, Store, is_long};
+use crate::{Entitlement, OutOfMemory, Shareable, is_long};
 use annulus_core::cell_size::cell_bytes;
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{KeyHash, ValueType};
 use annulus_value::demand::Portion;
 
-impl Store {
+impl Accessor<'_> {
     /// Stores these keys and values without an expiry time. The last value of a key that is listed twice wins.
     ///
     /// # Errors
-    /// Together they need more memory than is free, or the disk is full. The outer error is [`ShardTaken`].
+    /// Together they need more memory than is free, or the disk is full. The outer error is [`WouldBlock`].
     pub fn put_all<'p>(
-        &self,
+        self,
         pairs: impl Iterator<Item = (KeyHash, &'p [u8], &'p [u8])> + Clone,
         shareable: Shareable<'_>,
         clock: &mut HybridClock,
-        patience: Patience,
-    ) -> Result<Result<(), OutOfMemory>, ShardTaken> {
+    ) -> Result<Result<(), OutOfMemory>, WouldBlock> {
+        let store = self.store;
         let mut entitlement = Entitlement { share: Portion::Nothing, has_made_room: false };
         let (mut shards, mut prepaid) = loop {
-            let shards =
-                self.try_lock_shards(pairs.clone().map(|(hash, ..)| hash), Access::Exclusive, patience)?;
+            let shards = self.lock(pairs.clone().map(|(hash, key, _)| (hash, key)))?;
             // What a key gives up does not count, because it may be listed several times.
             let growth = |(hash, key, value): (KeyHash, &[u8], &[u8])| {
                 let before = shards.locked.cell(hash, key).map_or(0, |cell| cell.charged_bytes());
@@ -34,10 +34,10 @@ impl Store {
             let bytes: usize = pairs.clone().map(growth).sum();
             match shards.charge(bytes as i64, entitlement) {
                 Ok(()) => break (shards, bytes as i64),
-                Err(OutOfMemory::Values) if self.evictor.evicts() => drop(shards),
+                Err(OutOfMemory::Values) if store.evictor.evicts() => drop(shards),
                 Err(full) => return Ok(Err(full)),
             }
-            if let Err(full) = self.try_make_room(bytes, patience)? {
+            if let Err(full) = store.try_make_room(bytes, self.patience)? {
                 return Ok(Err(full));
             }
             entitlement.has_made_room = true;
@@ -45,7 +45,7 @@ impl Store {
         for (hash, key, value) in pairs {
             let mut entry = shards.locked.entry(hash, key);
             let version = clock.issue_above(entry.last_stamp());
-            self.table.note_issued(version.stamp);
+            store.table.note_issued(version.stamp);
             if entry.overwrite((version, None), ValueType::String, (0, value)) {
                 entry.record_change();
                 continue;
@@ -56,10 +56,10 @@ impl Store {
                 true => Cell::holding(version, None, key, shareable.share(value)),
                 false => Cell::new(version, None, key, &[], value),
             };
-            self.put_cell(entry, cell, grows);
+            store.put_cell(entry, cell, grows);
         }
         // Tables may have grown, and values may have shrunk.
-        self.memory.charge_anyway(-prepaid);
+        store.memory.charge_anyway(-prepaid);
         Ok(Ok(()))
     }
 }

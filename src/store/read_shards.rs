@@ -70,6 +70,11 @@ impl ReadShards<'_> {
         self.now
     }
 
+    /// Has the reads see a time that was read under these locks.
+    pub(crate) const fn set_now(&mut self, now: WallTime) {
+        self.now = now;
+    }
+
     /// The live cell of a key. A cache counts that as a use.
     ///
     /// # Panics

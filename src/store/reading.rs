@@ -1,9 +1,9 @@
 //! Reads keys for clients, without a lock where that is possible.
 //!
 //! Invariant: a read takes the lock only for a long value that is edited, for a cell that has expired, while a program
-//! bars readers or may have an exclusive claim on the key, and just after a listener was switched on. An expired cell
-//! needs it because a writer with an earlier time may be about to prolong its life. Several keys were as they were
-//! [sighted](Store::sight) at one moment if each [is unchanged](Store::is_unchanged) afterwards.
+//! bars readers or may have an exclusive claim on the key, while a woken client has locked the key, and just after a
+//! listener was switched on. An expired cell needs it because a writer with an earlier time may be about to prolong its
+//! life. Several keys were as they were [read](Sightings::read) at one moment if all are unchanged afterwards.
 
 use crate::cell::copying::{CellCopy, CopySpace};
 use crate::cell::{Cell, CellRef};
@@ -21,6 +21,44 @@ pub struct Sighting {
     look: Look,
     /// Its version, or the number of removals in its shard if it is absent.
     state: Result<Version, u32>,
+}
+
+/// The keys that a command has read without locks.
+#[derive(Default)]
+pub struct Sightings(Vec<Sighting>);
+
+impl Sightings {
+    /// Forgets them.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Passes the live cell of a further key to `read`. Returns `None` instead if that needs the key's lock.
+    #[inline(always)]
+    pub fn read<R>(
+        &mut self,
+        store: &Store,
+        key: (KeyHash, &[u8]),
+        (now, need): (WallTime, Need),
+        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
+    ) -> Option<R> {
+        let (result, sighting) = store.sight(key, (now, need), || true, read)?;
+        self.0.push(sighting);
+        Some(result)
+    }
+
+    /// Forgets the last key.
+    #[inline]
+    pub fn pop(&mut self) {
+        self.0.pop();
+    }
+
+    /// Whether the keys, which are given in the order of their reads, are all still as they were read.
+    #[inline]
+    pub fn are_unchanged<'k>(&self, store: &Store, keys: impl Iterator<Item = (KeyHash, &'k [u8])>) -> bool {
+        keys.zip(&self.0).all(|(key, sighting)| store.is_unchanged(key, *sighting))
+    }
 }
 
 #[inline(always)]
@@ -77,16 +115,28 @@ impl Store {
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> Result<R, ShardTaken> {
         self.table.before_lock(patience)?;
+        self.read_unlocked_or(key, (now, need), read, |read| self.read_locked(key, now, patience, read))
+    }
+
+    /// Passes the key's live cell to `read` if that needs no lock, and otherwise passes `read` to `locked`.
+    #[inline(always)]
+    pub(crate) fn read_unlocked_or<R, E, F: FnOnce(Option<LiveCell<'_>>) -> R>(
+        &self,
+        key: (KeyHash, &[u8]),
+        (now, need): (WallTime, Need),
+        read: F,
+        locked: impl FnOnce(F) -> Result<R, E>,
+    ) -> Result<R, E> {
         let mut space = CopySpace::uninit();
         let mut copy = CellCopy::new(&mut space);
         match self.table.read_unlocked(key, (&mut copy, need), || true) {
             Some((seen, _)) if self.is_live_or_absent(seen, now) => Ok(read(seen.ok().map(LiveCell))),
-            _ => self.get_locked(key, now, patience, read),
+            _ => locked(read),
         }
     }
 
     #[inline(never)]
-    fn get_locked<R>(
+    pub(crate) fn read_locked<R>(
         &self,
         key: (KeyHash, &[u8]),
         now: WallTime,

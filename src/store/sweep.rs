@@ -8,13 +8,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::Store;
 use crate::cell::{Cell, DeadCellKind};
 use crate::memory::Memory;
 use crate::sweeper::{Step, Sweeper};
 use crate::table::spaces::{Taken, TakenBytes};
 use crate::table::sweeping::Replaced;
 use crate::table::{Patience, ShardTaken, slept};
+use crate::{Access, Store};
 use annulus_core::config::store::FREED_AT_ONCE_MAX;
 use annulus_core::message::notification::KeyEvent;
 use annulus_core::patch::PATCHED_BYTES_ABOVE;
@@ -177,30 +177,19 @@ impl Store {
     /// [`update`](Self::update). A shard with cells of other spaces too is walked; any other one takes constant time.
     /// Dropping the result takes long: do it on a thread that serves no clients.
     pub fn flush(&self, spaces: Spaces) -> Garbage {
-        self.garbage(slept(self.table.take(spaces, Patience::Sleeps, |_| {})), 0)
+        let locked =
+            slept(self.table.lock_all(self.table.every_shard(), Access::Exclusive, Patience::Sleeps));
+        self.garbage(self.table.take(locked, spaces, |_| {}), 0)
     }
 
-    fn garbage(&self, taken: Vec<Taken>, advance: i64) -> Garbage {
+    pub(crate) fn garbage(&self, taken: Vec<Taken>, advance: i64) -> Garbage {
         let (memory, reserves) = (Some(Arc::clone(&self.memory)), self.memory.reserved_bytes() > 0);
         Garbage { taken, memory, reserves, advance }
     }
 
-    /// The same for a client. The commit log tells the time of the flush by its stamp. If few cells stay, the others
-    /// leave the account of values at once, so that the next write finds room.
-    ///
-    /// # Errors
-    /// [`ShardTaken`].
-    pub fn flush_at(&self, spaces: Spaces, now: WallTime, patience: Patience) -> Result<Garbage, ShardTaken> {
-        self.table.note_issued(Stamp::last_of(WallTime(now.0.saturating_sub(1))));
-        let mut advance = 0;
-        let taken =
-            self.table.take(spaces, patience, |left_bytes| advance = self.memory.keep_only(left_bytes))?;
-        Ok(self.garbage(taken, advance))
-    }
-
-    /// The same for a replica, which has no version beyond `latest`. It refuses all versions up to then, so that
-    /// the versions of a key still rise. That includes repairs: a replica that was emptied earlier may have taken a
-    /// lower version than this one has acknowledged since, and a read must have the key agreed on anew instead of
+    /// Flushes these spaces of a replica, which has no version beyond `latest`. It refuses all versions up to then, so
+    /// that the versions of a key still rise. That includes repairs: a replica that was emptied earlier may have taken
+    /// a lower version than this one has acknowledged since, and a read must have the key agreed on anew instead of
     /// spreading it. When the journal is saved next, the removal survives a loss of power. For the other spaces, the
     /// refusals are those of a restart.
     pub fn flush_replica(&self, spaces: Spaces, latest: WallTime) -> Garbage {

@@ -16,7 +16,7 @@ pub(crate) mod unlocked;
 use std::hash::RandomState;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use crossbeam::utils::CachePadded;
 use dashmap::{DashMap, RwLock};
@@ -34,6 +34,7 @@ use crate::claims::Claims;
 use crate::commit::Outlets;
 use crate::entry::Entry;
 use crate::journal::Journal;
+use crate::key_locks::table::KeyLocks;
 use crate::lock_free::slots::Slot;
 use crate::lock_free::undo::Mark;
 use crate::observers::Observers;
@@ -63,6 +64,7 @@ pub(crate) struct Table {
     pub(crate) journal: Journal,
     pub(crate) announcements: Announcements,
     pub(crate) claims: Claims,
+    key_locks: OnceLock<Arc<KeyLocks>>,
     pub(crate) captures: Captures,
     pub(crate) uses: CachePadded<Uses>,
     pub(crate) absences: Arc<Absences>,
@@ -88,6 +90,7 @@ impl Table {
             journal: Journal::default(),
             announcements: Announcements::default(),
             claims: Claims::default(),
+            key_locks: OnceLock::new(),
             captures: Captures::default(),
             uses: CachePadded::default(),
             absences: Arc::default(),
@@ -229,6 +232,11 @@ impl Table {
         patience: Patience,
     ) -> Result<Entry<'_>, ShardTaken> {
         Ok(Entry::find(self, self.writing(self.shard_of(hash.token()), patience)?, hash, key))
+    }
+
+    #[inline]
+    pub(crate) fn key_locks(&self) -> &Arc<KeyLocks> {
+        self.key_locks.get_or_init(Arc::default)
     }
 
     /// A hash of each shard.

@@ -8,6 +8,7 @@ mod dead;
 mod defragmenting;
 mod expiry;
 mod fairness;
+mod key_locks;
 mod limit;
 mod locked_shards;
 pub(crate) mod long_values;

@@ -9,6 +9,7 @@ use annulus::command::mutation::{Mutation, NewValue};
 use annulus::config::{ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
 use annulus::space::Space;
+use annulus::store::accessor::Precedence;
 use annulus::store::{Patience, Shareable, Store};
 use annulus::types::{WallTime, WriterId};
 use support::stops::while_stopped;
@@ -46,7 +47,11 @@ fn write_step(store: &Store, clock: &mut HybridClock, step: u64) {
     for space in [Space::DEFAULT, flushed] {
         let keys = TOGETHER.map(|name| space.key(name));
         let pairs = keys.iter().map(|key| (store.hash(key), &key[..], &value[..]));
-        store.put_all(pairs, Shareable(None), clock, Patience::Sleeps).unwrap().unwrap();
+        store
+            .accessor(Patience::Sleeps, Precedence::Normal)
+            .put_all(pairs, Shareable(None), clock)
+            .unwrap()
+            .unwrap();
     }
     if step.is_multiple_of(50) {
         drop(store.flush(flushed.into()));

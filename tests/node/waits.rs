@@ -199,3 +199,26 @@ fn the_metrics_and_the_console_say_how_long_requests_have_waited_and_for_what() 
     converse(operator, &[("CONFIG RESETSTAT", "+OK")]);
     assert!(!metrics().contains("client_pause"));
 }
+
+#[test]
+fn writes_that_wait_for_a_key_stay_within_the_limit_of_buffers_although_their_clients_leave() {
+    const WRITES: u64 = 150;
+    let process =
+        Process::start(&["--workers", "2", "--buffered-max", "80MiB", "--program-time-max", "55000"]);
+    let [mut script, mut observer] = [(); 2].map(|()| Client::connect(process.address));
+    script.send(&request(&["EVAL", ENDLESS, "1", "k"]));
+    wait_until("the script has its key", || observer.info("unfinished_commands") == 1);
+    let write = request(&[&b"SET"[..], b"k", &vec![b'v'; 2 << 20]]);
+    for _ in 0..WRITES {
+        let read_bytes = observer.info("total_net_input_bytes");
+        Client::connect(process.address).send(&write);
+        wait_until("it is read", || {
+            observer.info("total_net_input_bytes") >= read_bytes + write.len() as u64
+        });
+    }
+    let waiting = observer.info("unfinished_commands") - 1;
+    assert!((1..=40).contains(&waiting), "{waiting} writes of 2 MiB wait");
+    assert!(observer.info("mem_clients_normal") >= waiting * (2 << 20) - (4 << 20), "they are not charged");
+    assert_eq!(call(&mut observer, "SCRIPT KILL"), Reply::ok());
+    wait_until("a write of a client that has hung up runs", || call(&mut observer, "STRLEN k").number() > 0);
+}

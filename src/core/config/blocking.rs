@@ -30,9 +30,6 @@ pub const WAITED_KEYS_MAX: usize = 200_000;
 /// Memory that is charged to a connection for each key that it waits for, in addition to the key.
 pub const WAITED_KEY_BYTES: usize = 256;
 
-/// Maximum number of blocked clients that a worker attends to in one turn.
-pub const CLIENTS_PER_TURN_MAX: usize = 256;
-
 /// Number of parts of a node's table of waiters, each with its own lock.
 pub const BUCKETS: usize = 256;
 

@@ -16,9 +16,6 @@ pub const LIFETIME_MAX: Duration = Duration::from_secs(10_000 * 365 * 86_400);
 /// How often an update runs its closure. Among hundreds of threads that update one key, each succeeds far sooner.
 pub const UPDATE_TRIES: u32 = 20_000;
 
-/// Keys of a batched read whose memory is fetched together.
-pub const PREFETCHED_KEYS: usize = 16;
-
 /// A page of a scan ends after about so many keys, …
 pub const PAGE_KEYS: usize = 1024;
 /// … or bytes.

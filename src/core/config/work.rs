@@ -31,6 +31,9 @@ pub const STEPS_PER_TAKEN_SHARD: usize = 20_000;
 /// Cost of sending a reply to a connection that has waited, in steps.
 pub const STEPS_PER_REPLY: usize = 10_000;
 
+/// The steps of one poll of a task, apart from its work.
+pub const STEPS_PER_POLL: usize = 1_000;
+
 /// Cost of a call of a command from a script, beside that command, in steps.
 pub const STEPS_PER_CALL: usize = 100;
 

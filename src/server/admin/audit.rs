@@ -41,7 +41,7 @@ pub(super) fn config(
     run: Command,
 ) -> Result<(), CommandError> {
     let outcome = run(context, arguments);
-    if context.pause.is_none() && arguments[1].eq_ignore_ascii_case(b"set") {
+    if context.task.is_none() && arguments[1].eq_ignore_ascii_case(b"set") {
         let words = excerpt(arguments).into_iter().skip(2).step_by(if outcome.is_ok() { 1 } else { 2 });
         log(context, "config", &words.collect::<Vec<_>>(), &outcome);
     }

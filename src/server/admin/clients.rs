@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use crate::admin::info;
-use crate::admin::role::Role;
+use crate::admin::greeting::answer_login;
 use crate::channels::execute::ChannelQuery;
 use crate::channels::session::SubscriptionCounts;
+use crate::channels::task::ChannelTask;
 use crate::execute::context::Context;
-use crate::execute::engine::Engine;
-use crate::execute::pause::Pause;
 use crate::execute::query::Query;
 use crate::session::client_filter::{ClientFilter, FilterUse};
 use crate::session::{Replies, Session};
@@ -22,13 +20,11 @@ use annulus_command::error::{CommandError, WrongWord, capitals};
 use annulus_command::level::level_named;
 use annulus_command::parse::database;
 use annulus_command::program_error::ProgramError;
+use annulus_command::string;
 use annulus_command::subcommand::{ANY, Arities, Subcommands};
 use annulus_command::users::DEFAULT_USER;
-use annulus_command::{Reply, string, write_resp};
 use annulus_core::config::work::CLIENT_NAME_BYTES_MAX;
 use annulus_core::message::topology::ProtocolVersions;
-use annulus_core::message::{self, Outcome};
-use annulus_core::protocol::client::encode_response;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::types::Timestamp;
@@ -87,7 +83,7 @@ pub(super) fn reset(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Re
     context.session.reset();
     if context.session.is_subscriber() {
         context.session.set_subscriptions(SubscriptionCounts::default());
-        context.ask(Pause::Channels(ChannelQuery::Reset));
+        context.spawn(ChannelTask::new(ChannelQuery::Reset));
     } else {
         reply::simple(context.out.bytes(), "RESET");
     }
@@ -127,22 +123,7 @@ pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 fn log_in(context: &mut Context<'_>, user: &[u8], password: &[u8], reply: LoginReply) {
     match users::execute::log_in(context.engine, context.session, user, password, reply) {
         Ok(reply) => answer_login(context.engine, context.session, context.out.bytes(), reply),
-        Err(pause) => context.ask(*pause),
-    }
-}
-
-/// Replies to a successful login.
-pub(crate) fn answer_login(engine: &Engine, session: &mut Session, out: &mut Vec<u8>, reply: LoginReply) {
-    match reply {
-        LoginReply::Ok => reply::ok(out),
-        LoginReply::Native(id) => encode_response(id, &Outcome::Done(message::Reply::Authenticated), out),
-        LoginReply::Hello { version, name } => {
-            session.resp = version;
-            if let Some(name) = name {
-                session.details.name = name;
-            }
-            write_resp(&greeting(engine, session), version, out);
-        }
+        Err(task) => context.task = Some(task),
     }
 }
 
@@ -198,18 +179,6 @@ pub(super) fn hello(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
         None => answer_login(context.engine, context.session, context.out.bytes(), reply),
     }
     Ok(())
-}
-
-fn greeting(engine: &Engine, session: &Session) -> Reply<'static> {
-    Reply::fields([
-        ("server", Reply::text(if engine.shared.settings.is_named_redis() { "redis" } else { "annulus" })),
-        ("version", Reply::text(info::COMPATIBLE_VERSION)),
-        ("proto", Reply::Integer(if session.resp == RespVersion::Three { 3 } else { 2 })),
-        ("id", Reply::Integer(session.id as i64)),
-        ("mode", Reply::text(info::mode(engine))),
-        ("role", Reply::text(Role::of(&engine.shared, Some(session.id)).name())),
-        ("modules", Reply::array([])),
-    ])
 }
 
 /// Checks that a name has no spaces, control characters or anything else that would break a line of CLIENT INFO.

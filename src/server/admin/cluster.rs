@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::{cells, ring, slots};
 use crate::execute::context::Context;
-use crate::execute::pause::Pause;
 use annulus_cluster::membership::Liveness;
 use annulus_command::error::{CommandError, WrongWord};
 use annulus_command::subcommand::{ANY, Arities, Subcommands};
@@ -118,7 +117,7 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             return Ok(());
         }
         Asked::Status if context.engine.shared.cluster.is_some() => {
-            context.ask(Pause::Survey);
+            context.survey();
             return Ok(());
         }
         Asked::Cells => return cells::cells(context, arguments),
@@ -194,6 +193,6 @@ fn recover(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
         };
         nodes.insert(*number);
     }
-    context.ask(Pause::ChangeTopology(TopologyChange::Revoke { nodes }));
+    context.change_topology(TopologyChange::Revoke { nodes });
     Ok(())
 }

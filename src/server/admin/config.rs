@@ -11,7 +11,6 @@ use std::time::Duration;
 use crate::admin::redis_settings::{self, NO_OR_YES};
 use crate::execute::context::Context;
 use crate::execute::errand::{Errand, ErrandStep, living_members};
-use crate::execute::pause::Pause;
 use crate::execute::query::Query;
 use crate::machine::log_level::{log_level, set_log_level};
 use crate::machine::{memory, process};
@@ -119,14 +118,14 @@ fn get(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
     let shared = &context.engine.shared;
     match passing_member(shared, context.session.id) {
         Some(member) => {
-            context.ask(Errand { patterns, ..Errand::asking(vec![member], MemberQuestion::Settings) });
+            context.run_errand(Errand { patterns, ..Errand::asking(vec![member], MemberQuestion::Settings) });
         }
         None => {
             let chosen = settings(shared, &|name| matches_any(&patterns, name));
             match primary_that_decides(shared, &chosen) {
                 Some(primary) => {
                     let errand = Errand::asking(vec![primary], MemberQuestion::Settings);
-                    context.ask(Errand { patterns, asks_primary: true, ..errand });
+                    context.run_errand(Errand { patterns, asks_primary: true, ..errand });
                 }
                 None => write_settings(&chosen, context.session.resp, context.out.bytes()),
             }
@@ -237,13 +236,13 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
         && (member.is_some() || has_name(|name| shared_setting(name).is_some()))
     {
         let errand = errand_of(shared, cluster, member, &given)?;
-        context.ask(errand);
+        context.run_errand(errand);
         return Ok(());
     }
     let changes = parse(shared, &given)?;
     if let [Change::Cluster(setting)] = changes[..] {
         let command = if force { TopologyChange::SetForced(setting) } else { TopologyChange::Set(setting) };
-        context.ask(Pause::ChangeTopology(command));
+        context.change_topology(command);
         return Ok(());
     }
     if force || changes.iter().any(|change| matches!(change, Change::Cluster(_))) {

@@ -9,6 +9,7 @@ mod cluster;
 mod command_docs;
 pub(crate) mod config;
 mod documentation;
+pub(crate) mod greeting;
 pub(crate) mod in_script;
 pub(crate) mod info;
 pub(crate) mod member;
@@ -20,6 +21,7 @@ mod role;
 mod saving;
 mod slots;
 mod slow_commands;
+mod snapshot_wait;
 pub(crate) mod subcommands;
 pub(crate) mod unknown;
 
@@ -31,7 +33,7 @@ use annulus_command::spec::NodeCommand;
 use annulus_core::protocol::resp::request::Arguments;
 
 pub(crate) use audit::changes_cluster;
-pub(crate) use clients::{HelloOptions, answer_login, checked_name, concerns_all_clients, ends_pause};
+pub(crate) use clients::{HelloOptions, checked_name, concerns_all_clients, ends_pause};
 pub use redis_settings::is_tuning;
 pub(crate) use slow_commands::resets_slow_log;
 

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use crate::execute::context::Context;
-use crate::execute::pause::Pause;
 use annulus_cluster::membership::Liveness;
 use annulus_command::error::CommandError;
 use annulus_core::message::topology::{ClusterLayout, Denial, Topology, TopologyChange};
@@ -58,7 +57,7 @@ fn known_ring(context: &Context<'_>, what: &str) -> Result<(Topology, BTreeSet<N
 pub(super) fn switch_over(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let ((topology, dead), to) = (known(context)?, arguments.get(2).map(String::from_utf8_lossy));
     let command = topology.switch_over(to.as_deref(), &dead).map_err(CommandError::Denied)?;
-    context.ask(Pause::ChangeTopology(command));
+    context.change_topology(command);
     Ok(())
 }
 
@@ -72,7 +71,7 @@ pub(super) fn change(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
     let force = last.eq_ignore_ascii_case(b"force") && !is_name;
     let change = if force { parse(arguments, 1, arguments.len() - 1) } else { whole }?;
     let command = topology.command_for(&change, &dead).map_err(CommandError::Denied)?;
-    context.ask(if force { Pause::ForceTopology(command) } else { Pause::ChangeTopology(command) });
+    context.request_topology(command, force);
     Ok(())
 }
 
@@ -90,7 +89,7 @@ pub(super) fn plan(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 /// CLUSTER PAUSE and RESUME.
 pub(super) fn pause(context: &mut Context<'_>, pauses: bool) -> Result<(), CommandError> {
     known_ring(context, "a pause of rebalances")?;
-    context.ask(Pause::ChangeTopology(TopologyChange::PauseRebalances(pauses)));
+    context.change_topology(TopologyChange::PauseRebalances(pauses));
     Ok(())
 }
 
@@ -99,6 +98,6 @@ pub(super) fn pause(context: &mut Context<'_>, pauses: bool) -> Result<(), Comma
 pub(super) fn cancel(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (topology, _) = known_ring(context, "the cancellation of a rebalance")?;
     let command = topology.cancellation().ok_or(CommandError::NothingMoves)?;
-    context.ask(Pause::ChangeTopology(command));
+    context.change_topology(command);
     Ok(())
 }

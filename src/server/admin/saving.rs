@@ -5,8 +5,8 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::admin::snapshot_wait::SnapshotWait;
 use crate::execute::context::Context;
-use crate::execute::pause::Pause;
 use crate::machine::clock::Clock;
 use crate::session::last_write::LastWrite;
 use crate::session::transaction::Stage;
@@ -38,7 +38,7 @@ fn ask(shared: &Shared) -> Result<u64, SavingError> {
 }
 
 pub(super) fn save(context: &mut Context<'_>) -> Result<(), CommandError> {
-    context.ask(Pause::Snapshot(ask(&context.engine.shared)?));
+    context.spawn(SnapshotWait(ask(&context.engine.shared)?));
     Ok(())
 }
 

@@ -103,7 +103,9 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>, asked: Asked) -> Re
         Asked::Forget => {
             context.engine.shared.run.forget_slow_entries();
             match passing_member(&context.engine.shared, context.session.id) {
-                Some(member) => context.ask(Errand::asking(vec![member], MemberQuestion::ForgetSlowLog)),
+                Some(member) => {
+                    context.run_errand(Errand::asking(vec![member], MemberQuestion::ForgetSlowLog));
+                }
                 None => context.reply(&Reply::Done),
             }
         }

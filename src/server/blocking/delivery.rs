@@ -6,24 +6,62 @@
 use std::mem;
 
 use crate::blocking::shared::notices::Notice;
+use crate::blocking::task::BlockedCommand;
 use crate::execute::engine::Engine;
-use crate::layout::Layout;
+use crate::layout::{Layout, Tried};
 use crate::shared::messages::ToWorker;
 use crate::worker::connections::Connections;
 use annulus_core::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Stamp, Version};
 use annulus_program::transaction::step::Blob;
-use annulus_program::wait::WaitedKey;
+use annulus_program::wait::{Unblocking, WaitedKey};
 use annulus_program::waiter::Waiter;
 
 impl Connections {
+    /// Whether the command of this connection is a blocking one that only waits.
+    pub(crate) fn is_blocked_at_rest(&self, slot: usize) -> bool {
+        let command = self.slab[slot].session.readiness.task().and_then(|id| self.task::<BlockedCommand>(id));
+        command.is_some_and(|command| command.wait.is_at_rest())
+    }
+
+    /// Wakes the blocking command of the session with this id.
+    pub(super) fn wake_blocked(&mut self, session: u64) {
+        if let Some(id) = self.blocked.tasks.get(&session) {
+            self.tasks.wake(*id);
+        }
+    }
+
+    pub(crate) fn wake_all_blocked(&mut self) {
+        for id in self.blocked.tasks.values() {
+            self.tasks.wake(*id);
+        }
+    }
+
+    /// Carries out CLIENT UNBLOCK; returns whether the client is blocked on this worker.
+    pub(crate) fn unblock(&mut self, session: u64, unblocking: Unblocking) -> bool {
+        let Some(command) = self.blocked_command(session).filter(|it| it.is_counted) else { return false };
+        command.wait.unblock(unblocking);
+        self.wake_blocked(session);
+        true
+    }
+
+    /// Passes the tries that have ended in a cluster to their commands.
+    pub(super) fn conclude_tries(&mut self, engine: &mut Engine, layout: &mut Layout) {
+        for Tried { session, since, looked_at, result } in layout.take_tried(engine) {
+            if let Some(command) = self.blocked_command(session).filter(|it| it.wait.waiter.since == since) {
+                command.note(engine, looked_at, result);
+                self.wake_blocked(session);
+            }
+        }
+    }
+
     /// Handles the results of tries and the notices for this worker, and passes on those for others.
     #[cold]
     pub(crate) fn exchange_notices(&mut self, engine: &mut Engine, layout: &mut Layout) {
         self.conclude_tries(engine, layout);
-        for wait in mem::take(&mut self.blocked.left) {
-            wait.registered().iter().for_each(|waited| leave(engine, layout, &waited.key, wait.waiter));
+        for (key, waiter) in mem::take(&mut self.blocked.left) {
+            leave(engine, layout, &key, waiter);
         }
         let own = engine.own_destination();
         while !engine.notices.is_empty() {
@@ -38,8 +76,8 @@ impl Connections {
                 }
             }
         }
-        if engine.shared.waiters.reservations.take_ended() {
-            engine.shared.remind_waiting();
+        if engine.keys().may_block() {
+            engine.shared.store.key_locks().wake_due();
         }
     }
 
@@ -52,12 +90,13 @@ impl Connections {
                 engine.notices.add((own.0, waiter.worker), notice);
             }
             Notice::Wake { key: Blob(key), waiter, version } => {
-                let parked = self.blocked.parked.get_mut(&waiter.session);
-                let Some(parked) = parked.filter(|parked| parked.wait.waiter == waiter) else {
+                let Some(command) =
+                    self.blocked_command(waiter.session).filter(|it| it.wait.waiter == waiter)
+                else {
                     return leave(engine, layout, key, waiter);
                 };
-                parked.wait.wake(key, version);
-                self.blocked.stir(engine, waiter.session);
+                command.wait.wake(key, version);
+                self.wake_blocked(waiter.session);
             }
             Notice::Leave { key: Blob(key), waiter } => {
                 shared.waiters.leave((shared.store.hash(key), key), waiter, store, &mut engine.notices);
@@ -82,9 +121,9 @@ impl Connections {
         seeded_bug!(WaitersNotRenewed => return);
         blocked.renewal_at = engine.now.after(RENEWAL_INTERVAL);
         // A waiter whose tries are refused must not keep the first place from those who can be served.
-        let waits = blocked.parked.values().filter(|parked| !parked.is_passed_over);
-        let waits = waits.map(|parked| &parked.wait).filter(|wait| wait.can_try());
-        let mut all: Vec<(u64, &WaitedKey, &Waiter)> = Vec::with_capacity(blocked.parked.len());
+        let commands = self.blocked.tasks.values().filter_map(|id| self.task::<BlockedCommand>(*id));
+        let waits = commands.filter(|it| !it.is_passed_over).map(|it| &it.wait).filter(|wait| wait.can_try());
+        let mut all: Vec<(u64, &WaitedKey, &Waiter)> = Vec::with_capacity(self.blocked.tasks.len());
         waits.for_each(|wait| all.extend(wait.registered().iter().map(|it| (it.hash.0, it, &wait.waiter))));
         all.sort_unstable_by_key(|(hash, ..)| *hash);
         let young_since = (engine.clock.wall().0 * 1000).saturating_sub(RENEWAL_INTERVAL.as_micros() as u64);

@@ -1,17 +1,19 @@
 //! The beginning of a blocking command, and its tries on a node with all keys.
 //!
-//! Invariant: a command that cannot be answered at once is handed to its worker as a query, and is counted when it
-//! ends. In a cluster, the worker makes its first try too, and so it does if that try cannot end at once.
+//! Invariant: a command that cannot be answered at once becomes a task, and is counted when it
+//! ends. In a cluster, that task makes its first try too, and so it does if that try cannot end at once.
 
 use std::sync::atomic::Ordering;
 
 use crate::blocking::shared::notices::Destination;
+use crate::blocking::task::BlockedCommand;
+use crate::execute::attempt::Attempt;
 use crate::execute::commit::{Manner, carry_out};
 use crate::execute::context::Context;
-use crate::execute::deferred::Deferred;
 use crate::execute::engine::Engine;
-use crate::execute::pause::Pause;
-use crate::execute::programs::{count_error, prepare_admitted};
+use crate::execute::preparation::prepare_admitted;
+use crate::execute::replies::count_error;
+use crate::execute::stop::Stop;
 use crate::session::Session;
 use crate::session::transaction::Watches;
 use annulus_command::CommandError;
@@ -58,11 +60,12 @@ pub(crate) fn begin(
                 return Ok(());
             }
             Tried::Ended(outcome) => wait.note(0, Ok(outcome), engine.now),
-            Tried::Deferred(_) => wait.take_back_try(),
+            Tried::Waits(_) => wait.take_back_try(),
         }
     }
     engine.recorder.uncount(id.0);
-    context.ask(Pause::Blocked(Box::new(wait)));
+    let task = BlockedCommand::new(wait, engine.now);
+    context.spawn(task);
     Ok(())
 }
 
@@ -93,7 +96,7 @@ pub(crate) fn next_try(engine: &mut Engine, session: &Session, wait: &mut Wait) 
 /// What has become of a try on a node with all keys.
 pub(crate) enum Tried {
     Ended(Outcome),
-    Deferred(Box<Deferred>),
+    Waits(Box<Attempt>),
 }
 
 /// Makes the try that is due, on a node with all keys.
@@ -102,9 +105,13 @@ pub(crate) fn try_here(
     session: &Session,
     wait: &mut Wait,
 ) -> Result<Tried, CommandError> {
+    wait.follow_wake_ups(|waiter, waited| engine.shared.waiters.rank((waited.hash, &waited.key), waiter));
     let (mut program, mut outcome) = (next_try(engine, session, wait), Outcome::default());
-    Ok(match carry_out(engine, &mut program, None, Manner::First, &mut outcome)? {
-        None => Tried::Ended(outcome),
-        Some(hindrance) => Tried::Deferred(Deferred::new(engine, program, Watches::new(), hindrance)),
-    })
+    match carry_out(engine, &mut program, None, Manner::Metered, &mut outcome) {
+        Ok(()) => Ok(Tried::Ended(outcome)),
+        Err(Stop::Failed(error)) => Err(error),
+        Err(Stop::Retry(obstacle)) => {
+            Ok(Tried::Waits(Box::new(Attempt::of_program(engine, program, Watches::new(), obstacle))))
+        }
+    }
 }

@@ -1,11 +1,11 @@
-//! Commands that wait for a key, such as BLPOP. Their sessions are paused, and need no state of their own.
+//! Commands that wait for a key, such as BLPOP. Each is a task, so sessions need no state for them.
 //!
-//! `shared` has the waiters of each key, and `worker` the blocked clients. `execute` begins a command, `attend` makes
+//! `shared` has the waiters of each key, and `worker` the blocked clients. `execute` begins a command, `task` makes
 //! its later tries and replies, and `delivery` carries wake-ups between workers and nodes.
 
-mod attend;
 mod delivery;
 pub(crate) mod execute;
 mod moving;
 pub(crate) mod shared;
+pub(crate) mod task;
 pub(crate) mod worker;

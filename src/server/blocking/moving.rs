@@ -4,10 +4,11 @@
 //! keys again without a try, so it changes nothing before that primary serves.
 
 use crate::blocking::execute::new_wait;
+use crate::blocking::task::BlockedCommand;
 use crate::execute::engine::Engine;
 use crate::session::moved::{MovedWait, commands_of, words_of};
-use crate::session::readiness::{PauseEnd, Readiness};
 use crate::worker::connections::Connections;
+use crate::worker::task::Spawn;
 use annulus_command::blocking::Shape;
 use annulus_command::spec::{entry, find};
 use annulus_core::seeded_bug::seeded_bug;
@@ -16,17 +17,22 @@ use annulus_program::Program;
 impl Connections {
     /// Ends the wait of a connection without a reply, and returns it.
     pub(crate) fn take_wait(&mut self, engine: &Engine, slot: usize) -> Option<MovedWait> {
-        let session = &mut self.slab[slot].session;
-        let wait = self.blocked.remove(engine, session.id)?.wait;
+        let id = self.slab[slot].session.readiness.task()?;
+        self.task::<BlockedCommand>(id)?;
+        let spawn = self.take_task(engine.now, id)?;
+        let is_silent = spawn.is_silent;
+        let mut command = spawn.into_task::<BlockedCommand>()?;
+        command.unregister(engine);
+        let wait = command.wait;
         let moved = MovedWait {
             words: words_of(&wait.arguments()),
             level: wait.level,
             durable: wait.durable,
             since: wait.waiter.since,
             left: wait.time_left(engine.time.now()),
-            is_silent: session.readiness.end_pause() == Some(PauseEnd::Silent),
+            is_silent,
         };
-        self.blocked.left.push(wait);
+        self.blocked.remove(&wait);
         engine.publishing.set_due(true);
         Some(moved)
     }
@@ -49,10 +55,9 @@ impl Connections {
         for waited in wait.registered() {
             waiters.look((waited.hash, &waited.key), &[], store, &mut engine.notices);
         }
-        let end = if moved.is_silent { PauseEnd::Silent } else { PauseEnd::Replies };
-        connection.session.readiness.wait(Readiness::Paused(end));
-        let client = connection.id(slot);
-        self.park(engine, client, Box::new(wait));
+        let mut spawn = Spawn::new(BlockedCommand::new(wait, engine.now));
+        spawn.is_silent = moved.is_silent;
+        self.spawn_task(engine, slot, *spawn);
         Some(())
     }
 }

@@ -6,11 +6,10 @@
 
 pub(crate) mod notices;
 mod queue;
-mod reservations;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use crate::machine::clock::Clock;
 use annulus_command::blocking::{Form, Shape, only_consumes};
@@ -23,11 +22,12 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, Timestamp, ValueType, Version, WallTime};
 use annulus_program::Program;
 use annulus_program::overlay::Writes;
+use annulus_program::wait::Wait;
 use annulus_program::waiter::Waiter;
+use annulus_store::key_locks::WakeLock;
 use annulus_store::{LiveCell, Patience, Store};
 use notices::Notices;
 use queue::{Queue, Waking};
-use reservations::{Reservation, Reservations};
 
 /// A stored key and its hash.
 pub(crate) type Key<'a> = (KeyHash, &'a [u8]);
@@ -44,7 +44,6 @@ struct Bucket {
 pub(crate) struct Waiters {
     buckets: Box<[Bucket]>,
     last_since: AtomicU64,
-    pub(crate) reservations: Arc<Reservations>,
     pub(crate) blocked_clients: AtomicU64,
     /// The number of keys for which they wait.
     pub(crate) waited_keys: AtomicUsize,
@@ -55,7 +54,6 @@ impl Default for Waiters {
         Self {
             buckets: (0..BUCKETS).map(|_| Bucket::default()).collect(),
             last_since: AtomicU64::new(0),
-            reservations: Arc::default(),
             blocked_clients: AtomicU64::new(0),
             waited_keys: AtomicUsize::new(0),
         }
@@ -139,7 +137,11 @@ impl Waiters {
         now: Timestamp,
         notices: &mut Notices,
     ) {
-        for written in writes.as_slice() {
+        let mut has_begun = false;
+        for written in writes.as_slice().iter().filter(|written| self.may_wait_for(written.hash())) {
+            if !std::mem::replace(&mut has_begun, true) {
+                store.key_locks().begin_commit();
+            }
             let value_type = written.new_value().map(|new| new.value_type);
             self.note_change((written.hash(), &written.key), value_type, Some(program), notices);
         }
@@ -162,8 +164,7 @@ impl Waiters {
         program.for_each_declared(&mut Vec::new(), |key| keys.push((store.hash(key), key.to_vec())));
         let destination = keys.get(1).filter(|_| shape.form == Form::Move).map(|(hash, _)| *hash);
         for (hash, key) in keys.iter().take(shape.keys.len()) {
-            let reservation = Reservation::new(&self.reservations, *hash, destination);
-            self.add((*hash, key), waiter, now, Some(reservation));
+            self.add((*hash, key), waiter, now, Some(WakeLock::new(store, *hash, destination)));
         }
     }
 
@@ -191,16 +192,34 @@ impl Waiters {
     }
 
     /// Adds a waiter whose try has found nothing at a key.
-    fn add(&self, key: Key<'_>, waiter: Waiter, now: Timestamp, mut reservation: Option<Reservation>) {
-        self.with(key, true, &mut |queue| *queue.keep(waiter, Version::default(), now) = reservation.take());
+    fn add(&self, key: Key<'_>, waiter: Waiter, now: Timestamp, mut lock: Option<WakeLock>) {
+        self.with(key, true, &mut |queue| *queue.keep(waiter, Version::default(), now) = lock.take());
     }
 
-    /// Removes a waiter from a key; returns whether others are left, and its reservation.
-    fn remove(&self, key: Key<'_>, waiter: Waiter, notices: &mut Notices) -> (bool, Option<Reservation>) {
-        let mut reservation = None;
+    /// Removes a waiter from a key; returns whether others are left, and its lock.
+    fn remove(&self, key: Key<'_>, waiter: Waiter, notices: &mut Notices) -> (bool, Option<WakeLock>) {
+        let mut lock = None;
         let remove =
-            &mut |queue: &mut Queue| reservation = queue.remove(waiter, &mut Waking { key: key.1, notices });
-        (self.with(key, false, remove), reservation)
+            &mut |queue: &mut Queue| lock = queue.remove(waiter, &mut Waking { key: key.1, notices });
+        (self.with(key, false, remove), lock)
+    }
+
+    /// If a key is locked for this waiter, the rank of that wake-up.
+    pub(crate) fn rank(&self, key: Key<'_>, waiter: Waiter) -> Option<u64> {
+        let mut rank = None;
+        self.with(key, false, &mut |queue| rank = queue.lock_of(waiter).and_then(|lock| lock.rank()));
+        rank
+    }
+
+    /// Releases the key locks of a command that cannot be served now. It keeps its places.
+    pub(crate) fn release_locks(&self, wait: &Wait) {
+        for waited in wait.registered() {
+            self.with((waited.hash, &waited.key), false, &mut |queue| {
+                if let Some(lock) = queue.lock_of(wait.waiter) {
+                    lock.release();
+                }
+            });
+        }
     }
 
     /// Removes a waiter that is gone, and wakes the next one if the store has something for that.
@@ -211,8 +230,8 @@ impl Waiters {
         store: (&Store, Timestamp, WallTime),
         notices: &mut Notices,
     ) {
-        // The reservation lasts until that of the next waiter has begun.
-        let (has_others, _reservation) = self.remove(key, waiter, notices);
+        // The lock lasts until that of the next waiter is granted.
+        let (has_others, _lock) = self.remove(key, waiter, notices);
         if has_others && !self.look(key, &[], store, notices) {
             seeded_bug!(TakenShardEndsWakeUps => return);
             // The try of the next one finds out what the store has, and waits for the shard as any request does.
@@ -256,7 +275,8 @@ impl Waiters {
         if renewed.is_empty() && self.bucket(key.0).len.load(Ordering::Relaxed) == 0 {
             return true;
         }
-        let peeked = store.try_peek(key, wall, Patience::Spins, |cell| {
+        let patience = if renewed.is_empty() { Patience::Spins } else { Patience::Skips };
+        let peeked = store.try_peek(key, wall, patience, |cell| {
             let current = cell.map(LiveCell::current);
             let is_locked = current.is_some_and(|it| it.expires_at.is_some_and(WallTime::marks_lock));
             (current.map(|it| (it.value_type, it.version)), is_locked)
@@ -268,8 +288,8 @@ impl Waiters {
             if !is_locked {
                 queue.note_stored(stored, &mut Waking { key: key.1, notices });
             }
-            if !renewed.is_empty() && self.reservations.has_any() {
-                queue.wake_reserving(&mut Waking { key: key.1, notices });
+            if !renewed.is_empty() {
+                queue.wake_lock_owners(&mut Waking { key: key.1, notices });
             }
         });
         peeked.is_ok()

@@ -1,7 +1,6 @@
 //! Begins a pass of a capture, which needs all shards for a moment.
 //!
-//! Invariant: a worker sleeps on none of them. If one is taken, it tries again in a few later turns, and then has a
-//! helper wait for them. The reply waits too.
+//! Invariant: a worker sleeps on none of them. If one is taken, the command goes on as a task.
 
 use std::sync::atomic::Ordering;
 
@@ -9,17 +8,13 @@ use bytes::Bytes;
 
 use crate::capture::session::Capturing;
 use crate::execute::context::Context;
-use crate::execute::delegation::Delegated;
+use crate::execute::continuation::Continuation;
 use crate::execute::engine::Engine;
-use crate::execute::long_running::{LongCommand, Unfinished};
-use crate::execute::pause::Pause;
+use crate::execute::stop::{Obstacle, Stop};
 use crate::net::output::Output;
 use crate::session::Session;
-use crate::shared::aside::Lane;
+use annulus_command::CommandError;
 use annulus_command::saving_error::SavingError;
-use annulus_command::{CommandError, Dialect};
-use annulus_core::config::program::TRIES_ON_WORKER_MAX;
-use annulus_core::config::work::STEPS_PER_TAKEN_SHARD;
 use annulus_core::protocol::resp::reply;
 use annulus_core::types::WallTime;
 use annulus_store::CaptureKind;
@@ -66,15 +61,8 @@ impl Pass {
 
     /// Has it begin in a later turn. The reply then has its moment, and that to a further pass also an empty page.
     pub(super) fn begin_later(self, context: &mut Context<'_>, capturing: Box<Capturing>) {
-        let rest = Beginning {
-            pass: self,
-            moment: capturing.moment,
-            capturing: Some(capturing),
-            tries: 0,
-            helper: None,
-        };
-        let rest = Unfinished::new(rest, Dialect::Resp(context.session.resp), context.id.0);
-        context.ask(Pause::Rest(Box::new(rest)));
+        let rest = Beginning { pass: self, moment: capturing.moment, capturing: Some(capturing) };
+        context.local().continue_later(rest, Some(Obstacle::SHARD), Vec::new());
     }
 }
 
@@ -93,38 +81,16 @@ struct Beginning {
     /// It returns to the session in the end.
     capturing: Option<Box<Capturing>>,
     moment: WallTime,
-    tries: u32,
-    helper: Option<Delegated<Tried>>,
 }
 
-/// A capture that a helper gives back, and what has become of its pass.
-type Tried = (Box<Capturing>, Result<Progress, SavingError>);
-
-impl LongCommand for Beginning {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, CommandError> {
-        let (capturing, progress) = if let Some(helper) = &self.helper {
-            let Some((tried, _)) = helper.take(engine) else { return Ok(Progress::Unfinished) };
-            tried
-        } else {
-            let (pass, mut capturing) = (self.pass, self.capturing.take().ok_or(SavingError::NoCapture)?);
-            let try_once = move |engine: &mut Engine| {
-                let progress = pass.try_begin(engine, &mut capturing);
-                (capturing, progress)
-            };
-            self.tries += 1;
-            if self.tries > TRIES_ON_WORKER_MAX {
-                self.helper = Some(engine.delegate(Lane::Brief, try_once));
-                return Ok(Progress::Unfinished);
-            }
-            engine.budget.charge(STEPS_PER_TAKEN_SHARD);
-            try_once(engine)
-        };
-        (self.moment, self.capturing, self.helper) = (capturing.moment, Some(capturing), None);
-        Ok(progress?)
-    }
-
-    fn awaits_helper(&self) -> bool {
-        self.helper.as_ref().is_some_and(|helper| !helper.has_ended())
+impl Continuation for Beginning {
+    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
+        let capturing = self.capturing.as_mut().expect("it has not answered");
+        if self.pass.try_begin(engine, capturing).map_err(CommandError::from)? == Progress::Unfinished {
+            return Err(Stop::Retry(Obstacle::SHARD));
+        }
+        self.moment = capturing.moment;
+        Ok(Progress::Done)
     }
 
     fn change_session(&mut self, session: &mut Session) {

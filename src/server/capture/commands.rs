@@ -8,9 +8,10 @@
 use crate::capture::beginning::{Pass, reply_with_page};
 use crate::capture::execute::RdbCopy;
 use crate::capture::session::Capturing;
+use crate::capture::worker::RdbTransfer;
 use crate::execute::context::Context;
-use crate::execute::pause::Pause;
 use crate::execute::query::Query;
+use crate::layout::ring::relaying::Relay;
 use crate::session::Session;
 use crate::session::binding::Binding;
 use crate::session::transaction::Stage;
@@ -213,7 +214,7 @@ fn via(context: &mut Context<'_>, cluster: &[u8], name: &[u8]) -> Result<(), Com
     } else if node.protocol.newest < ProtocolVersions::V24 {
         return Err(SavingError::MemberOutdated.into());
     } else {
-        context.ask(Pause::Relay(PrimaryAddress {
+        context.spawn(Relay::new(PrimaryAddress {
             node: number,
             process_id: node.process_id,
             peers: node.peer_address,
@@ -247,7 +248,7 @@ pub(crate) fn sync(context: &mut Context<'_>) -> Result<(), CommandError> {
     let has_times = store.begin_pass(&capture, true, || store.had_expiring_fields());
     let libraries = store.lasting_values(Space::FUNCTIONS, is_source_key);
     let copy = RdbCopy::begin(capture, has_times, libraries, context.out.bytes());
-    context.ask(Pause::RdbCopy(Box::new(copy)));
+    context.spawn(RdbTransfer::new(copy));
     Ok(())
 }
 

@@ -22,12 +22,6 @@ pub(crate) struct RdbCopy {
     mark: String,
 }
 
-impl std::fmt::Debug for RdbCopy {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.capture.fmt(out)
-    }
-}
-
 impl RdbCopy {
     /// Appends what stands before the file to `out`.
     pub(crate) fn begin(

@@ -1,90 +1,76 @@
-//! The clients that receive an RDB file.
+//! The task of a client that receives an RDB file.
 //!
 //! Invariant: a helper encodes the next part only when the client has read most of the last one, so a slow client costs
 //! little memory, and a large collection delays no other client.
 
-use std::mem;
-
 use crate::capture::execute::RdbCopy;
-use crate::execute::engine::Engine;
-use crate::session::ConnectionId;
-use crate::shared::aside::Aside;
-use crate::worker::connection::BySession;
-use crate::worker::connections::Connections;
+use crate::shared::aside::{Aside, Lane};
+use crate::worker::task::{Poll, Task, TaskContext, WhenSilent};
 use annulus_core::config::capture::REPLY_BYTES_MAX;
+use annulus_core::message::trace::WaitReason;
 
+/// The next bytes, and whether they are the last; or why there are none.
 type Part = Result<(Vec<u8>, bool), String>;
 
-enum Step {
-    WaitsForClient(Box<RdbCopy>),
-    Encodes(Aside<(Box<RdbCopy>, Part)>),
+/// It has either the file or the job of the helper that has it.
+pub(super) struct RdbTransfer {
+    copy: Option<Box<RdbCopy>>,
+    encoding: Option<Aside<(Box<RdbCopy>, Part)>>,
 }
 
-#[derive(Default)]
-pub(crate) struct RdbCopies(Vec<(ConnectionId, Step)>);
-
-impl RdbCopies {
-    pub(crate) fn add(&mut self, client: ConnectionId, copy: Box<RdbCopy>) {
-        self.0.push((client, Step::WaitsForClient(copy)));
-    }
-
-    #[inline]
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    #[cold]
-    pub(crate) fn attend(&mut self, engine: &mut Engine, connections: &mut Connections) {
-        let advance = |(client, step)| Some((client, advance(step, client, engine, connections)?));
-        self.0 = mem::take(&mut self.0).into_iter().filter_map(advance).collect();
+impl RdbTransfer {
+    pub(super) fn new(copy: RdbCopy) -> Self {
+        Self { copy: Some(Box::new(copy)), encoding: None }
     }
 }
 
-/// Returns the next step, unless the copy has ended.
-fn advance(
-    step: Step,
-    client: ConnectionId,
-    engine: &mut Engine,
-    connections: &mut Connections,
-) -> Option<Step> {
-    let is_closing = connections.slab.client(client)?.session.closing;
-    let mut copy = match step {
-        _ if is_closing => return end(client, Vec::new(), engine, connections),
-        Step::WaitsForClient(copy) => copy,
-        Step::Encodes(aside) => match aside.take() {
-            None => return Some(Step::Encodes(aside)),
-            Some((_, Err(why))) => {
-                connections.note_cut(engine, client.slot, &format!("its RDB file is incomplete: {why}"));
-                return end(client, Vec::new(), engine, connections);
+impl Task for RdbTransfer {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        context.watch_connection();
+        let waker = context.waker();
+        loop {
+            let (Some(client), Some(connection)) = (context.client(), context.connection()) else {
+                return Poll::Done;
+            };
+            if connection.session.closing {
+                return Poll::Done;
             }
-            Some((_, Ok((bytes, true)))) => return end(client, bytes, engine, connections),
-            Some((copy, Ok((bytes, false)))) => {
-                let mut output = connections.take_output(client.slot);
-                output.give(bytes);
-                connections.send(engine, client.slot, output);
-                connections.settle(engine, client.slot);
-                copy
+            if connection.waiting_bytes() > REPLY_BYTES_MAX && self.copy.is_some() {
+                return context.wait_for_worker(WaitReason::Receivers);
             }
-        },
-    };
-    if connections.slab.client(client)?.waiting_bytes() > REPLY_BYTES_MAX {
-        return Some(Step::WaitsForClient(copy));
+            if let Some(mut copy) = self.copy.take() {
+                self.encoding = Some(context.engine.shared.run_in_lane(Lane::Long, move |shared| {
+                    let part = copy.next(&shared.store);
+                    (copy, part)
+                }));
+            }
+            let Some((copy, part)) = self.encoding.as_ref().and_then(|job| job.poll(&waker)) else {
+                return Poll::Wait(WaitReason::Helper);
+            };
+            let (bytes, is_last) = part.unwrap_or_else(|why| {
+                let why = format!("its RDB file is incomplete: {why}");
+                context.connections.note_cut(context.engine, client.slot, &why);
+                (Vec::new(), true)
+            });
+            if is_last {
+                return context.reply(|_, session, output| {
+                    output.give(bytes);
+                    session.closing = true;
+                });
+            }
+            let mut output = context.connections.take_output(client.slot);
+            output.give(bytes);
+            context.connections.send(context.engine, client.slot, output);
+            context.connections.settle(context.engine, client.slot);
+            self.copy = Some(copy);
+        }
     }
-    Some(Step::Encodes(engine.shared.run_aside(connections.index, move |shared| {
-        let part = copy.next(&shared.store);
-        (copy, part)
-    })))
-}
 
-fn end(
-    client: ConnectionId,
-    last: Vec<u8>,
-    engine: &mut Engine,
-    connections: &mut Connections,
-) -> Option<Step> {
-    connections.end_pause(engine, client, |_, session, output| {
-        output.give(last);
-        session.closing = true;
-    });
-    None
+    fn uses_store(&self) -> bool {
+        false
+    }
+
+    fn when_silent(&self) -> WhenSilent {
+        WhenSilent::Skipped
+    }
 }

@@ -1,19 +1,18 @@
 //! The end of a worker's turn for channels: its inbox, changes of subscriptions, and the replies that have waited.
 
 use crate::channels::execute::ChannelQuery;
+use crate::channels::task::ChannelTask;
 use crate::channels::worker::subscribers::Confirmations;
-use crate::channels::worker::{Awaited, ChannelRequest, Delayed, WorkerChannels};
+use crate::channels::worker::{Awaited, WorkerChannels};
 use crate::execute::engine::Engine;
-use crate::execute::pause::Pause;
-use crate::layout::Layout;
 use crate::net::output::Output;
 use crate::session::{ConnectionId, Presence};
 use crate::users::shared::refused;
-use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
+use crate::worker::task::{Host, Spawn};
 use annulus_command::users::error::UserError;
 use annulus_command::{CommandError, Dialect, refuse};
-use annulus_core::config::channels::{STEPS_PER_SUBSCRIPTION, WAIT_MAX};
+use annulus_core::config::channels::STEPS_PER_SUBSCRIPTION;
 use annulus_core::config::work;
 use annulus_core::metrics::ErrorKind;
 use annulus_core::protocol::resp::reply;
@@ -21,46 +20,38 @@ use annulus_value::budget::Budget;
 
 impl Connections {
     /// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
-    pub(crate) fn attend_channels(&mut self, engine: &mut Engine, layout: &mut Layout) -> bool {
+    pub(crate) fn attend_channels(&mut self, host: &mut Host<'_>) -> bool {
+        let Host { engine, layout, .. } = host;
         if engine.shared.store.announcements().are_waiting() {
             engine.publish_announced();
         }
         self.channels.subscribers.tell(engine);
         layout.receive_relayed(engine, |stream| self.channels.subscribers.introduce(stream));
-        let is_unfinished = self.empty_inbox(engine);
-        self.channels.subscribers.tell(engine);
+        let is_unfinished = self.empty_inbox(host);
+        self.channels.subscribers.tell(host.engine);
         is_unfinished
     }
 
-    /// Adds a query, whose connection already waits.
-    pub(crate) fn ask_behind_messages(&mut self, engine: &Engine, client: ConnectionId, query: ChannelQuery) {
-        let behind = engine.shared.channels.inbox(self.index).added;
-        self.channels.asked.extend(self.tracking.search(engine, ChannelRequest { client, behind, query }));
-        engine.publishing.set_due(true);
-    }
-
     /// Answers the queries that need not wait longer.
-    pub(crate) fn answer_delayed(&mut self, engine: &mut Engine) {
-        let is_over = |delayed: &mut Delayed| engine.now >= delayed.until || delayed.awaited.is_over(engine);
-        let over: Vec<Delayed> = self.channels.delayed.extract_if(.., is_over).collect();
-        for Delayed { client, reply, awaited, .. } in over {
-            if let Awaited::Nodes(marks) = awaited {
-                self.tracking.coverage.doubt(engine, &marks);
-            }
-            self.end_pause(engine, client, |_, _, output| output.give(reply));
+    pub(crate) fn answer_delayed(&mut self, host: &mut Host<'_>) {
+        for id in self.channels.delayed.take() {
+            self.poll_task(host, id);
         }
     }
 
     /// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
-    fn empty_inbox(&mut self, engine: &mut Engine) -> bool {
+    fn empty_inbox(&mut self, host: &mut Host<'_>) -> bool {
         let (mut budget, mut has_made_room) = (Budget::new(work::STEPS), false);
         while !budget.is_spent() {
-            if self.channels.asked.front().is_some_and(|asked| asked.behind <= self.channels.taken)
-                && let Some(asked) = self.channels.asked.pop_front()
-            {
-                self.carry_out(engine, asked, &mut budget);
+            let taken = self.channels.taken;
+            if let Some((_, id)) = self.channels.asked.pop_front_if(|(behind, _)| *behind <= taken) {
+                self.channels.next = Some(id);
+                std::mem::swap(&mut host.engine.budget, &mut budget);
+                self.poll_task(host, id);
+                std::mem::swap(&mut host.engine.budget, &mut budget);
                 continue;
             }
+            let engine = &mut *host.engine;
             let mut inbox = engine.shared.channels.inbox(self.index);
             let mut holds_back =
                 || inbox.holds_back(self.channels.taken, engine.shared.store.journal().saved());
@@ -80,61 +71,44 @@ impl Connections {
             self.deliver_message(engine, &publication, &mut budget);
         }
         if has_made_room {
-            engine.wake_for_messages(0..engine.shared.mailboxes.len() as u16);
+            host.engine.wake_for_messages(0..host.engine.shared.mailboxes.len() as u16);
         }
         budget.is_spent()
     }
 
-    /// Carries out a query, and keeps its reply until it may be sent.
-    fn carry_out(&mut self, engine: &mut Engine, asked: ChannelRequest, budget: &mut Budget) {
-        let ChannelRequest { client: client @ ConnectionId { slot, .. }, query, .. } = asked;
-        if self.slab.client(client).is_none() {
-            return;
-        }
-        if !self.slab[slot].is_within_reply() {
-            self.release_messages(slot);
-        }
-        let mut reply = Vec::new();
-        let awaited = self.confirm(engine, client, query, &mut reply, budget);
-        self.channels.delayed.push(Delayed { client, reply, awaited, until: engine.now.after(WAIT_MAX) });
-    }
-
     /// Changes subscriptions between two requests, and writes the reply, if no message comes before it and no other
-    /// node must know. Otherwise returns the query.
+    /// node must know. Otherwise returns the task.
     #[cold]
     pub(crate) fn subscribe_at_once(
         &mut self,
         engine: &mut Engine,
         slot: usize,
-        query: Box<Pause>,
+        mut spawn: Box<Spawn>,
         output: &mut Output,
-    ) -> Option<Box<Pause>> {
+    ) -> Option<Box<Spawn>> {
         let (connection, WorkerChannels { asked, taken, .. }) = (&self.slab[slot], &self.channels);
         let (client, holds_messages) = (connection.id(slot), connection.session.channels.holds_messages);
-        let is_next =
-            matches!(*query, Pause::Channels(ChannelQuery::Subscribe(..) | ChannelQuery::Unsubscribe(..)))
+        let is_next = |task: &&mut ChannelTask| {
+            task.changes_subscriptions()
                 && engine.has_all_keys
                 && !(holds_messages || connection.is_within_reply() || engine.budget.is_spent())
                 && asked.is_empty()
-                && engine.shared.channels.inbox(self.index).added == *taken;
-        if !is_next {
-            return Some(query);
-        }
-        let Pause::Channels(query) = *query else { unreachable!("it changes subscriptions") };
-        let mut budget = std::mem::replace(&mut engine.budget, Budget::unlimited());
-        self.confirm(engine, client, query, output.bytes(), &mut budget);
-        engine.budget = budget;
+                && engine.shared.channels.inbox(self.index).added == *taken
+        };
+        let Some(query) = spawn.task_mut().filter(is_next).and_then(|task| task.query.take()) else {
+            return Some(spawn);
+        };
+        self.confirm(engine, client, query, output.bytes());
         None
     }
 
     /// Carries out a query, and appends its reply or its error to `out`; returns what that waits for.
-    fn confirm(
+    pub(super) fn confirm(
         &mut self,
         engine: &mut Engine,
         client @ ConnectionId { slot, .. }: ConnectionId,
         query: ChannelQuery,
         out: &mut Vec<u8>,
-        budget: &mut Budget,
     ) -> Awaited {
         let (version, start) = (self.slab[slot].session.resp, out.len());
         let mut replies = Confirmations { version, bytes: out };
@@ -145,7 +119,7 @@ impl Connections {
             Awaited::Nothing
         });
         let changed = before.abs_diff(self.channels.subscribers.counts(slot).iter().sum());
-        budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len() - start);
+        engine.budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len() - start);
         awaited
     }
 

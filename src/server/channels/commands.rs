@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use crate::channels::execute::ChannelQuery;
 use crate::channels::shared::Counted;
+use crate::channels::task::ChannelTask;
 use crate::execute::context::Context;
-use crate::execute::pause::Pause;
 use crate::shared::Shared;
 use annulus_cluster::link::Backlog;
 use annulus_command::CommandError;
@@ -62,7 +62,7 @@ pub(crate) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
     } else if let ChannelQuery::Subscribe(Subscription::Channel | Subscription::Pattern, names) = &query {
         warn_of_idle_subscription(&context.engine.shared, names);
     }
-    context.ask(Pause::Channels(query));
+    context.spawn(ChannelTask::new(query));
     Ok(())
 }
 

@@ -9,4 +9,5 @@ mod delivery;
 pub(crate) mod execute;
 pub(crate) mod session;
 pub(crate) mod shared;
+pub(crate) mod task;
 pub(crate) mod worker;

@@ -15,24 +15,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use crate::channels::execute::ChannelQuery;
 use crate::channels::shared::Route;
 use crate::execute::engine::Engine;
-use crate::session::ConnectionId;
+use crate::scheduler::{TaskId, WaitList};
 use annulus_cluster::link::{Backlog, StreamMark};
 use annulus_core::message::peer::Publication;
 use annulus_core::seeded_bug::seeded_bug;
-use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_core::types::NodeNumber;
 
 use subscribers::Subscribers;
-
-/// A query that waits for its place among the messages.
-pub(crate) struct ChannelRequest {
-    pub(super) client: ConnectionId,
-    /// The number of messages that must have left the inbox before.
-    pub(super) behind: u64,
-    pub(crate) query: ChannelQuery,
-}
 
 /// What a reply waits for.
 pub(crate) enum Awaited {
@@ -62,25 +53,21 @@ impl Awaited {
     }
 }
 
-/// A reply that is not sent yet.
-pub(crate) struct Delayed {
-    pub(super) client: ConnectionId,
-    pub(super) reply: Vec<u8>,
-    pub(super) awaited: Awaited,
-    pub(super) until: Timestamp,
-}
-
-/// The subscribers of a worker, and its clients that wait because of channels.
+/// The subscribers of a worker, and its tasks that wait because of channels.
 #[derive(Default)]
 pub(crate) struct WorkerChannels {
     pub(crate) subscribers: Subscribers,
     pub(crate) deliveries: Deliveries,
-    pub(crate) asked: VecDeque<ChannelRequest>,
+    /// The tasks that wait for their places among the messages, each with the number that must have left the inbox.
+    pub(super) asked: VecDeque<(u64, TaskId)>,
+    /// The one whose place is reached.
+    pub(super) next: Option<TaskId>,
     /// The number of messages that have left the inbox.
     pub(super) taken: u64,
     /// Whether the next one waits for the commit log.
     pub(super) awaits_saving: bool,
-    pub(super) delayed: Vec<Delayed>,
+    /// The tasks whose replies wait for other nodes, or for room.
+    pub(super) delayed: WaitList,
 }
 
 impl WorkerChannels {

@@ -3,7 +3,7 @@
 //! Invariant: all that happens while the shards of its keys are locked, and its time is read under these locks. If it
 //! uses a key in another shard, it locks that too. If that shard is taken, if the time has advanced meanwhile, or if it
 //! scans the keys, its result is dropped, and it runs again with more locks. One that is large or
-//! [hindered](super::hindrance) is left undone. Commands that only read begin without locks, and take
+//! would block is left undone. Commands that only read begin without locks, and take
 //! [copies](super::copies) of short values; they lock only the shards of the other keys.
 
 use std::sync::MutexGuard;
@@ -13,8 +13,8 @@ use bytes::Bytes;
 use crate::execute::copies::Copies;
 use crate::execute::engine::Engine;
 use crate::execute::environment::Node;
-use crate::execute::hindrance::Hindrance;
 use crate::execute::snapshot::Evaluated;
+use crate::execute::stop::{Obstacle, Stop};
 use crate::execute::workbench::Workbench;
 use crate::session::transaction::{Watched, Watches};
 use crate::shared::Shared;
@@ -32,23 +32,21 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, ValueType, WallTime};
 use annulus_program::evaluate::{Environment, Unfinished};
-use annulus_program::overlay::{Writes, Written};
+use annulus_program::overlay::Writes;
 use annulus_program::source::{Found, Keyspace, Source, Visited};
 use annulus_program::{Outcome, Program};
+use annulus_store::accessor::{Accessor, Precedence, WouldBlock};
 use annulus_store::{
-    Access, Claim, Entitlement, LiveCell, LockedShards, OutOfMemory, Patience, ShardTaken, Store,
+    Access, Claim, Entitlement, LiveCell, LockedShards, Need, OutOfMemory, Patience, ShardTaken, Store,
 };
+use annulus_value::budget::Budget;
 
 /// How a program gets its result.
 #[derive(Clone, Copy)]
 pub(crate) enum Manner<'e> {
-    /// It is evaluated, unless it turns out to be large or hindered. A scan is hindered by every reservation.
-    First,
-    /// The same, but a scan has waited already: busy queues would otherwise hold it up for ever.
-    Small,
-    /// The same, but only a reservation hinders it.
-    Ahead,
-    /// It is evaluated, however large it is, and whatever hinders it.
+    /// It is evaluated, unless it turns out to be large.
+    Metered,
+    /// It is evaluated, however large it is.
     Whole { locks_all: bool },
     /// A helper has evaluated it, and the outcome is there already.
     Evaluated(&'e Evaluated),
@@ -58,18 +56,6 @@ impl<'e> Manner<'e> {
     /// The claim under which a helper has evaluated the program.
     fn claim(self) -> Option<&'e Claim> {
         if let Self::Evaluated(evaluated) = self { Some(&evaluated.claiming.claim) } else { None }
-    }
-
-    /// What hinders a program of this manner at a key.
-    #[cold]
-    fn hindrance(self, shared: &Shared, (hash, key): (KeyHash, &[u8]), writes: bool) -> Option<Hindrance> {
-        match self {
-            Self::First | Self::Small => shared.hindrance(hash, key, writes),
-            Self::Ahead | Self::Evaluated(_) => {
-                shared.waiters.reservations.has(hash).then_some(Hindrance::Reserved)
-            }
-            Self::Whole { .. } => None,
-        }
     }
 }
 
@@ -86,7 +72,7 @@ enum Again {
     InOrder,
     /// Keys must be evicted for so many bytes, and the shards that are not locked have too few.
     Room(usize),
-    Hindered(Hindrance),
+    Stopped(Obstacle),
 }
 
 /// The cells of the locked shards.
@@ -94,36 +80,33 @@ struct Locked<'a, 's> {
     shared: &'a Shared,
     shards: &'a mut LockedShards<'s>,
     now: WallTime,
-    /// The manner of the program, if anything may hinder it.
-    heeds: Option<Manner<'a>>,
+    keys: Accessor<'a>,
     /// The keys whose shards are to be locked; those that are missing are added.
     hashes: &'a mut Vec<KeyHash>,
     /// What it has read without locks, if it may do so, and whether the time has advanced before that.
-    copies: Option<(&'a mut Copies, Manner<'a>)>,
+    copies: Option<&'a mut Copies>,
+    /// What the present command needs of its keys.
+    need: Need,
     is_outdated: bool,
     looks: usize,
     lacks: bool,
     /// The microseconds that TIME has told.
     told: Option<u16>,
-    /// What hinders the program, and at which key.
-    hindered: Option<(Hindrance, Option<KeyHash>)>,
+    /// The first key lock that the program has met.
+    blocked: Option<WouldBlock>,
 }
 
 impl Source for Locked<'_, '_> {
     fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         self.looks += 1;
         if let Some(place) = self.copy(hash, key) {
-            return self.copies.as_ref()?.0.cell(place).map(Found::from);
+            return self.copies.as_ref()?.cell(place).map(Found::from);
         }
         if self.shards.covers(hash) || self.lock_further(hash) {
-            if let Some((_, manner)) = self.copies {
-                // The shard was not locked when the pass began.
-                self.heeds = self.shared.may_hinder().then_some(manner);
+            if let Err(cause) = self.keys.check((hash, key), Access::Shared) {
+                self.blocked.get_or_insert(cause);
             }
-            if let (Some(manner), None) = (self.heeds, self.hindered) {
-                self.hindered = manner.hindrance(self.shared, (hash, key), false).map(|it| (it, Some(hash)));
-            }
-            if self.hindered.is_none() {
+            if self.blocked.is_none() {
                 self.shared.store.note_read(hash, key);
             }
             return self.shards.cell(hash, key, self.now).map(|cell| cell.current().into());
@@ -131,8 +114,12 @@ impl Source for Locked<'_, '_> {
         None
     }
 
+    fn set_head_only(&mut self, is_head_only: bool) {
+        self.need = if is_head_only { Need::Head } else { Need::Value };
+    }
+
     fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
-        if let Some((copies, _)) = &self.copies
+        if let Some(copies) = &self.copies
             && let Some(place) = copies.find(hash, key)
         {
             return copies.cell(place).map(Found::from);
@@ -162,15 +149,8 @@ impl Source for Locked<'_, '_> {
 
     fn keyspace(&mut self, _: Space, _: Option<&[u8]>) -> Option<&mut dyn Keyspace> {
         self.shards.scanner()?;
-        if let (Some(Manner::First), None) = (self.heeds, self.hindered) {
-            let reserved = self.shared.waiters.reservations.all();
-            self.hindered = reserved.last().map(|hash| (Hindrance::Reserved, Some(*hash)));
-            self.hashes.extend(reserved);
-        }
-        if let (Some(Manner::First | Manner::Small), None) = (self.heeds, self.hindered) {
-            self.hindered = self.shared.store.claim_against_scans().map(|it| (Hindrance::Claimed(it), None));
-        }
-        if self.hindered.is_none() {
+        self.blocked = self.blocked.or(self.keys.check_keyspace().err());
+        if self.blocked.is_none() {
             self.shared.store.note_scan(None);
         }
         Some(self)
@@ -215,15 +195,15 @@ struct Pass<'a> {
     unlocked_tries: u32,
 }
 
-/// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed. After a
-/// hindrance nothing was done, and the workbench has the hashes of the keys that the program is known to use.
+/// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed. After an
+/// obstacle nothing was done, and the workbench has the hashes of the keys that the program is known to use.
 pub(crate) fn carry_out(
     engine: &mut Engine,
     program: &mut Program,
     watches: Option<&Watches>,
     manner: Manner<'_>,
     outcome: &mut Outcome,
-) -> Result<Option<Hindrance>, CommandError> {
+) -> Result<(), Stop> {
     let (store, Workbench { hashes, key, .. }) = (&engine.shared.store, &mut *engine.workbench);
     hashes.clear();
     hashes.shrink_to(KEPT_BYTES_MAX);
@@ -239,8 +219,8 @@ pub(crate) fn carry_out(
     if let Manner::Evaluated(evaluated) = manner {
         hashes.extend(evaluated.hashes.iter().flatten());
     }
-    if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::First | Manner::Small | Manner::Ahead) {
-        return Ok(Some(Hindrance::Large));
+    if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::Metered) {
+        return Err(Stop::LARGE);
     }
     prefetch(store, hashes);
     let mut has_script = false;
@@ -283,18 +263,14 @@ pub(super) fn carry_out_at(
     hashes: impl IntoIterator<Item = KeyHash>,
     access: Access,
     outcome: &mut Outcome,
-) -> Result<Option<Hindrance>, CommandError> {
+) -> Result<(), Stop> {
     engine.workbench.hashes.clear();
     engine.workbench.hashes.extend(hashes);
     prefetch(&engine.shared.store, &mut engine.workbench.hashes);
     run_passes(engine, Pass::new(program, access, false), outcome)
 }
 
-fn run_passes(
-    engine: &mut Engine,
-    mut pass: Pass<'_>,
-    outcome: &mut Outcome,
-) -> Result<Option<Hindrance>, CommandError> {
+fn run_passes(engine: &mut Engine, mut pass: Pass<'_>, outcome: &mut Outcome) -> Result<(), Stop> {
     let mut misses = 0;
     loop {
         let passed = pass.run(engine, outcome);
@@ -304,9 +280,13 @@ fn run_passes(
         pass.unlocked_tries =
             if matches!(passed, Some(Again::Outdated)) { pass.unlocked_tries - 1 } else { 0 };
         match passed {
-            None => return Ok(None),
+            None => {
+                engine.recorder.totals.hits += u64::from(outcome.lookups.hits);
+                engine.recorder.totals.misses += u64::from(outcome.lookups.misses);
+                return Ok(());
+            }
             Some(Again::Outdated) => {}
-            Some(Again::Hindered(hindrance)) => return Ok(Some(hindrance)),
+            Some(Again::Stopped(obstacle)) => return Err(Stop::Retry(obstacle)),
             Some(Again::MoreShards) => {
                 misses += 1;
                 pass.locks_all = misses >= PASSES_BEFORE_ALL_SHARDS;
@@ -315,13 +295,10 @@ fn run_passes(
             Some(Again::Exclusively) => pass.access = Access::Exclusive,
             Some(Again::InOrder) => pass.is_in_order = true,
             Some(Again::Room(bytes)) if !engine.is_helper && engine.shared.store.evicts_much_for(bytes) => {
-                return Ok(Some(Hindrance::Large));
+                return Err(Stop::LARGE);
             }
             Some(Again::Room(bytes)) => {
-                let Ok(room) = engine.shared.store.try_make_room(bytes, engine.patience) else {
-                    return Ok(Some(Hindrance::Taken));
-                };
-                room?;
+                engine.shared.store.try_make_room(bytes, engine.patience).map_err(WouldBlock::from)??;
                 pass.has_made_room = true;
             }
         }
@@ -340,7 +317,7 @@ impl<'a> Pass<'a> {
         Self {
             program,
             watches: None,
-            manner: Manner::First,
+            manner: Manner::Metered,
             access,
             locks_all: false,
             has_made_room: false,
@@ -353,53 +330,52 @@ impl<'a> Pass<'a> {
     /// Evaluates the program once, under the locks of the shards that it is known to need.
     fn run(&mut self, engine: &mut Engine, outcome: &mut Outcome) -> Result<Option<Again>, CommandError> {
         let Engine { shared, clock, time, budget, ends_turn, workbench, notices, publishing, .. } = engine;
-        let (Workbench { evaluator, hashes, copies, key: buffer, .. }, store) =
-            (&mut **workbench, &shared.store);
+        let Workbench { evaluator, hashes, copies, key: buffer, .. } = &mut **workbench;
+        let store = &shared.store;
         let Ok(mut shards) = self.lock(store, hashes, engine.patience) else {
-            return Ok(Some(Again::Hindered(Hindrance::Taken)));
+            return Ok(Some(Again::Stopped(Obstacle::SHARD)));
         };
         let mut order = self.is_in_order.then(|| shared.channels.in_order());
         let now = clock.catch_up(store.time());
         self.program.setting.now = now;
         let program = &*self.program;
+        let precedence = if program.is_woken_try() { Precedence::Woken } else { engine.precedence };
+        let keys = store.accessor(engine.patience, precedence);
+        if let Some(Err(cause)) = keys.may_block().then(|| self.check_earlier_reads(store, keys)) {
+            return Ok(Some(cause.into()));
+        }
         if self.watches.is_some_and(|watches| !are_unchanged(watches, store, &shards, now)) {
             *outcome = Outcome::aborted(program.setting.resp);
             return Ok(None);
         }
-        let heeds = (shared.may_hinder() && !program.is_woken_try()).then_some(self.manner);
         let (writes, moment) = if let Manner::Evaluated(evaluated) = self.manner {
-            budget.charge(evaluated.writes.as_slice().len() * STEPS_PER_KEY);
-            let is_passed = |moment: &Moment| order.as_ref().is_some_and(|latest| **latest > *moment);
-            let Some(moment) = evaluated.moment(now).filter(|moment| !is_passed(moment)) else {
-                return Ok(Some(Again::Hindered(Hindrance::Large)));
+            let Some(moment) = moment_of(evaluated, store, (now, order.as_deref()), budget)? else {
+                return Ok(Some(Again::Stopped(Obstacle::Large)));
             };
-            // It may have read any change so far.
-            store.journal().note_all_seen();
-            evaluated.failure.clone().map_or(Ok(()), Err)?;
             (&evaluated.writes, moment)
         } else {
             let mut node = Node::with_all_keys(shared, *time);
             node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
-            let mut source = Locked::new(shared, &mut shards, now, heeds, hashes);
-            source.copies = (self.unlocked_tries > 0).then(|| (copies.cleared(), self.manner));
+            let mut source = Locked::new(shared, &mut shards, now, keys, hashes);
+            source.copies = (self.unlocked_tries > 0).then(|| copies.cleared());
             // No script runs without locks, and a worker neither sleeps nor works long.
             let pinned = (self.unlocked_tries > 0 && engine.patience == Patience::Spins).then(|| store.pin());
             let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
             drop(pinned);
-            let bytes = outcome.reply.len() + evaluator.writes.bytes();
-            budget.charge(source.looks * STEPS_PER_KEY + bytes / BYTES_PER_STEP);
-            if matches!(result, Err(Unfinished::Large)) {
-                budget.charge(STEPS_ON_WORKER_MAX as usize);
-            }
+            source.charge(budget, outcome.reply.len() + evaluator.writes.bytes(), &result);
             *ends_turn |= node.is_slow() || budget.is_spent();
             let moment = Moment::of(now, source.told);
             self.bars_readers |= source.told.is_some();
-            if let Some(again) = source.again(result, outcome)? {
+            let again = source.again(result, outcome);
+            if self.unlocked_tries > 0 {
+                copies.release();
+            }
+            if let Some(again) = again? {
                 return Ok(Some(again));
             }
             (&evaluator.writes, moment)
         };
-        if let Some(again) = self.again_for(shared, heeds, writes, hashes) {
+        if let Some(again) = self.again_for(shared, keys, writes) {
             return Ok(Some(again));
         }
         if outcome.publishes() && !take_place_in_order(shared, &mut order, moment) {
@@ -444,21 +420,30 @@ impl<'a> Pass<'a> {
         shards
     }
 
-    /// Why these writes cannot be stored now, if they cannot. The key that hinders them is added to the `hashes`.
+    /// Checks the keys that were read before this pass: by WATCH, or by the evaluation of a helper. Only woken clients
+    /// matter for them.
+    #[cold]
+    fn check_earlier_reads(&self, store: &Store, keys: Accessor<'_>) -> Result<(), WouldBlock> {
+        if self.program.is_woken_try() {
+            return Ok(());
+        }
+        let watched = self.watches.iter().flat_map(|watches| watches.keys()).map(|key| store.hash(key));
+        let evaluated = match self.manner {
+            Manner::Evaluated(Evaluated { hashes: Some(hashes), .. }) => &hashes[..],
+            Manner::Evaluated(_) => return keys.check_keyspace(),
+            Manner::Metered | Manner::Whole { .. } => &[],
+        };
+        let woken = watched.chain(evaluated.iter().copied()).find(|hash| store.key_locks().is_woken(*hash));
+        woken.map(WouldBlock::Woken).map_or(Ok(()), Err)
+    }
+
+    /// Why these writes cannot be stored now, if they cannot.
     #[inline]
-    fn again_for(
-        &self,
-        shared: &Shared,
-        heeds: Option<Manner<'_>>,
-        writes: &Writes,
-        hashes: &mut Vec<KeyHash>,
-    ) -> Option<Again> {
+    fn again_for(&self, shared: &Shared, keys: Accessor<'_>, writes: &Writes) -> Option<Again> {
         if self.access == Access::Shared && !writes.as_slice().is_empty() {
             return Some(Again::Exclusively);
         }
-        let (hindrance, hash) = hindrance_of_writes(shared, heeds?, writes)?;
-        hashes.push(hash);
-        Some(Again::Hindered(hindrance))
+        keys.may_block().then(|| check_writes(shared, keys, writes).err())?.map(Again::from)
     }
 
     #[inline]
@@ -477,7 +462,7 @@ impl<'a> Pass<'a> {
         written
     }
 
-    /// Tells the claims of other programs that the watched keys were read. A pass that is hindered must not do that,
+    /// Tells the claims of other programs that the watched keys were read. A pass that would block must not do that,
     /// or it would outdate the program for which it waits.
     #[inline]
     fn note_watches(&self, store: &Store) {
@@ -517,6 +502,25 @@ fn again_with_room(store: &Store, lack: (OutOfMemory, usize)) -> Result<Option<A
     }
 }
 
+/// The moment at which a program that was evaluated without locks takes effect; `None` if it is outdated, or if the
+/// `latest` message was published at a later one.
+#[cold]
+fn moment_of(
+    evaluated: &Evaluated,
+    store: &Store,
+    (now, latest): (WallTime, Option<&Moment>),
+    budget: &mut Budget,
+) -> Result<Option<Moment>, CommandError> {
+    budget.charge(evaluated.writes.as_slice().len() * STEPS_PER_KEY);
+    let moment = evaluated.moment(now).filter(|moment| latest.is_none_or(|latest| latest <= moment));
+    if moment.is_some() {
+        // It may have read any change so far.
+        store.journal().note_all_seen();
+        evaluated.failure.clone().map_or(Ok(()), Err)?;
+    }
+    Ok(moment)
+}
+
 /// Has `post` queue the messages of a program, which then wait for its group of the commit log.
 fn post_and_unlock(
     shared: &Shared,
@@ -539,48 +543,62 @@ fn post_and_unlock(
 }
 
 impl<'a, 's> Locked<'a, 's> {
+    /// Charges an evaluation that has produced `bytes` to the turn.
+    #[inline]
+    fn charge(&self, budget: &mut Budget, bytes: usize, result: &Result<(), Unfinished>) {
+        budget.charge(self.looks * STEPS_PER_KEY + bytes / BYTES_PER_STEP);
+        if matches!(result, Err(Unfinished::Large)) {
+            budget.charge(STEPS_ON_WORKER_MAX as usize);
+        }
+    }
+
     #[inline]
     fn new(
         shared: &'a Shared,
         shards: &'a mut LockedShards<'s>,
         now: WallTime,
-        heeds: Option<Manner<'a>>,
+        keys: Accessor<'a>,
         hashes: &'a mut Vec<KeyHash>,
     ) -> Self {
-        let (copies, told, hindered) = (None, None, None);
         Self {
             shared,
             shards,
             now,
-            heeds,
+            keys,
             hashes,
-            copies,
+            copies: None,
+            need: Need::Value,
             is_outdated: false,
             looks: 0,
             lacks: false,
-            told,
-            hindered,
+            told: None,
+            blocked: None,
         }
     }
 
     /// The place of a key among the copies, if it is read without a lock.
     #[inline]
     fn copy(&mut self, hash: KeyHash, key: &[u8]) -> Option<usize> {
-        let (copies, Shared { store, waiters, .. }) = (&mut self.copies.as_mut()?.0, self.shared);
-        copies.find(hash, key).or_else(|| {
-            let is_free = || !waiters.reservations.may_have(hash);
-            let place = (!self.shards.covers(hash))
-                .then(|| copies.add((store, self.now), (hash, key), is_free))??;
-            // Another thread may have used the key at that later time.
-            self.is_outdated |= store.time() > self.now;
-            Some(place)
-        })
+        let (copies, store) = (self.copies.as_mut()?, &self.shared.store);
+        if let Some(place) = copies.find(hash, key) {
+            // The next pass reads the value under the key's lock.
+            let lacks_value = self.need == Need::Value && !copies.has_value(place);
+            self.lacks |= lacks_value;
+            return (!lacks_value).then_some(place);
+        }
+        if self.shards.covers(hash) {
+            return None;
+        }
+        let place = copies.add(store, (hash, key), (self.now, self.need))?;
+        // Another thread may have used the key at that later time.
+        self.is_outdated |= store.time() > self.now;
+        Some(place)
     }
 
     /// Whether the copies and the locked keys are those of one moment.
     #[inline]
     fn is_of_one_moment(&self) -> bool {
-        let Some((copies, _)) = &self.copies else { return true };
+        let Some(copies) = &self.copies else { return true };
         let is_alone = copies.len() == 1 && self.shards.is_empty();
         !self.is_outdated && (is_alone || copies.are_unchanged(&self.shared.store))
     }
@@ -604,12 +622,9 @@ impl<'a, 's> Locked<'a, 's> {
     /// Why an evaluation with this result cannot be stored, if it cannot.
     #[inline]
     fn again(self, result: Result<(), Unfinished>, outcome: &Outcome) -> Result<Option<Again>, CommandError> {
-        Ok(Some(match (result, self.hindered) {
-            (Err(Unfinished::Large), _) => Again::Hindered(Hindrance::Large),
-            (_, Some((hindrance, hash))) => {
-                self.hashes.extend(hash);
-                Again::Hindered(hindrance)
-            }
+        Ok(Some(match (result, self.blocked) {
+            (Err(Unfinished::Large), _) => Again::Stopped(Obstacle::Large),
+            (_, Some(cause)) => cause.into(),
             (Err(Unfinished::Listing(..)), None) => Again::AllShards,
             _ if self.lacks => Again::MoreShards,
             // An event must have its place among those of its key.
@@ -621,11 +636,21 @@ impl<'a, 's> Locked<'a, 's> {
     }
 }
 
-/// What hinders these writes, and at which key.
-#[cold]
-fn hindrance_of_writes(shared: &Shared, manner: Manner<'_>, writes: &Writes) -> Option<(Hindrance, KeyHash)> {
-    let at = |it: &Written| Some((manner.hindrance(shared, (it.hash(), &it.key), true)?, it.hash()));
-    writes.as_slice().iter().find_map(at)
+impl From<WouldBlock> for Again {
+    fn from(cause: WouldBlock) -> Self {
+        Self::Stopped(Obstacle::WouldBlock(cause))
+    }
+}
+
+#[inline(never)]
+fn check_writes(shared: &Shared, keys: Accessor<'_>, writes: &Writes) -> Result<(), WouldBlock> {
+    for written in writes.as_slice() {
+        keys.check((written.hash(), &written.key), Access::Exclusive)?;
+        if shared.waiters.may_wait_for(written.hash()) {
+            keys.check_wake_up()?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether the watched keys are as they were.

@@ -1,16 +1,18 @@
-//! The short values that a program has read without locks.
+//! The values that a program has read without locks.
 //!
 //! Invariant: a key is read once, and keeps that value for the rest of the evaluation. The result counts only if all
 //! keys are [unchanged](Copies::are_unchanged) in the end, because they were then as they were read at one moment.
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::config::retired::UNLOCKED_KEYS_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
-use annulus_store::reading::Sighting;
+use annulus_store::reading::Sightings;
 use annulus_store::{LiveCell, Need, Store};
 use annulus_value::hash::times;
 use annulus_value::mutation::Current;
@@ -22,7 +24,10 @@ struct Copied {
     end: usize,
     /// Its cell without the value; `None` if it is absent.
     cell: Option<Current<'static>>,
-    sighting: Sighting,
+    /// Its value, if that is a long string, which is shared with the store.
+    shared: Option<Bytes>,
+    /// What was read of it.
+    need: Need,
 }
 
 /// The keys of one evaluation.
@@ -30,12 +35,14 @@ struct Copied {
 pub(super) struct Copies {
     keys: Vec<Copied>,
     bytes: Vec<u8>,
+    sightings: Sightings,
 }
 
 impl Copies {
     #[inline]
     pub(super) fn cleared(&mut self) -> &mut Self {
         self.keys.clear();
+        self.sightings.clear();
         self.bytes.clear();
         self.bytes.shrink_to(16 * KEPT_BYTES_MAX);
         self
@@ -52,55 +59,113 @@ impl Copies {
         self.keys.iter().rposition(|it| it.hash == hash && self.bytes[it.key.clone()] == *key)
     }
 
+    /// Whether more than the head of the key at a place was read.
+    #[inline]
+    pub(super) fn has_value(&self, place: usize) -> bool {
+        self.keys[place].need == Need::Value
+    }
+
     /// The cell of the key at a place.
     #[inline]
     pub(super) fn cell(&self, place: usize) -> Option<Current<'_>> {
-        let Copied { key, end, cell, .. } = &self.keys[place];
-        cell.map(|cell| Current { value: &self.bytes[key.end..*end], ..cell })
+        let Copied { key, end, cell, shared, .. } = &self.keys[place];
+        cell.map(|cell| Current { value: shared.as_deref().unwrap_or(&self.bytes[key.end..*end]), ..cell })
     }
 
-    /// Reads a further key, and returns its place; `None` if that needs its lock. `accept` is as for [`Store::sight`].
+    /// Reads a further key, and returns its place; `None` if that needs its lock. A later command may need more of the
+    /// key than this one, so it reads the value too if it can.
     #[inline]
     pub(super) fn add(
         &mut self,
-        (store, now): (&Store, WallTime),
-        (hash, key): (KeyHash, &[u8]),
-        accept: impl Fn() -> bool,
+        store: &Store,
+        key: (KeyHash, &[u8]),
+        (now, need): (WallTime, Need),
     ) -> Option<usize> {
-        let (place, start) =
-            (Some(self.keys.len()).filter(|count| *count < UNLOCKED_KEYS_MAX)?, self.bytes.len());
-        let copy = |cell: Option<LiveCell<'_>>| {
-            let (cell, value) = (cell.map(LiveCell::current), cell.map_or(&[][..], LiveCell::value));
+        let place = Some(self.keys.len()).filter(|count| *count < UNLOCKED_KEYS_MAX)?;
+        let is_read = self.read(store, key, (now, Need::Value))
+            || need == Need::Head && self.read_head(store, key, now);
+        is_read.then_some(place)
+    }
+
+    #[cold]
+    fn read_head(&mut self, store: &Store, key: (KeyHash, &[u8]), now: WallTime) -> bool {
+        self.read(store, key, (now, Need::Head))
+    }
+
+    #[inline(always)]
+    fn read(&mut self, store: &Store, (hash, key): (KeyHash, &[u8]), (now, need): (WallTime, Need)) -> bool {
+        let Self { keys, bytes, sightings } = self;
+        let copy = |live: Option<LiveCell<'_>>| {
+            let cell = live.map(LiveCell::current);
+            let mut value = cell.filter(|_| need == Need::Value).map_or(&[][..], |cell| cell.value);
+            let mut shared = None;
+            if value.len() > INLINE_VALUE_BYTES_MAX {
+                shared = live.filter(|live| !live.value_type().is_collection()).map(LiveCell::share_whole);
+                shared.as_ref()?;
+                value = &[];
+            }
             // A writer with an earlier time may be about to prolong the life of an expired field.
-            let has_expired = |cell: Current<'_>| {
+            if cell.is_some_and(|cell| {
                 times::are_in(cell.value_type, value) && times::soonest(value) <= Some(now)
-            };
-            if value.len() > INLINE_VALUE_BYTES_MAX || cell.is_some_and(has_expired) {
+            }) {
                 return None;
             }
-            self.bytes.extend_from_slice(key);
-            self.bytes.extend_from_slice(value);
-            Some(cell.map(|Current { version, expires_at, value_type, .. }| Current {
+            let start = bytes.len();
+            bytes.extend_from_slice(key);
+            bytes.extend_from_slice(value);
+            let cell = cell.map(|Current { version, expires_at, value_type, .. }| Current {
                 version,
                 expires_at,
                 value: &[],
                 value_type,
-            }))
+            });
+            keys.push(Copied { hash, key: start..start + key.len(), end: bytes.len(), cell, shared, need });
+            Some(())
         };
-        let (cell, sighting) = store.sight((hash, key), (now, Need::Value), accept, copy)?;
-        self.keys.push(Copied {
-            hash,
-            key: start..start + key.len(),
-            end: self.bytes.len(),
-            cell: cell?,
-            sighting,
-        });
-        Some(place)
+        match sightings.read(store, (hash, key), (now, need), copy) {
+            Some(None) => sightings.pop(),
+            copied => return copied.is_some(),
+        }
+        false
+    }
+
+    /// Lets go of the long values, which their next change would otherwise copy.
+    #[inline]
+    pub(super) fn release(&mut self) {
+        self.keys.clear();
     }
 
     /// Whether all keys are still as they were read.
     pub(super) fn are_unchanged(&self, store: &Store) -> bool {
         seeded_bug!(ProgramReadsOnce => return true);
-        self.keys.iter().all(|it| store.is_unchanged((it.hash, &self.bytes[it.key.clone()]), it.sighting))
+        self.sightings.are_unchanged(store, self.keys.iter().map(|it| (it.hash, &self.bytes[it.key.clone()])))
     }
+}
+
+#[test]
+fn long_strings_and_the_heads_of_long_values_are_read_while_a_writer_has_their_shards() {
+    use annulus_core::config::StoreConfig;
+    use annulus_core::hybrid_clock::HybridClock;
+    use annulus_core::types::{ValueType, WriterId};
+    use annulus_store::{Access, Patience};
+    use annulus_value::mutation::{Mutation, NewValue};
+    let (store, long) = (Store::new(&StoreConfig::default()), vec![b'v'; 100_000]);
+    let mut clock = HybridClock::new(WriterId::default());
+    let [string, set] = [&b"string"[..], b"set"].map(|key| (store.hash(key), key));
+    for ((hash, key), value_type) in [(string, ValueType::String), (set, ValueType::Set)] {
+        let mutation = Mutation::Store { value: NewValue::Bytes(&long), expires_at: None, value_type };
+        store.update(hash, key, &mut clock, |_| (mutation, ())).expect("there is no limit");
+    }
+    let _writer = store.lock_all_shards(Access::Exclusive, Patience::Spins).expect("they are free");
+    let mut copies = Copies::default();
+    assert_eq!(copies.add(&store, string, (WallTime(0), Need::Value)), Some(0));
+    assert_eq!(copies.cell(0).map(|cell| cell.value), Some(&long[..]));
+    assert_eq!(
+        copies.add(&store, set, (WallTime(0), Need::Value)),
+        None,
+        "a long collection is edited in place"
+    );
+    assert_eq!(copies.add(&store, set, (WallTime(0), Need::Head)), Some(1));
+    assert!(!copies.has_value(1) && copies.cell(1).is_some_and(|cell| cell.value_type == ValueType::Set));
+    assert!(copies.are_unchanged(&store));
 }

@@ -6,9 +6,11 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::task::Waker;
 
 use crate::blocking::shared::notices::Notices;
 use crate::execute::engine::Engine;
+use crate::shared::Shared;
 use crate::shared::aside::{Aside, Lane};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::seeded_bug::seeded_bug;
@@ -40,7 +42,7 @@ impl Engine {
     ) -> Delegated<T> {
         let (worker, time, now, clock) = (self.publishing.worker, self.time, self.now, self.clock.fork());
         let (earlier, author) = (self.shared.store.journal().awaited(), Store::author());
-        Delegated(self.shared.run_in_lane(lane, worker, move |shared| {
+        Delegated(self.shared.run_in_lane(lane, move |shared| {
             let (begun, journal) = (time.now(), shared.store.journal());
             let mut engine = Self::new(Arc::clone(shared), clock, time);
             (engine.publishing.worker, engine.now, engine.budget) = (worker, now, Budget::unlimited());
@@ -68,13 +70,15 @@ impl Engine {
 }
 
 impl<T> Delegated<T> {
-    pub(crate) fn has_ended(&self) -> bool {
-        self.0.has_ended()
+    /// Drops the job unless a helper has begun it, and returns whether it has done so.
+    pub(crate) fn withdraw(&self, shared: &Shared) -> bool {
+        self.0.withdraw(&shared.helpers)
     }
 
-    /// The result of the job if it has ended, and how long it has taken in nanoseconds.
-    pub(crate) fn take(&self, engine: &mut Engine) -> Option<(T, u64)> {
-        let (result, mut traces) = self.0.take()?;
+    /// The result of the job if it has ended, and how long it has taken in nanoseconds. Otherwise the waker is called
+    /// when it has.
+    pub(crate) fn poll(&self, engine: &mut Engine, waker: &Waker) -> Option<(T, u64)> {
+        let (result, mut traces) = self.0.poll(waker)?;
         let awaited = traces.awaited;
         seeded_bug!(HelperForgetsGroup => let awaited = None);
         awaited.into_iter().for_each(|group| engine.shared.store.journal().wait_for(group));

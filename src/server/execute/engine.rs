@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::blocking::shared::notices::Notices;
 use crate::channels::execute::Publishing;
 use crate::execute::client_waits::ClientWaits;
-use crate::execute::hindrance::taken;
+use crate::execute::stop::Stop;
 use crate::execute::workbench::Workbench;
 use crate::machine::clock::Clock;
 use crate::session::transaction::QueueLimit;
@@ -25,7 +25,6 @@ use annulus_command::CommandError;
 use annulus_command::counted::OPERATIONS;
 use annulus_command::owned::OwnedCommand;
 use annulus_command::parse::Bounds;
-use annulus_command::program_error::ProgramError;
 use annulus_command::spec::Spec;
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::turn::TIMES_ALL_BELOW_US;
@@ -36,6 +35,7 @@ use annulus_core::metrics::Recorder;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Level, Timestamp, WallTime};
+use annulus_store::accessor::{Accessor, Precedence, WouldBlock};
 use annulus_store::{Patience, Shareable};
 use annulus_value::budget::Budget;
 
@@ -75,8 +75,10 @@ pub(crate) struct Engine {
     pub(crate) tracker: Box<Tracker>,
     /// Whether the store has all keys, as on a standalone node and in a mirror.
     pub(crate) has_all_keys: bool,
-    /// What it does about a shard that is taken. Only a worker that may change all keys defers its request.
+    /// What it does about a shard that is taken. Only a worker that may change all keys does not sleep.
     pub(crate) patience: Patience,
+    /// The key locks that stop the running request.
+    pub(crate) precedence: Precedence,
     /// Whether it belongs to a helper, which does any amount of work at once.
     pub(crate) is_helper: bool,
     /// In a mirror, the strictest level that the running requests of a connection have named.
@@ -89,6 +91,7 @@ impl Engine {
             limits: shared.limits.clone(),
             has_all_keys: shared.has_all_keys(),
             patience: if shared.has_all_keys() { Patience::Spins } else { Patience::Sleeps },
+            precedence: Precedence::Normal,
             is_helper: false,
             named_level: None,
             tracker: Box::new(Tracker::new(shared.mailboxes.len())),
@@ -170,14 +173,16 @@ impl Engine {
     /// Leaves a command that `is_large` to a helper.
     ///
     /// # Errors
-    /// It is large, and this is a worker. The caller [defers](crate::execute::deferred) the command.
+    /// It is large, and this is a worker.
     #[inline]
-    pub(crate) const fn leave_if(&self, is_large: bool) -> Result<(), CommandError> {
-        if is_large && !self.is_helper {
-            Err(CommandError::Program(ProgramError::MeterSpent))
-        } else {
-            Ok(())
-        }
+    pub(crate) const fn leave_if(&self, is_large: bool) -> Result<(), Stop> {
+        if is_large && !self.is_helper { Err(Stop::LARGE) } else { Ok(()) }
+    }
+
+    /// The running request's way to its keys.
+    #[inline(always)]
+    pub(crate) fn keys(&self) -> Accessor<'_> {
+        self.shared.store.accessor(self.patience, self.precedence)
     }
 
     /// Checks that this node can serve durable requests.
@@ -282,11 +287,11 @@ impl Engine {
     /// The frequency of a stored key in a cache, and whether this node has the key.
     ///
     /// # Errors
-    /// Its shard is taken.
+    /// It would block.
     #[cold]
-    pub(crate) fn frequency(&self, hash: KeyHash, key: &[u8]) -> Result<(u8, bool), CommandError> {
+    pub(crate) fn frequency(&self, hash: KeyHash, key: &[u8]) -> Result<(u8, bool), WouldBlock> {
         let now = self.clock.wall();
-        let uses = self.shared.store.try_uses((hash, key), now, self.patience).map_err(taken)?;
+        let uses = self.keys().uses((hash, key), now)?;
         Ok((self.shared.frequent_keys.frequency(hash, uses.unwrap_or(0), now), uses.is_some()))
     }
 

@@ -3,27 +3,62 @@
 //! Invariant: a removal is a program like that of a client, so it gets a version, is logged, and reaches followers,
 //! watches and tracking clients in the same way. One that fails is made again when the next sweep finds its hash.
 
+use std::sync::{Arc, Weak};
+
+use crate::execute::attempt::Attempt;
 use crate::execute::commit::{Manner, carry_out};
-use crate::execute::deferred::Deferred;
 use crate::execute::engine::Engine;
+use crate::execute::stop::Stop;
 use crate::session::transaction::Watches;
+use crate::worker::task::{Cancellation, Poll, Task, TaskContext};
 use annulus_core::config::turn::SWEEP_SLOTS;
 use annulus_core::types::KeyHash;
 use annulus_program::{Outcome, Program};
-use annulus_store::Sweeper;
 use annulus_store::expired_fields::{DueHash, DueHashes, Expiring};
+use annulus_store::{Patience, Sweeper};
 
-/// Maximum number of a worker's removals that wait for a helper or for held keys.
-const DEFERRED_MAX: usize = 16;
+/// Maximum number of a worker's removals that have become tasks.
+const TASKS_MAX: usize = 16;
 
-/// The removals that could not end at once, each with the hash of its key.
+/// The task of a removal that could not end at once.
+pub(crate) struct Removal {
+    attempt: Attempt,
+    /// It tells the sweep that the removal lasts.
+    _lasts: Arc<()>,
+}
+
+impl Task for Removal {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        // Background work does not spin on a shard.
+        let patience = std::mem::replace(&mut context.engine.patience, Patience::Skips);
+        let polled = context.poll_attempt(&mut self.attempt, || None);
+        context.engine.patience = patience;
+        polled.err().unwrap_or(Poll::Done)
+    }
+
+    fn cancel(&mut self, engine: &Engine) -> Cancellation {
+        self.attempt.cancel(engine)
+    }
+
+    fn uses_store(&self) -> bool {
+        self.attempt.is_armed()
+    }
+}
+
+/// The removals that could not end at once.
 #[derive(Default)]
-pub(crate) struct LocalRemovals(Vec<(KeyHash, Box<Deferred>)>);
+pub(crate) struct LocalRemovals {
+    /// The hashes of their keys.
+    under_way: Vec<(KeyHash, Weak<()>)>,
+    /// Those that their worker has yet to spawn.
+    pub(crate) new_tasks: Vec<Removal>,
+}
 
 impl LocalRemovals {
     /// Makes the removals for the sweeper's next shards. The result has the hashes for which that has succeeded.
     pub(crate) fn step(&mut self, engine: &mut Engine, sweeper: &mut Sweeper) -> DueHashes {
-        let is_wanted = |hash| self.0.iter().all(|(deferred, _)| *deferred != hash);
+        self.under_way.retain(|(_, lasts)| lasts.strong_count() > 0);
+        let is_wanted = |hash| self.under_way.iter().all(|(other, _)| *other != hash);
         let (store, now) = (&engine.shared.store, engine.clock.wall());
         let mut due = store.find_expired(Expiring::Fields, sweeper, now, SWEEP_SLOTS, is_wanted);
         self.remove_found(engine, &mut due.found);
@@ -32,29 +67,25 @@ impl LocalRemovals {
 
     /// Makes the removals for these hashes, and keeps those for which that has succeeded.
     pub(crate) fn remove_found(&mut self, engine: &mut Engine, found: &mut Vec<DueHash>) {
-        found.retain(|due| self.0.iter().all(|(hash, _)| *hash != due.hash) && self.remove(engine, due));
+        found.retain(|due| {
+            self.under_way.iter().all(|(hash, _)| *hash != due.hash) && self.remove(engine, due)
+        });
         engine.ends_turn = false;
     }
 
     fn remove(&mut self, engine: &mut Engine, due: &DueHash) -> bool {
         let (mut program, mut outcome) =
             (Program::removing_expired_fields(&due.key, engine.clock.wall()), Outcome::default());
-        match carry_out(engine, &mut program, None, Manner::Small, &mut outcome) {
-            Ok(None) => return !outcome.reply.starts_with(b"-"),
-            Ok(Some(hindrance)) if self.0.len() < DEFERRED_MAX => {
-                self.0.push((due.hash, Deferred::new(engine, program, Watches::new(), hindrance)));
-                engine.shared.remind(engine.publishing.worker);
+        match carry_out(engine, &mut program, None, Manner::Metered, &mut outcome) {
+            Ok(()) => return !outcome.reply.starts_with(b"-"),
+            Err(Stop::Retry(obstacle)) if self.under_way.len() < TASKS_MAX => {
+                let lasts = Arc::new(());
+                self.under_way.push((due.hash, Arc::downgrade(&lasts)));
+                let attempt = Attempt::of_program(engine, program, Watches::new(), obstacle);
+                self.new_tasks.push(Removal { attempt, _lasts: lasts });
             }
-            Ok(Some(_)) | Err(_) => {}
+            Err(_) => {}
         }
         false
-    }
-
-    /// Lets the deferred removals go on, or gives them up unless the worker `may_write`. Returns whether one has ended.
-    pub(crate) fn resume(&mut self, engine: &mut Engine, may_write: bool) -> bool {
-        let before = self.0.len();
-        self.0.retain_mut(|(_, deferred)| may_write && deferred.resume(engine).is_none());
-        engine.ends_turn = false;
-        self.0.len() < before
     }
 }

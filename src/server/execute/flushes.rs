@@ -10,8 +10,10 @@ use crate::session::Session;
 use crate::shared::events::audit::AuditedChange;
 use crate::users::shared::Actor;
 use annulus_command::{Command, CommandError, Scan};
+use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::topology::{ProtocolVersions, TopologyChange};
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::space::Spaces;
+use annulus_core::space::{Space, Spaces};
 use annulus_program::{Outcome, flush_in_words};
 
 /// Runs FLUSHALL, FLUSHDB or SCRIPT FLUSH outside a program.
@@ -21,15 +23,28 @@ pub(crate) fn run(
     arguments: &Arguments<'_>,
     spaces: Spaces,
 ) -> Result<(), CommandError> {
+    if let Some(cluster) = context.engine.shared.ring() {
+        let (node, requested_at) = (cluster.own.node, context.engine.time.now());
+        let topology = &cluster.snapshot().topology;
+        let incarnation = topology.nodes.get(&node).map(|own| own.incarnation);
+        let incarnation = incarnation.ok_or(Failure::Refused(Cause::NotOpen))?;
+        // Before there are spaces, database 0 has all keys.
+        context.change_topology(
+            if topology.protocol < ProtocolVersions::V15 && spaces.contains(Space::DEFAULT) {
+                TopologyChange::Flush { node, incarnation, requested_at }
+            } else {
+                TopologyChange::FlushSpaces { node, incarnation, requested_at, spaces }
+            },
+        );
+        return Ok(());
+    }
     let actor = actor(context.session, context.engine.peer);
     let flush = move |local: &mut LocalContext<'_>| {
         local.run(Command::Scan(Box::new(Scan::Flush(spaces))))?;
-        if local.engine.has_all_keys {
-            log(&actor, &[flush_in_words(spaces)]);
-        }
+        log(&actor, &[flush_in_words(spaces)]);
         Ok(())
     };
-    flush(&mut context.local()).or_else(|error| context.defer(arguments, error, 0, flush))
+    flush(&mut context.local()).or_else(|stop| context.retry(arguments, stop, 0, flush))
 }
 
 /// The user of a session whose client has the address `peer`.

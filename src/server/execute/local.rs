@@ -1,17 +1,16 @@
 //! Runs a parsed command on the store of a node with all keys.
 
 use crate::execute::context::LocalContext;
-use crate::execute::hindrance::taken;
+use crate::execute::stop::Stop;
 use crate::execute::{memory_tasks, per_key, reads, updates, walk};
-use annulus_command::{Command, CommandError, Read, Reply, write};
+use annulus_command::{Command, Read, Reply, write};
 use annulus_core::protocol::resp::reply;
 use annulus_core::types::Version;
 
 impl LocalContext<'_> {
     /// Runs a command whose sizes were checked, or starts it. After an error nothing was changed, unless it says so.
-    /// An error may [stand for](super::hindrance::Hindrance::of) a hindrance.
     #[inline(always)]
-    pub(crate) fn run(&mut self, command: Command<'_>) -> Result<(), CommandError> {
+    pub(crate) fn run(&mut self, command: Command<'_>) -> Result<(), Stop> {
         match command {
             Command::Read { key, read: Read::Frequency } if self.engine.shared.store.evictor().evicts() => {
                 let (frequency, is_here) = self.engine.frequency(self.hash, key)?;
@@ -24,7 +23,7 @@ impl LocalContext<'_> {
                     reads::leave_if_large(self.engine, self.hash, key, read)?;
                 }
                 reads::read_one(self.engine, self.operation, self.hash, key, read, self.dialect, self.out)
-                    .map_err(taken)
+                    .map_err(Stop::from)
             }
             Command::Update { key, update } => updates::run(self, key, &update, None).map(drop),
             Command::PerKey { each, keys, arguments } => per_key::run(self, each, keys, &arguments),

@@ -3,12 +3,13 @@
 //! Invariant: `command` decides the effect and the reply; this code applies the effect to the store, under the locks of
 //! the keys' shards, and writes the reply. A turn does a bounded amount of work.
 
+pub(crate) mod attempt;
 pub(crate) mod client_line;
 pub(crate) mod client_waits;
 pub(crate) mod commit;
 pub(crate) mod context;
+pub(crate) mod continuation;
 mod copies;
-pub(crate) mod deferred;
 pub(crate) mod delegation;
 pub(crate) mod engine;
 pub(crate) mod environment;
@@ -16,18 +17,19 @@ pub(crate) mod errand;
 pub(crate) mod expired_fields;
 pub(crate) mod flushes;
 mod functions;
-pub(crate) mod hindrance;
 mod local;
-pub(crate) mod long_running;
 mod memory_tasks;
 pub(crate) mod native;
-pub(crate) mod pause;
 pub(crate) mod per_key;
+pub(crate) mod preparation;
 pub(crate) mod programs;
 pub(crate) mod query;
 pub(crate) mod reads;
 pub(crate) mod refusals;
+pub(crate) mod replies;
+mod retries;
 mod snapshot;
+pub(crate) mod stop;
 pub(crate) mod updates;
 pub(crate) mod walk;
 mod watching;

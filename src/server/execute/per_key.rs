@@ -7,14 +7,16 @@
 
 use std::mem;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::execute::context::LocalContext;
 use crate::execute::engine::Engine;
-use crate::execute::hindrance::taken;
 use crate::execute::reads;
-use crate::net::output::Output;
+use crate::execute::stop::{Obstacle, Stop};
+use crate::machine::threads;
+use crate::net::output::{Mark, Output};
 use annulus_command::{CommandError, Dialect, PerKey};
 use annulus_core::config::retired::UNLOCKED_TRIES;
 use annulus_core::config::turn::KEYS_AHEAD;
@@ -23,8 +25,42 @@ use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
-use annulus_store::{Access, LiveCell, Need, Shareable};
+use annulus_store::accessor::{Precedence, Reader};
+use annulus_store::{LiveCell, Need, Shareable, Store};
 use annulus_value::mutation::Mutation;
+
+/// How long a helper sleeps before it looks again at a key that a woken client has locked.
+const WOKEN_KEY_PAUSE: Duration = Duration::from_micros(200);
+
+/// Writes the values of MGET, or counts keys.
+struct Found<'a> {
+    store: &'a Store,
+    out: &'a mut Output,
+    mark: Mark,
+    /// The protocol of the values, if they are wanted.
+    dialect: Option<Dialect>,
+    bytes_max: usize,
+    hits: u64,
+}
+
+impl Reader for Found<'_> {
+    #[inline(always)]
+    fn read(&mut self, cell: Option<LiveCell<'_>>) -> bool {
+        self.hits += u64::from(cell.is_some());
+        let Some(dialect) = self.dialect else { return true };
+        reads::answer_value(self.out, dialect, cell, false);
+        self.out.waiting_bytes() <= self.bytes_max
+    }
+
+    fn restart(&mut self) {
+        self.out.rewind(self.mark);
+        self.hits = 0;
+    }
+
+    fn now(&self) -> WallTime {
+        self.store.time()
+    }
+}
 
 /// The operation and its progress.
 struct Act {
@@ -42,7 +78,7 @@ impl Act {
         words: &Arguments<'_>,
         numbers: Range<usize>,
         out: &mut Output,
-    ) -> Result<(), CommandError> {
+    ) -> Result<(), Stop> {
         let (each, store, mut hashes) =
             (self.each, &engine.shared.store, mem::take(&mut engine.workbench.hashes));
         let keys = || words.iter_from(each.place(numbers.start), each.step()).take(numbers.len());
@@ -52,111 +88,68 @@ impl Act {
             bytes += key.len();
             hashes.push(store.hash(key));
         }
-        for group in hashes.chunks(KEYS_AHEAD) {
+        for group in hashes.chunks(KEYS_AHEAD).take_while(|_| each.changes()) {
             for hash in group {
-                if each.changes() { store.prefetch_slot(*hash) } else { store.prefetch_slot_to_read(*hash) }
+                store.prefetch_slot(*hash);
             }
             store.prefetch_cells(group.iter().copied());
         }
-        let (keys, before) = (hashes.iter().copied().zip(keys()), out.waiting_bytes());
+        let (names, before) = (keys(), out.waiting_bytes());
+        let keys = hashes.iter().copied().zip(keys());
         let values = words.iter_from(each.place(numbers.start) + 1, 2);
         let result = match each {
-            PerKey::Get | PerKey::Count => {
-                let tries = if numbers.len() <= work::KEYS_ON_WORKER_MAX { UNLOCKED_TRIES } else { 0 };
-                let is_read = (0..tries).find_map(|_| self.read_unlocked(engine, keys.clone(), out));
-                if is_read == Some(true) { Ok(()) } else { self.read(engine, keys, out) }
-            }
+            PerKey::Get | PerKey::Count => self.read(engine, &hashes, names, out),
             PerKey::Remove => self.remove(engine, keys),
             PerKey::Put => {
                 bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
                 let (pairs, shareable) = (keys.zip(values), Shareable(engine.long_input.as_ref()));
                 let pairs = pairs.map(|((hash, key), value)| (hash, key, value));
-                let stored = store.put_all(pairs, shareable, &mut engine.clock, engine.patience);
-                stored.map_err(taken).and_then(|stored| Ok(stored?))
+                let keys = store.accessor(engine.patience, engine.precedence);
+                let stored = keys.put_all(pairs, shareable, &mut engine.clock);
+                stored.map_err(Stop::from).and_then(|stored| Ok(stored?))
             }
         };
         bytes += out.waiting_bytes() - before;
         engine.budget.charge(numbers.len() * work::STEPS_PER_KEY + bytes / work::BYTES_PER_STEP);
-        hashes.clear();
+        // A command that would block queues for all its keys.
+        if !matches!(result, Err(Stop::Retry(_))) {
+            hashes.clear();
+        }
         hashes.shrink_to(work::KEYS_PER_STEP);
         engine.workbench.hashes = hashes;
         result
     }
 
-    /// Returns whether it has read the keys, or else needs their locks; `None` if one has changed meanwhile.
-    fn read_unlocked<'k>(
-        &mut self,
-        Engine { shared, clock, recorder, workbench, .. }: &mut Engine,
-        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
-        out: &mut Output,
-    ) -> Option<bool> {
-        let (store, sightings, mark) = (&shared.store, &mut workbench.sightings, out.mark());
-        let (now, bytes_max, _pinned) = (clock.wall(), shared.settings.output_bytes_max(), store.pin());
-        let need = if self.each == PerKey::Get { Need::Value } else { Need::Head };
-        let (mut hits, mut lasts_until) = (0, WallTime(u64::MAX));
-        sightings.clear();
-        let are_read = keys.clone().all(|key| {
-            let answer = |cell: Option<LiveCell<'_>>| {
-                hits += u64::from(cell.is_some());
-                lasts_until =
-                    cell.and_then(LiveCell::expires_at).map_or(lasts_until, |at| at.min(lasts_until));
-                if need == Need::Value {
-                    reads::answer_value(out, self.dialect, cell, false);
-                }
-            };
-            let sighting = store.sight(key, (now, need), || true, answer);
-            sighting.map(|((), sighting)| sightings.push(sighting)).is_some()
-                && out.waiting_bytes() <= bytes_max
-        });
-        // The moment of the command lies between the two reads.
-        let is_live = are_read && store.time() < lasts_until;
-        let mut twice = keys.zip(sightings.iter());
-        let is_steady =
-            is_live && (sightings.len() == 1 || twice.all(|(key, seen)| store.is_unchanged(key, *seen)));
-        seeded_bug!(KeysReadOnce => let is_steady = is_live);
-        if !is_steady {
-            out.rewind(mark);
-            return (!is_live).then_some(false);
-        }
-        recorder.totals.hits += hits;
-        recorder.totals.misses += sightings.len() as u64 - hits;
-        self.count += hits as i64;
-        Some(true)
-    }
-
     fn read<'k>(
         &mut self,
         engine: &mut Engine,
-        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
+        hashes: &[KeyHash],
+        keys: impl Iterator<Item = &'k [u8]> + Clone,
         out: &mut Output,
-    ) -> Result<(), CommandError> {
+    ) -> Result<(), Stop> {
+        let store = &engine.shared.store;
         let bytes_max = engine.shared.settings.output_bytes_max();
-        let shards = engine
-            .shared
-            .store
-            .read_shards(keys.clone().map(|(hash, _)| hash), engine.patience)
-            .map_err(taken)?;
-        for (hash, key) in keys {
-            let cell = shards.cell(hash, key);
-            engine.recorder.found(cell.is_some());
-            self.count += i64::from(cell.is_some());
-            if self.each == PerKey::Get {
-                reads::answer_value(out, self.dialect, cell, false);
-                if out.waiting_bytes() > bytes_max {
-                    return Err(CommandError::AnswerTooLarge(bytes_max));
-                }
-            }
+        let dialect = (self.each == PerKey::Get).then_some(self.dialect);
+        let need = if dialect.is_some() { Need::Value } else { Need::Head };
+        let tries = if hashes.len() <= work::KEYS_ON_WORKER_MAX { UNLOCKED_TRIES } else { 0 };
+        let mut found = Found { store, mark: out.mark(), out, dialect, bytes_max, hits: 0 };
+        let accessor = store.accessor(engine.patience, engine.precedence);
+        accessor.read_all(hashes, keys, need, tries, &mut engine.workbench.sightings, &mut found)?;
+        if dialect.is_some() && found.out.waiting_bytes() > bytes_max {
+            return Err(CommandError::AnswerTooLarge(bytes_max).into());
         }
+        engine.recorder.totals.hits += found.hits;
+        engine.recorder.totals.misses += hashes.len() as u64 - found.hits;
+        self.count += found.hits as i64;
         Ok(())
     }
 
     fn remove<'k>(
         &mut self,
-        Engine { shared, clock, patience, .. }: &mut Engine,
+        Engine { shared, clock, patience, precedence, .. }: &mut Engine,
         keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
-    ) -> Result<(), CommandError> {
-        let hashes = keys.clone().map(|(hash, _)| hash);
-        let mut shards = shared.store.try_lock_shards(hashes, Access::Exclusive, *patience).map_err(taken)?;
+    ) -> Result<(), Stop> {
+        let mut shards = shared.store.accessor(*patience, *precedence).lock(keys.clone())?;
         clock.catch_up(shared.store.time());
         for (hash, key) in keys {
             let updated = shards.update(hash, key, clock, |cell| match cell {
@@ -183,7 +176,7 @@ pub(super) fn run(
     each: PerKey,
     keys: usize,
     arguments: &Arguments<'_>,
-) -> Result<(), CommandError> {
+) -> Result<(), Stop> {
     let LocalContext { engine, out, dialect, .. } = local;
     let stored_bytes = engine.long_input.as_ref().filter(|_| each == PerKey::Put).map_or(0, Bytes::len);
     let is_long =
@@ -198,11 +191,19 @@ pub(super) fn run(
     let mut done = 0;
     while done < keys {
         let end = keys.min(done + at_once);
-        act.step(engine, arguments, done..end, out).map_err(|error| match done {
-            1.. if each.changes() => CommandError::DoneInPart { done, all: keys, reason: Box::new(error) },
-            _ => error,
-        })?;
-        done = end;
+        match act.step(engine, arguments, done..end, out) {
+            Ok(()) => done = end,
+            // A command that has begun cannot begin again. It runs on a helper, and a woken client needs only a turn.
+            Err(Stop::Retry(Obstacle::WouldBlock(_))) if done > 0 && engine.is_helper => {
+                if mem::replace(&mut engine.precedence, Precedence::Ahead) == Precedence::Ahead {
+                    threads::park_timeout(WOKEN_KEY_PAUSE);
+                }
+            }
+            Err(Stop::Failed(error)) if done > 0 && each.changes() => {
+                return Err(CommandError::DoneInPart { done, all: keys, reason: Box::new(error) }.into());
+            }
+            Err(stop) => return Err(stop),
+        }
     }
     act.answer(out);
     engine.ends_turn |= engine.budget.is_spent();

@@ -3,38 +3,38 @@
 
 use std::mem;
 
+use crate::channels::task::ChannelTask;
+use crate::execute::attempt::Attempt;
 use crate::execute::commit::{Manner, access_of, carry_out, carry_out_at};
 use crate::execute::context::Context;
-use crate::execute::deferred::{Deferred, DeferredRequest};
 use crate::execute::engine::Engine;
 use crate::execute::flushes;
 use crate::execute::functions;
-use crate::execute::hindrance::Hindrance;
-use crate::execute::pause::Pause;
+use crate::execute::preparation::{keys_to_watch, obstacle, prepare, prepare_admitted};
 use crate::execute::refusals::log_refusals;
+use crate::execute::replies::{count_error, count_inner_errors, reply_with};
+use crate::execute::stop::{Obstacle, Stop};
 use crate::execute::watching;
 use crate::execute::workbench::Buffers;
 use crate::net::output::Output;
 use crate::session::Session;
-use crate::session::transaction::{Stage, Transaction, Watches};
+use crate::session::transaction::{Stage, Watches};
 use crate::shared::slow_log::excerpt;
+use crate::worker::command_task::CommandTask;
 use annulus_command::error::capitals;
 use annulus_command::functions::concerns_libraries;
 use annulus_command::program_error::ProgramError;
 use annulus_command::saving_error::SavingError;
-use annulus_command::spec::{ProgramCommand, entry, named};
-use annulus_command::string::parse_integer;
+use annulus_command::spec::{ProgramCommand, entry};
 use annulus_command::words::Words;
 use annulus_command::{CommandError, Dialect};
-use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::message::notification::EventList;
-use annulus_core::metrics::{ErrorKind, Recorder};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
 use annulus_core::types::KeyHash;
 use annulus_program::scripts::{SCRIPT, ScriptCommand};
-use annulus_program::{Effect, Outcome, Program, Setting};
+use annulus_program::{Effect, Outcome, Program};
 use annulus_store::Access;
 
 const SCRIPT_HELP: &[&str] = &[
@@ -52,61 +52,6 @@ const SCRIPT_HELP: &[&str] = &[
     "HELP",
     "    Prints this help.",
 ];
-
-/// Notes in a program the circumstances of its client, at this moment.
-pub(crate) fn prepare(program: &mut Program, engine: &mut Engine, session: &Session, is_block: bool) {
-    prepare_admitted(program, engine, session, is_block);
-    program.user = session.caller();
-}
-
-/// Prepares a program whose commands need no further check of their user's rules.
-pub(crate) fn prepare_admitted(
-    program: &mut Program,
-    engine: &mut Engine,
-    session: &Session,
-    is_block: bool,
-) {
-    let (space, resp, level) = (session.database(), session.resp, session.context.level);
-    let durable = program.setting.durable || session.context.durable;
-    program.setting = Setting {
-        is_block,
-        space,
-        resp,
-        level,
-        durable,
-        seed: fastrand::u64(..),
-        lot: engine.publishing.monitored.lot,
-        ..Setting::default()
-    };
-    engine.workbench.microseconds.stamp(&mut program.setting, engine.clock.wall(), 1);
-}
-
-/// Why EXEC does not run its transaction, if it does not: an error, or `None` for the reply nil.
-pub(crate) fn obstacle(session: &Session) -> Result<(), Option<ProgramError>> {
-    match session.transaction.as_deref() {
-        _ if session.stage() != Stage::Queuing => Err(Some(ProgramError::NoTransaction("EXEC"))),
-        Some(Transaction { is_broken: true, .. }) => Err(Some(ProgramError::EarlierErrors)),
-        Some(Transaction { misses_watch: true, .. }) => Err(None),
-        _ => Ok(()),
-    }
-}
-
-/// The stored keys of a WATCH, in `words`. Until they are watched, EXEC would fail.
-pub(crate) fn keys_to_watch<'w>(
-    engine: &Engine,
-    session: &mut Session,
-    words: &'w mut Words,
-    arguments: &Arguments<'w>,
-) -> Result<Arguments<'w>, CommandError> {
-    let space = session.database();
-    let keys = words.in_space(space, entry(const { named("watch") }), arguments).behind(1);
-    let (bounds, transaction) = (engine.bounds(space), session.transaction.get_or_insert_default());
-    let checked = keys.iter_from(0, 1).try_for_each(|key| bounds.check_key(key));
-    let checked =
-        checked.and_then(|()| Ok(transaction.check_watches(keys.iter_from(0, 1), engine.queue_limit())?));
-    transaction.misses_watch |= checked.is_err();
-    checked.map(|()| keys)
-}
 
 /// Runs one of the commands.
 pub(crate) fn run(
@@ -178,12 +123,16 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     }
     let result = match entry(*id).names_one_key() {
         true => carry_out_at(engine, program, [*hash], access_of(entry(*id)), outcome),
-        false => carry_out(engine, program, None, Manner::First, outcome),
+        false => carry_out(engine, program, None, Manner::Metered, outcome),
     };
-    if let Ok(Some(hindrance)) = result {
-        defer(context, arguments, mem::take(program), Watches::new(), hindrance);
-        return Ok(());
-    }
+    let result = match result {
+        Ok(()) => Ok(()),
+        Err(Stop::Failed(error)) => Err(error),
+        Err(Stop::Retry(obstacle)) => {
+            retry(context, arguments, mem::take(program), Watches::new(), obstacle);
+            return Ok(());
+        }
+    };
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
     if result.is_ok() {
         flushes::audit(outcome, || flushes::actor(session, engine.peer));
@@ -198,7 +147,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
 
 /// Runs admitted requests about the stored keys with these hashes as one program.
 /// `on_error` gets the number of each request that has failed, and the replies from its own on. After an error
-/// nothing was done, and it has the hindrance, if there was one.
+/// nothing was done, and it says why.
 #[inline]
 pub(crate) fn run_series<'a>(
     engine: &mut Engine,
@@ -207,16 +156,13 @@ pub(crate) fn run_series<'a>(
     access: Access,
     out: &mut Output,
     mut on_error: impl FnMut(&mut Engine, usize, &[u8]),
-) -> Result<(), Option<Hindrance>> {
+) -> Result<(), Stop> {
     let mut buffers = engine.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
     requests.for_each(|arguments| program.commands.push_request(&arguments));
     prepare_admitted(program, engine, session, false);
     program.setting.is_pipeline = true;
-    let result = match carry_out_at(engine, program, hashes, access, outcome) {
-        Ok(None) => Ok(()),
-        undone => Err(undone.ok().flatten()),
-    };
+    let result = carry_out_at(engine, program, hashes, access, outcome);
     if result.is_ok() {
         outcome.errors.iter().for_each(|(number, at)| on_error(engine, *number, &outcome.reply[*at..]));
         reply_with(outcome, out);
@@ -225,20 +171,21 @@ pub(crate) fn run_series<'a>(
     result
 }
 
-/// Has the connection wait for a program that could not end at once.
+/// Makes a task of a program that has met an obstacle.
 #[cold]
-fn defer(
+fn retry(
     context: &mut Context<'_>,
     arguments: &Arguments<'_>,
     program: Program,
     watches: Watches,
-    hindrance: Hindrance,
+    obstacle: Obstacle,
 ) {
-    let (mut deferred, operation) =
-        (Deferred::new(context.engine, program, watches, hindrance), context.id.0);
-    deferred.actor = Some(flushes::actor(context.session, context.engine.peer));
-    let (dialect, excerpt) = (Dialect::Resp(context.session.resp), excerpt(arguments));
-    context.ask(Pause::Deferred(DeferredRequest { deferred, dialect, operation, excerpt }));
+    let attempt = Attempt::of_program(context.engine, program, watches, obstacle);
+    let mut task =
+        CommandTask::new(context.engine, attempt, Dialect::Resp(context.session.resp), context.id.0);
+    task.actor = Some(flushes::actor(context.session, context.engine.peer));
+    task.excerpt = excerpt(arguments);
+    context.spawn(task);
 }
 
 fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -258,17 +205,23 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
     let durable = program.setting.durable;
     let result = if durable { engine.check_durable() } else { Ok(()) };
     let result = result.and_then(|()| transaction.level.map_or(Ok(()), |level| engine.require_level(level)));
-    let result =
-        result.and_then(|()| carry_out(engine, program, Some(&transaction.watched), Manner::First, outcome));
-    session.awaits_sync |= durable && result.is_ok();
-    if let Ok(Some(hindrance)) = result {
-        let (program, watches) = (mem::take(program), mem::take(&mut transaction.watched));
-        session.transaction = Some(transaction);
-        // The reply is written when EXEC runs again.
-        session.set_stage(Stage::Replying);
-        defer(context, arguments, program, watches, hindrance);
-        return Ok(());
-    }
+    let watched = Some(&transaction.watched);
+    let result = result
+        .map_err(Stop::from)
+        .and_then(|()| carry_out(engine, program, watched, Manner::Metered, outcome));
+    session.awaits_sync |= durable && !matches!(result, Err(Stop::Failed(_)));
+    let result = match result {
+        Ok(()) => Ok(()),
+        Err(Stop::Failed(error)) => Err(error),
+        Err(Stop::Retry(obstacle)) => {
+            let (program, watches) = (mem::take(program), mem::take(&mut transaction.watched));
+            session.transaction = Some(transaction);
+            // The reply is written when EXEC runs again.
+            session.set_stage(Stage::Replying);
+            retry(context, arguments, program, watches, obstacle);
+            return Ok(());
+        }
+    };
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
     if result.is_ok() {
         flushes::audit(outcome, || flushes::actor(session, engine.peer));
@@ -295,48 +248,8 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
 #[inline]
 fn wait_for_room(context: &mut Context<'_>) {
     if let Some(query) = context.engine.room_after_program() {
-        context.ask(Pause::Channels(query));
+        context.spawn(ChannelTask::new(query));
     }
-}
-
-/// Counts the error of a command that has run as a program, if that is its reply.
-#[inline]
-pub(crate) fn count_error(engine: &mut Engine, outcome: &Outcome, operation: u16) {
-    if outcome.reply.first() == Some(&b'-') {
-        engine.recorder.error_reply(ErrorKind::State, Some(operation), &outcome.reply);
-    }
-}
-
-/// Counts the errors within the reply of a transaction. They count for no command.
-#[inline]
-pub(crate) fn count_inner_errors(recorder: &mut Recorder, reply: &[u8]) {
-    if reply.first() == Some(&b'*') && reply.contains(&b'-') {
-        errors_in(reply).for_each(|error| recorder.error_reply(ErrorKind::State, None, error));
-    }
-}
-
-/// The lines of the errors in a reply. The bytes of strings are skipped.
-fn errors_in(mut reply: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let lines = std::iter::from_fn(move || {
-        let (line, rest) = reply.split_at(reply.iter().position(|byte| *byte == b'\n')? + 1);
-        let length = match line {
-            [b'$' | b'=', digits @ .., b'\r', b'\n'] => {
-                parse_integer(digits).and_then(|it| usize::try_from(it).ok())
-            }
-            _ => None,
-        };
-        reply = rest.get(length.map_or(0, |bytes| bytes + reply::END.len())..)?;
-        Some(line)
-    });
-    lines.filter(|line| line.starts_with(b"-"))
-}
-
-/// Writes the reply.
-pub(crate) fn reply_with(outcome: &mut Outcome, out: &mut Output) {
-    if outcome.reply.capacity() > KEPT_BYTES_MAX {
-        return out.give(mem::take(&mut outcome.reply));
-    }
-    out.bytes().extend_from_slice(&outcome.reply);
 }
 
 /// Sends the messages, the events and the lines for monitors among these effects, in a cluster.

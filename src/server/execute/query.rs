@@ -25,4 +25,20 @@ pub(crate) enum Query {
     Unblock(u64, Unblocking),
     /// Wait until all workers have finished the requests that they were running without knowing of CLIENT PAUSE.
     PauseKnown,
+    /// Wait until all workers have adopted the present users, and no request of a removed one can take effect.
+    UsersKnown,
+}
+
+impl Query {
+    /// Whether it must be carried out even if nobody gets its reply.
+    pub(crate) const fn has_effect(&self) -> bool {
+        matches!(
+            self,
+            Self::Kill { .. }
+                | Self::ForgetStatistics
+                | Self::Unblock(..)
+                | Self::PauseKnown
+                | Self::UsersKnown
+        )
+    }
 }

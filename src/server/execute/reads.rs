@@ -4,12 +4,12 @@
 //! shared with the store, not copied. [`Read`] computes the reply.
 
 use crate::execute::engine::Engine;
-use crate::execute::hindrance::taken;
+use crate::execute::stop::Stop;
 use crate::net::output::Output;
 use annulus_command::error::WRONG_TYPE;
 use annulus_command::spec::{GET, named};
 use annulus_command::string::versions;
-use annulus_command::{CommandError, Dialect, Read, Reply, begin_value, end_value, write_value};
+use annulus_command::{Dialect, Read, Reply, begin_value, end_value, write_value};
 use annulus_core::cell_size::INLINE_VALUE_BYTES_MAX;
 use annulus_core::config::program::STEPS_ON_WORKER_MAX;
 use annulus_core::config::work::BYTES_PER_STEP;
@@ -17,7 +17,8 @@ use annulus_core::metrics::ErrorKind;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Version};
-use annulus_store::{LiveCell, Need, Patience, ShardTaken, is_long};
+use annulus_store::accessor::WouldBlock;
+use annulus_store::{LiveCell, Need, Patience, is_long};
 
 /// In the place of a number of copied bytes, these say that a read has failed. So a read that succeeds tests nothing
 /// more than whether it has copied much.
@@ -130,20 +131,15 @@ pub(crate) fn read_one(
     read: Read,
     dialect: impl Into<Dialect> + Copy,
     out: &mut Output,
-) -> Result<(), ShardTaken> {
+) -> Result<(), WouldBlock> {
     if matches!(read, Read::Versioned) {
         return read_versioned(engine, hash, key, dialect.into(), out);
     }
     let (now, store) = (engine.clock.wall(), &engine.shared.store);
-    let need = if matches!(read, Read::Exists | Read::Type | Read::Expiry { .. }) {
-        Need::Head
-    } else {
-        Need::Value
-    };
-    let (found, bytes) = store.try_get(
+    let need = if read.needs_only_head() { Need::Head } else { Need::Value };
+    let (found, bytes) = engine.keys().read(
         (hash, key),
         (now, need),
-        engine.patience,
         #[inline(always)]
         move |view| {
             // The time that is left of a key never rises from one worker's reply to another's.
@@ -167,12 +163,7 @@ pub(crate) fn read_one(
 
 /// Leaves a read to a helper if it examines or copies much of a long string.
 #[inline(never)]
-pub(super) fn leave_if_large(
-    engine: &Engine,
-    hash: KeyHash,
-    key: &[u8],
-    read: Read,
-) -> Result<(), CommandError> {
+pub(super) fn leave_if_large(engine: &Engine, hash: KeyHash, key: &[u8], read: Read) -> Result<(), Stop> {
     let bytes_max = STEPS_ON_WORKER_MAX as usize * BYTES_PER_STEP;
     let is_large = |cell: LiveCell<'_>| {
         let is_long_string = cell.value().len() > bytes_max && !cell.value_type().is_collection();
@@ -182,10 +173,8 @@ pub(super) fn leave_if_large(
     if engine.patience == Patience::Sleeps {
         return Ok(());
     }
-    let (store, now) = (&engine.shared.store, engine.clock.wall());
-    let is_large =
-        store.try_get((hash, key), (now, Need::Value), engine.patience, |it| it.is_some_and(is_large));
-    engine.leave_if(is_large.map_err(taken)?)
+    let wanted = (engine.clock.wall(), Need::Value);
+    engine.leave_if(engine.keys().read((hash, key), wanted, |it| it.is_some_and(is_large))?)
 }
 
 /// GETV. Its reply is written in parts, so that a long value is shared as for GET.
@@ -196,12 +185,9 @@ fn read_versioned(
     key: &[u8],
     dialect: Dialect,
     out: &mut Output,
-) -> Result<(), ShardTaken> {
-    let (found, copied_bytes) = engine.shared.store.try_get(
-        (hash, key),
-        (engine.clock.wall(), Need::Value),
-        engine.patience,
-        |view| {
+) -> Result<(), WouldBlock> {
+    let (found, copied_bytes) =
+        engine.keys().read((hash, key), (engine.clock.wall(), Need::Value), |view| {
             let Some(cell) = view else { return (false, answer(out, dialect, &Reply::Nil, None)) };
             if cell.value_type().is_collection() {
                 return (true, fail(out, dialect, WRONG_TYPE));
@@ -210,8 +196,7 @@ fn read_versioned(
             let copied_bytes = answer(out, dialect, &Reply::Value(cell.value()), view);
             reply::bulk(out.bytes(), versions::text(cell.version()).as_bytes());
             (true, copied_bytes)
-        },
-    )?;
+        })?;
     engine.recorder.found(found);
     if copied_bytes > 0 {
         account(engine, const { named("getv").0 }, copied_bytes);
@@ -227,19 +212,14 @@ pub(crate) fn get(
     (space, key): (Space, &[u8]),
     version: RespVersion,
     out: &mut Output,
-) -> Result<(), CommandError> {
+) -> Result<(), Stop> {
     engine.check_key(space, key)?;
-    let (found, bytes) = engine
-        .shared
-        .store
-        .try_get(
-            (hash, key),
-            (engine.clock.wall(), Need::Value),
-            engine.patience,
-            #[inline(always)]
-            move |view| (view.is_some(), answer_value(out, version.into(), view, true)),
-        )
-        .map_err(taken)?;
+    let (found, bytes) = engine.keys().read(
+        (hash, key),
+        (engine.clock.wall(), Need::Value),
+        #[inline(always)]
+        move |view| (view.is_some(), answer_value(out, version.into(), view, true)),
+    )?;
     engine.recorder.found(found);
     if bytes > 0 {
         account(engine, GET.0, bytes);

@@ -7,12 +7,13 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 
+use crate::channels::task::ChannelTask;
 use crate::execute::context::LocalContext;
 use crate::execute::engine::Engine;
-use crate::execute::hindrance::taken;
-use crate::execute::pause::Pause;
 use crate::execute::reads;
+use crate::execute::stop::Stop;
 use crate::net::output::Output;
+use crate::worker::task::Spawn;
 use annulus_command::string::versions;
 use annulus_command::{CommandError, Computed, Dialect, Reply, Update};
 use annulus_core::config::program::STEPS_ON_WORKER_MAX;
@@ -25,11 +26,11 @@ use annulus_value::mutation::{Mutation, NewValue};
 
 /// Stores a value unconditionally.
 #[inline]
-fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), CommandError> {
+fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), Stop> {
     let mutation = Mutation::string(NewValue::Bytes(value), None);
-    let done =
-        engine.shared.store.try_update((hash, key), &mut engine.clock, engine.patience, |_| (mutation, ()));
-    done.map_err(taken)?.map(|_| ()).map_err(CommandError::from)
+    let keys = engine.shared.store.accessor(engine.patience, engine.precedence);
+    keys.update((hash, key), &mut engine.clock, |_| (mutation, ()))??;
+    Ok(())
 }
 
 /// Returns the mutation with its value in `held` if that is a part of `shareable`, so that the store does not copy it.
@@ -71,7 +72,7 @@ pub(crate) fn run(
     key: &[u8],
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
-) -> Result<Change, CommandError> {
+) -> Result<Change, Stop> {
     if local.engine.long_input.is_some() {
         make_room(local, key, update)?;
     }
@@ -83,7 +84,7 @@ pub(crate) fn run(
 
 /// Has a helper evict the many keys that a long value displaces, before the shard of its own key is locked.
 #[cold]
-fn make_room(local: &LocalContext<'_>, key: &[u8], update: &Update<'_>) -> Result<(), CommandError> {
+fn make_room(local: &LocalContext<'_>, key: &[u8], update: &Update<'_>) -> Result<(), Stop> {
     let (engine, store) = (&*local.engine, &local.engine.shared.store);
     if !store.evicts_much_for(engine.long_input.as_ref().map_or(0, Bytes::len)) {
         return Ok(());
@@ -112,11 +113,11 @@ fn run_with_events(
     key: &[u8],
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
-) -> Result<Change, CommandError> {
+) -> Result<Change, Stop> {
     local.engine.publishing.set_due(true);
     let made = change::<true>(local, key, update, parsed_at)?;
     if made == Change::Made && matches!(local.dialect, Dialect::Resp(_)) {
-        *local.pause = local.engine.room_after_program().map(|query| Box::new(Pause::Channels(query)));
+        *local.task = local.engine.room_after_program().map(|query| Spawn::new(ChannelTask::new(query)));
     }
     Ok(made)
 }
@@ -126,16 +127,16 @@ fn change<const ANNOUNCES: bool>(
     key: &[u8],
     update: &Update<'_>,
     parsed_at: Option<WallTime>,
-) -> Result<Change, CommandError> {
+) -> Result<Change, Stop> {
     let LocalContext { engine, out, dialect, hash, .. } = local;
     let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
     let (dialect, mut computed) = (*dialect, Computed::default());
     let (shareable, mut held, mut found_bytes) = (Shareable(engine.long_input.as_ref()), None, None);
     let (store, mut change, events) = (&engine.shared.store, Change::Made, Cell::new([None; 4]));
     let may_leave = update.may_work_much() && !engine.is_helper;
-    let updated = store.update_with_events::<ANNOUNCES, _, 4>(
+    let updated = store.accessor(engine.patience, engine.precedence).update_with_events::<ANNOUNCES, _, 4>(
         (*hash, key),
-        (&mut engine.clock, engine.patience),
+        &mut engine.clock,
         &events,
         |view| {
             let now = now.max(store.time());
@@ -164,7 +165,7 @@ fn change<const ANNOUNCES: bool>(
             }
         },
     );
-    let Updated { answer, version, copied_bytes } = updated.map_err(taken)?.map_err(CommandError::from)?;
+    let Updated { answer, version, copied_bytes } = updated??;
     if change != Change::Made {
         return engine.leave_if(change == Change::Large).map(|()| change);
     }
@@ -175,10 +176,10 @@ fn change<const ANNOUNCES: bool>(
     if update.looks_at_all() {
         engine.charge_bytes(found_bytes.unwrap_or(0));
     }
-    match (dialect, answer?) {
+    match (dialect, answer.map_err(CommandError::from)?) {
         (_, None) => {}
         (Dialect::Native(_), Some(Reply::NotMet { current })) => {
-            return Err(CommandError::ConditionFailed { current });
+            return Err(CommandError::ConditionFailed { current }.into());
         }
         (Dialect::Resp(version), Some(reply)) if matches!(update, Update::Remove { .. }) => {
             annulus_command::write_resp(&versions::delv_reply(&reply), version, out.bytes());
@@ -204,10 +205,10 @@ pub(crate) fn set(
     (space, key): (Space, &[u8]),
     value: &[u8],
     out: &mut Output,
-) -> Result<(), CommandError> {
+) -> Result<(), Stop> {
     engine.check_key(space, key)?;
     if value.len() > engine.shared.settings.value_bytes_max() {
-        return Err(CommandError::ValueTooLarge);
+        return Err(CommandError::ValueTooLarge.into());
     }
     put(engine, hash, key, value)?;
     reply::ok(out.bytes());

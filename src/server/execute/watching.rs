@@ -1,57 +1,60 @@
 //! WATCH on a node with all keys.
 //!
-//! Invariant: the reply comes after every key is watched. A key whose shard is taken, and the keys after it, are tried
-//! again in later turns.
+//! Invariant: the reply comes after every key is watched. If one would block, it and the keys after it are tried again.
 
 use crate::execute::context::Context;
+use crate::execute::continuation::Continuation;
 use crate::execute::engine::Engine;
-use crate::execute::long_running::{LongCommand, Unfinished};
-use crate::execute::pause::Pause;
+use crate::execute::stop::{Obstacle, Stop};
 use crate::net::output::Output;
 use crate::session::Session;
 use crate::session::transaction::Watched;
-use annulus_command::{CommandError, Dialect};
-use annulus_core::config::work::{STEPS_PER_KEY, STEPS_PER_TAKEN_SHARD};
+use annulus_core::config::work::STEPS_PER_KEY;
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
+use annulus_store::accessor::WouldBlock;
 use annulus_value::budget::Progress;
 
-/// What there is to watch of a key; `None` if its shard is taken.
-fn look(engine: &mut Engine, key: &[u8]) -> Option<Watched> {
+/// What there is to watch of a key.
+fn look(engine: &mut Engine, key: &[u8]) -> Result<Watched, WouldBlock> {
     let store = &engine.shared.store;
-    let found = store.watch((store.hash(key), key), &mut engine.clock, engine.patience).ok();
-    engine.budget.charge(if found.is_some() { STEPS_PER_KEY } else { STEPS_PER_TAKEN_SHARD });
-    found.map(|found| found.map_or_else(Watched::Absent, Watched::Version))
+    let found = store
+        .accessor(engine.patience, engine.precedence)
+        .watch((store.hash(key), key), &mut engine.clock)?;
+    engine.budget.charge(STEPS_PER_KEY);
+    Ok(found.map_or_else(Watched::Absent, Watched::Version))
 }
 
 /// Watches stored keys, and replies.
 pub(super) fn watch(context: &mut Context<'_>, keys: &Arguments<'_>) {
     let transaction = context.session.transaction.get_or_insert_default();
     for (place, key) in keys.iter_from(0, 1).enumerate() {
-        let Some(watched) = look(context.engine, key) else {
-            let keys: Vec<Box<[u8]>> = keys.iter_from(place, 1).map(Box::from).collect();
-            let key_bytes = keys.iter().map(|key| key.len()).sum();
-            let rest = Rest { keys, key_bytes, found: Vec::new() };
-            let rest = Unfinished::new(rest, Dialect::Resp(context.session.resp), context.id.0);
-            return context.ask(Pause::Rest(Box::new(rest)));
-        };
-        transaction.watch(key.into(), |_| watched);
+        match look(context.engine, key) {
+            Ok(watched) => transaction.watch(key.into(), |_| watched),
+            Err(cause) => {
+                let keys: Vec<Box<[u8]>> = keys.iter_from(place, 1).map(Box::from).collect();
+                let key_bytes = keys.iter().map(|key| key.len()).sum();
+                let rest = Rest { keys, key_bytes, found: Vec::new() };
+                return context.local().continue_later(rest, Some(Obstacle::WouldBlock(cause)), Vec::new());
+            }
+        }
     }
     reply::ok(context.out.bytes());
 }
 
-/// The keys from the first taken shard on, and what was found of them so far.
+/// The keys from the first one on that would block, and what was found of them so far.
 struct Rest {
     keys: Vec<Box<[u8]>>,
     key_bytes: usize,
     found: Vec<Watched>,
 }
 
-impl LongCommand for Rest {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, CommandError> {
-        let unseen = &self.keys[self.found.len()..];
-        self.found.extend(unseen.iter().map_while(|key| look(engine, key)));
-        Ok(if self.found.len() == self.keys.len() { Progress::Done } else { Progress::Unfinished })
+impl Continuation for Rest {
+    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
+        for key in &self.keys[self.found.len()..] {
+            self.found.push(look(engine, key)?);
+        }
+        Ok(Progress::Done)
     }
 
     fn change_session(&mut self, session: &mut Session) {

@@ -6,7 +6,7 @@ use annulus_core::config::program::KEPT_BYTES_MAX;
 use annulus_core::types::KeyHash;
 use annulus_program::evaluate::Evaluator;
 use annulus_program::{Microseconds, Outcome, Program};
-use annulus_store::reading::Sighting;
+use annulus_store::reading::Sightings;
 
 /// The state of one worker for programs. Its buffers serve one program after the other.
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(crate) struct Workbench {
     pub(super) hashes: Vec<KeyHash>,
     /// What a program, and what MGET or EXISTS, has read without locks.
     pub(super) copies: Copies,
-    pub(super) sightings: Vec<Sighting>,
+    pub(super) sightings: Sightings,
     pub(super) key: Vec<u8>,
     /// For the stored keys of a command outside database 0.
     pub(crate) words: Option<Box<Words>>,

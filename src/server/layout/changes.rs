@@ -1,17 +1,21 @@
-//! Changes of the cluster that the clients of one worker request, and the surveys of the nodes that they ask for.
+//! The task of a change of the cluster or of its users, and of a survey of the nodes.
 //!
 //! Invariant: every change that is sent on gets an audit line before, and one with its outcome, even if its client has
 //! left by then. A change that moves keys is sent only after the nodes have reported that they have room for them.
 
+use std::mem;
+
+use crate::execute::context::Context;
 use crate::execute::engine::Engine;
-use crate::layout::errands::Errands;
+use crate::execute::flushes::actor;
+use crate::execute::query::Query;
 use crate::shared::cluster::ClusterSnapshot;
 use crate::shared::description::survey::Surveying;
 use crate::shared::events::audit::AuditedChange;
 use crate::shared::messages::{Requester, ToControl};
-use crate::users::shared::{Actor, UserCommand};
-use crate::worker::connection::BySession;
-use crate::worker::connections::Connections;
+use crate::users::shared::{Actor, UserCommand, UserTask};
+use crate::worker::queries::QueryTask;
+use crate::worker::task::{Cancellation, Poll, Task, TaskContext, WhenSilent};
 use annulus_cluster::membership::Liveness;
 use annulus_command::users::User;
 use annulus_command::{CommandError, Dialect};
@@ -19,187 +23,245 @@ use annulus_core::message::description::RingPlan;
 use annulus_core::message::description::survey::{Culprits, Survey};
 use annulus_core::message::settings::ClusterRow;
 use annulus_core::message::topology::{Denial, MirrorChange, RingMembers, Setting, TopologyChange};
+use annulus_core::message::trace::WaitReason;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::space::Spaces;
 use annulus_core::survey::room::refusal;
 use annulus_core::types::NodeNumber;
 use annulus_program::flush_in_words;
 
-/// A survey under way.
-struct PendingSurvey {
-    surveying: Surveying,
-    requester: Requester,
-    /// The change that waits for it; `None` if the client has asked for the survey itself.
-    change: Option<(TopologyChange, RingPlan)>,
-    /// Whether only the reply to a change that was made waits for it.
-    is_confirmation: bool,
-}
+/// The message with the outcome of a change.
+pub(super) type Outcome = (Requester, Result<(), CommandError>);
 
-/// What the clients of this worker wait for.
-#[derive(Default)]
-pub(crate) struct Changes {
-    surveys: Vec<PendingSurvey>,
-    /// The changes whose outcome is not known yet, each with the id of its client's session.
-    open: Vec<(u64, AuditedChange)>,
-    /// The sessions among those that set keyspace notifications. Other nodes announce the next writes of such a client,
-    /// so its reply waits for a round trip to each node, behind the entry of the log.
-    notifying: Vec<u64>,
-    pub(crate) errands: Errands,
-}
-
-impl Changes {
-    /// A change of users, as the line with its outcome names it.
-    pub(crate) fn of_users(command: &UserCommand, Actor { user, peer }: Actor) -> AuditedChange {
-        let (category, what) = match command {
-            UserCommand::Set { name, .. } => ("setuser", name.clone()),
-            UserCommand::Delete { names } => ("deluser", names.join(" ")),
-        };
-        AuditedChange { category, user, client: peer, what }
+impl Context<'_> {
+    /// Changes the topology, if the nodes have room for the keys that the change brings them.
+    pub(crate) fn change_topology(&mut self, command: TopologyChange) {
+        self.request_topology(command, false);
     }
 
-    /// Remembers a change until its outcome comes.
-    pub(crate) fn expect(&mut self, requester: Requester, change: AuditedChange) {
-        self.open.push((requester.client.session, change));
+    /// The same. With `force` the nodes are not asked for their room.
+    pub(crate) fn request_topology(&mut self, command: TopologyChange, force: bool) {
+        self.spawn(Change::new(self, Step::Topology { command, force }));
     }
 
-    /// Begins a change of the topology. With `force` the nodes are not asked for their room.
-    pub(crate) fn request(
-        &mut self,
-        engine: &mut Engine,
-        connections: &mut Connections,
-        (requester, Actor { user, peer }): (Requester, Actor),
+    pub(crate) fn change_users(&mut self, command: UserCommand) {
+        self.spawn(Change::new(self, Step::Users(command)));
+    }
+
+    /// Replies with the states of all nodes.
+    pub(crate) fn survey(&mut self) {
+        self.spawn(StatusSurvey(None));
+    }
+}
+
+enum Step {
+    Topology {
         command: TopologyChange,
         force: bool,
-    ) {
-        let Some(snapshot) = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
-            return self.finish(engine, connections, requester, Err(CommandError::NoCluster));
+    },
+    Users(UserCommand),
+    /// The nodes are asked whether they have room.
+    Surveys(Surveying, TopologyChange, RingPlan),
+    AwaitsOutcome,
+    /// Other nodes announce the next writes of a client that has set keyspace notifications, so its reply waits for a
+    /// round trip to each node, behind the entry of the log.
+    Confirms(Surveying),
+    /// The reply to a removal of users waits until none of their requests can take effect on this node.
+    Closes(QueryTask),
+}
+
+/// The task of a change.
+struct Change {
+    step: Step,
+    actor: Actor,
+    /// What its session was when the request was checked.
+    is_provisional: bool,
+    /// The change as the line with its outcome names it, once it has begun.
+    audited: Option<AuditedChange>,
+    sets_notifications: bool,
+    /// The number to reply with; `None` stands for OK.
+    count: Option<u32>,
+}
+
+impl Change {
+    fn new(context: &Context<'_>, step: Step) -> Self {
+        Self {
+            sets_notifications: matches!(
+                step,
+                Step::Topology { command: TopologyChange::Set(Setting::NotifyKeyspaceEvents(_)), .. }
+            ),
+            step,
+            actor: actor(context.session, context.engine.peer),
+            is_provisional: context.session.login.is_provisional,
+            audited: None,
+            count: None,
+        }
+    }
+
+    fn audit(&mut self, category: &'static str, what: String) -> &AuditedChange {
+        self.audited.insert(AuditedChange {
+            category,
+            user: self.actor.user.clone(),
+            client: self.actor.peer,
+            what,
+        })
+    }
+
+    fn begin(&mut self, context: &mut TaskContext<'_>, command: TopologyChange, force: bool) -> Poll {
+        let Some(snapshot) = context.engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
+            return self.finish(context, Err(CommandError::NoCluster));
         };
         let is_forced = force || matches!(command, TopologyChange::SetForced(_));
-        let what = in_words(&snapshot, &command) + if is_forced { " (forced)" } else { "" };
-        let change = AuditedChange { category: "cluster", user, client: peer, what };
-        change.requested();
-        self.expect(requester, change);
-        if let TopologyChange::Set(Setting::NotifyKeyspaceEvents(_)) = command {
-            self.notifying.push(requester.client.session);
-        }
-        match snapshot.topology.plan_that_needs_room(&command).filter(|_| !force) {
-            Some(plan) => self.survey(engine, connections, requester, Some((command, plan))),
-            None => self.send(engine, connections, requester, command),
-        }
-    }
-
-    /// Asks all nodes for their states.
-    pub(crate) fn survey(
-        &mut self,
-        engine: &mut Engine,
-        connections: &mut Connections,
-        requester: Requester,
-        change: Option<(TopologyChange, RingPlan)>,
-    ) {
-        let cluster = engine.shared.cluster.as_ref();
-        match cluster.and_then(|cluster| Surveying::begin(cluster, engine.now, Some(requester.worker))) {
-            Some(surveying) => {
-                self.surveys.push(PendingSurvey { surveying, requester, change, is_confirmation: false });
-            }
-            None => self.finish(engine, connections, requester, Err(CommandError::ControlOverloaded)),
-        }
-    }
-
-    #[inline]
-    pub(crate) const fn has_surveys(&self) -> bool {
-        !self.surveys.is_empty() || self.errands.are_asking()
-    }
-
-    /// Goes on with the surveys that are over.
-    #[cold]
-    pub(crate) fn attend(&mut self, engine: &mut Engine, connections: &mut Connections) {
-        self.errands.attend(engine, connections);
-        let now = engine.now;
-        let over: Vec<_> = self.surveys.extract_if(.., |pending| pending.surveying.is_over(now)).collect();
-        for PendingSurvey { surveying, requester, change, is_confirmation } in over {
-            if is_confirmation {
-                self.finish(engine, connections, requester, Ok(()));
-                continue;
-            }
-            let survey = surveying.finish(&engine.shared, now);
-            let Some((command, plan)) = change else {
-                answer_survey(engine, connections, requester, survey);
-                continue;
-            };
-            match survey.lack_of_room(&plan) {
-                None => self.send(engine, connections, requester, command),
-                Some(lack) => {
-                    let error = CommandError::Denied(Denial::OutOfBounds(refusal(&lack)));
-                    self.finish(engine, connections, requester, Err(error));
-                }
-            }
-        }
+        self.audit("cluster", in_words(&snapshot, &command) + if is_forced { " (forced)" } else { "" })
+            .requested();
+        let Some(plan) = snapshot.topology.plan_that_needs_room(&command).filter(|_| !force) else {
+            return self.send(context, command);
+        };
+        let Some(surveying) = begin_survey(context) else {
+            return self.finish(context, Err(CommandError::ControlOverloaded));
+        };
+        self.step = Step::Surveys(surveying, command, plan);
+        context.wait_for_worker(WaitReason::Cluster)
     }
 
     /// Asks the control thread for a change, and for its outcome.
-    fn send(
-        &mut self,
-        engine: &mut Engine,
-        connections: &mut Connections,
-        requester: Requester,
-        command: TopologyChange,
-    ) {
-        let cluster = engine.shared.cluster.as_ref();
-        if cluster.is_none_or(|cluster| cluster.control.send(ToControl::Ask(command, requester)).is_err()) {
-            self.finish(engine, connections, requester, Err(CommandError::ControlOverloaded));
+    fn send(&mut self, context: &mut TaskContext<'_>, command: TopologyChange) -> Poll {
+        let request = ToControl::Ask(command, context.requester(self.is_provisional));
+        if context.engine.shared.cluster.as_ref().is_none_or(|cluster| cluster.control.send(request).is_err())
+        {
+            return self.finish(context, Err(CommandError::ControlOverloaded));
         }
+        Poll::Wait(WaitReason::Cluster)
     }
 
-    /// Logs the outcome of a change, and tells its client.
-    pub(crate) fn finish(
-        &mut self,
-        engine: &mut Engine,
-        connections: &mut Connections,
-        requester @ Requester { client, count, worker, .. }: Requester,
-        outcome: Result<(), CommandError>,
-    ) {
-        if self.errands.handle_outcome(engine, connections, requester, &outcome) {
-            return;
+    fn send_users(&mut self, context: &mut TaskContext<'_>, command: UserCommand) -> Poll {
+        let (category, what) = match &command {
+            UserCommand::Set { name, .. } => ("setuser", name.clone()),
+            UserCommand::Delete { names } => ("deluser", names.join(" ")),
+        };
+        let task = UserTask::Change(command, context.requester(self.is_provisional), self.actor.clone());
+        if !context.engine.shared.users.send(task) {
+            return self.finish(context, Err(CommandError::ControlOverloaded));
         }
-        if self.notifying.extract_if(.., |session| *session == client.session).count() > 0
-            && let (Ok(()), Some(cluster)) = (&outcome, &engine.shared.cluster)
-            && let Some(surveying) = Surveying::begin(cluster, engine.now, Some(worker))
-        {
-            return self.surveys.push(PendingSurvey {
-                surveying,
-                requester,
-                change: None,
-                is_confirmation: true,
-            });
-        }
-        if let Some(place) = self.open.iter().position(|(id, _)| *id == client.session) {
-            let (_, change) = self.open.remove(place);
-            // The thread for users logs what it refuses itself.
-            if change.category == "cluster"
-                || !matches!(outcome, Err(CommandError::User(_) | CommandError::Word { .. }))
-            {
-                change.ended(outcome.as_ref().copied());
+        self.audit(category, what);
+        Poll::Wait(WaitReason::Cluster)
+    }
+
+    fn conclude(&mut self, context: &mut TaskContext<'_>, (requester, outcome): Outcome) -> Poll {
+        self.count = requester.count;
+        let confirms = outcome.is_ok() && self.sets_notifications;
+        self.step = match confirms.then(|| begin_survey(context)).flatten() {
+            Some(surveying) => Step::Confirms(surveying),
+            None if outcome.is_ok() && self.count > Some(0) => {
+                Step::Closes(QueryTask::new(Query::UsersKnown))
             }
+            None => return self.finish(context, outcome),
+        };
+        self.poll(context)
+    }
+
+    /// Logs the outcome of the change, and tells its client.
+    fn finish(&mut self, context: &mut TaskContext<'_>, outcome: Result<(), CommandError>) -> Poll {
+        // The thread for users logs what it refuses itself.
+        let is_refused = matches!(outcome, Err(CommandError::User(_) | CommandError::Word { .. }));
+        if let Some(change) = self.audited.take().filter(|change| change.category == "cluster" || !is_refused)
+        {
+            change.ended(outcome.as_ref().copied());
         }
-        // Only RESP has these commands, and their replies are the same in RESP 2 and 3.
-        if let Err(error) = &outcome {
-            engine.recorder.error(error.kind(), None);
-        }
-        connections.answer(engine, client, Dialect::Resp(RespVersion::Two), &outcome.map(|()| count));
+        answer(context, &outcome.map(|()| self.count))
     }
 }
 
-/// Replies to CLUSTER STATUS.
-fn answer_survey(
-    engine: &mut Engine,
-    connections: &mut Connections,
-    requester: Requester,
-    mut survey: Survey,
-) {
+impl Task for Change {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        let now = context.engine.now;
+        match &mut self.step {
+            Step::Surveys(surveying, ..) | Step::Confirms(surveying) if !surveying.is_over(now) => {
+                return context.wait_for_worker(WaitReason::Cluster);
+            }
+            Step::Closes(query) => {
+                if let Some(waits) = query.wait(context) {
+                    return waits;
+                }
+            }
+            _ => {}
+        }
+        match mem::replace(&mut self.step, Step::AwaitsOutcome) {
+            Step::Topology { command, force } => self.begin(context, command, force),
+            Step::Users(command) => self.send_users(context, command),
+            Step::Surveys(surveying, command, plan) => {
+                match surveying.finish(&context.engine.shared, now).lack_of_room(&plan) {
+                    None => self.send(context, command),
+                    Some(lack) => {
+                        self.finish(context, Err(CommandError::Denied(Denial::OutOfBounds(refusal(&lack)))))
+                    }
+                }
+            }
+            Step::AwaitsOutcome => match context.take_message() {
+                Some(outcome) => self.conclude(context, outcome),
+                None => Poll::Wait(WaitReason::Cluster),
+            },
+            Step::Confirms(_) | Step::Closes(_) => self.finish(context, Ok(())),
+        }
+    }
+
+    fn cancel(&mut self, _: &Engine) -> Cancellation {
+        if self.audited.is_some() { Cancellation::Continues } else { Cancellation::Dropped }
+    }
+
+    fn outlives_connection(&self) -> bool {
+        true
+    }
+
+    fn uses_store(&self) -> bool {
+        false
+    }
+}
+
+fn begin_survey(context: &TaskContext<'_>) -> Option<Surveying> {
+    let Engine { shared, now, .. } = &*context.engine;
+    Surveying::begin(shared.cluster.as_ref()?, *now, Some(context.connections.index))
+}
+
+fn answer(context: &mut TaskContext<'_>, outcome: &Result<Option<u32>, CommandError>) -> Poll {
+    if let Err(error) = outcome {
+        context.engine.recorder.error(error.kind(), None);
+    }
+    // Only RESP has these commands, and their replies are the same in RESP 2 and 3.
+    context.answer(Dialect::Resp(RespVersion::Two), outcome)
+}
+
+/// The task of CLUSTER STATUS.
+struct StatusSurvey(Option<Surveying>);
+
+impl Task for StatusSurvey {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        let now = context.engine.now;
+        let Some(surveying) = self.0.take().or_else(|| begin_survey(context)) else {
+            return answer(context, &Err(CommandError::ControlOverloaded));
+        };
+        if !surveying.is_over(now) {
+            self.0 = Some(surveying);
+            return context.wait_for_worker(WaitReason::Cluster);
+        }
+        let survey = surveying.finish(&context.engine.shared, now);
+        answer_survey(context, survey)
+    }
+
+    fn uses_store(&self) -> bool {
+        false
+    }
+
+    fn when_silent(&self) -> WhenSilent {
+        WhenSilent::Skipped
+    }
+}
+
+fn answer_survey(context: &mut TaskContext<'_>, mut survey: Survey) -> Poll {
     let health = survey.health();
     // The seed of key hashes is only for users who may run all of CLUSTER.
     survey.cluster.hash_seed.clear();
-    let user = connections.slab.client(requester.client).and_then(|it| it.session.restricted_user());
+    let user = context.connection().and_then(|it| it.session.restricted_user());
     let reads_keys = user.is_none_or(User::reads_all_keys);
     if !reads_keys {
         for culprits in survey.culprits.values_mut() {
@@ -210,14 +272,13 @@ fn answer_survey(
     // The position of an import is a key, and a node of a large ring has only some keys.
     let has_all = survey.cluster.mirror.is_some()
         || survey.cluster.nodes.len() <= survey.cluster.settings.replication_factor as usize;
-    value["unfinished_import"] = match engine.shared.store.has_unfinished_import() {
+    value["unfinished_import"] = match context.engine.shared.store.has_unfinished_import() {
         false if reads_keys && !has_all => serde_json::Value::Null,
         is_unfinished => is_unfinished.into(),
     };
     value["health"] = serde_json::json!(health);
     let text = value.to_string();
-    connections
-        .end_pause(engine, requester.client, |_, _, output| reply::bulk(output.bytes(), text.as_bytes()));
+    context.reply(|_, _, output| reply::bulk(output.bytes(), text.as_bytes()))
 }
 
 /// A change in the words of `annulus cluster`.

@@ -6,7 +6,7 @@
 //! until it has come round if subscribers wait for what it finds. Neither the search nor a removal spins on a shard.
 
 use crate::execute::engine::Engine;
-use crate::execute::expired_fields::LocalRemovals;
+use crate::execute::expired_fields::{LocalRemovals, Removal};
 use crate::layout::Layout;
 use crate::ring::upkeep::expired_fields::ProposedRemovals;
 use annulus_cluster::background::{Job, OtherWork};
@@ -39,12 +39,9 @@ impl FieldSweep {
         }
     }
 
-    /// Goes on with the removals that wait for a helper or for held keys.
-    pub(super) fn resume(&mut self, engine: &mut Engine, may_write: bool) {
-        if skipping(engine, |engine| self.local.resume(engine, may_write)) {
-            // The worker then sends invalidations.
-            engine.publishing.set_due(true);
-        }
+    /// Takes the removals that go on as tasks.
+    pub(crate) fn take_tasks(&mut self) -> Vec<Removal> {
+        std::mem::take(&mut self.local.new_tasks)
     }
 
     /// A sweeper for a helper, if shards were skipped too often.
@@ -99,7 +96,7 @@ impl FieldSweep {
     }
 }
 
-/// Runs removals that give up at once if their shard is taken. They are then deferred, as requests are.
+/// Runs removals that give up at once if their shard is taken. They then become tasks, as requests do.
 fn skipping<R>(engine: &mut Engine, remove: impl FnOnce(&mut Engine) -> R) -> R {
     let patience = std::mem::replace(&mut engine.patience, Patience::Skips);
     let result = remove(engine);

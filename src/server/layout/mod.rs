@@ -12,7 +12,7 @@ pub(crate) mod field_sweep;
 mod mirror;
 pub(crate) mod passage;
 mod requests;
-mod ring;
+pub(crate) mod ring;
 mod turn;
 
 use std::sync::Arc;

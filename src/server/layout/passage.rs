@@ -3,16 +3,18 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use slab::Slab;
 
-use crate::layout::mirror::monitoring::MonitorRelay;
 use crate::net::link::Wire;
 use crate::net::transport::Transport;
 use crate::net::trunk::TrunkEnd;
+use crate::scheduler::WaitList;
 use crate::session::ConnectionId;
 use crate::session::moved::MovedSession;
 use crate::session::passed::Credentials;
+use crate::shared::Shared;
 use crate::shared::kills::Kill;
 use crate::shared::listing::Listing;
 use crate::shared::mirror::{PrimaryAddress, WorkerRole};
@@ -56,20 +58,17 @@ pub(crate) struct Passing {
     pub(super) is_adopting: bool,
     /// Whether commands of bound sessions may be under way.
     pub(super) has_served: bool,
-    /// The connections whose next request waits for a primary, and since when.
-    pub(super) waiting: Vec<(ConnectionId, Timestamp)>,
+    /// The tasks of the connections whose next request waits for a primary.
+    pub(super) waiting: WaitList,
     /// The clients whose passage this node or their primary is ending.
     pub(super) ending: Vec<ConnectionId>,
     /// The clients whose sessions wait for the next primary.
     pub(super) held: Vec<ConnectionId>,
-    /// In a ring, the clients whose relay is being opened.
-    pub(super) relays: Vec<ConnectionId>,
     pub(super) trunks: Slab<Trunk>,
     /// The connection that becomes this worker's trunk to the primary.
     pub(super) opening: Option<Box<Opening>>,
     /// The number of the last kill that the worker has applied and sent on.
     pub(super) last_kill: u64,
-    pub(super) kill_replies: Vec<KillReply>,
     /// No connection to the primary is opened before this time, because one has failed.
     pub(super) retry_at: Timestamp,
     /// When the worker attends to all this without an event.
@@ -86,14 +85,12 @@ impl Default for Passing {
             closed_in: 0,
             is_adopting: false,
             has_served: false,
-            waiting: Vec::new(),
+            waiting: WaitList::default(),
             ending: Vec::new(),
             held: Vec::new(),
-            relays: Vec::new(),
             trunks: Slab::new(),
             opening: None,
             last_kill: 0,
-            kill_replies: Vec::new(),
             retry_at: Timestamp::default(),
             next_at: NEVER,
         }
@@ -203,14 +200,6 @@ pub(super) struct SentKill {
     pub(super) is_awaited: bool,
 }
 
-/// The reply to a CLIENT KILL, which waits for the other members.
-pub(super) struct KillReply {
-    pub(super) client: ConnectionId,
-    pub(super) kill: Arc<Kill>,
-    pub(super) is_counted: bool,
-    pub(super) until: Timestamp,
-}
-
 /// A connection to the primary whose handshake is not answered yet.
 pub(crate) struct Opening {
     pub(super) wire: Wire,
@@ -253,4 +242,22 @@ pub(crate) struct Upstream {
     pub(super) recall: Recall,
     /// The bytes that have arrived since the recall.
     pub(super) recalled_bytes: usize,
+}
+
+/// While a trunk has this, all workers of the follower make lines.
+pub(super) struct MonitorRelay(Arc<Shared>);
+
+impl MonitorRelay {
+    pub(super) fn new(shared: &Arc<Shared>) -> Self {
+        shared.monitors.relays.fetch_add(1, Ordering::Relaxed);
+        shared.users.review_sessions();
+        Self(Arc::clone(shared))
+    }
+}
+
+impl Drop for MonitorRelay {
+    fn drop(&mut self) {
+        self.0.monitors.relays.fetch_sub(1, Ordering::Relaxed);
+        self.0.users.review_sessions();
+    }
 }

@@ -4,7 +4,6 @@ use std::io;
 use std::time::Duration;
 
 use crate::execute::engine::Engine;
-use crate::layout::field_sweep::FieldSweep;
 use crate::layout::ring::replies;
 use crate::layout::{Frees, Layout};
 use crate::machine::sockets::{Event, Registry};
@@ -13,6 +12,7 @@ use crate::net::link::LINKS;
 use crate::shared::messages::ToLayout;
 use crate::shared::published_view::PublishedView;
 use crate::worker::connections::Connections;
+use crate::worker::task::Host;
 use annulus_core::types::Timestamp;
 
 impl Layout {
@@ -43,19 +43,19 @@ impl Layout {
         }
     }
 
-    /// Decides which clients this node serves, passes on or closes. Unfinished commands delay the end of a role.
+    /// Decides which clients this node serves, passes on or closes. Its tasks may delay the end of a role.
     #[inline]
     pub(crate) fn follow_role(
-        &self,
+        &mut self,
         engine: &mut Engine,
         connections: &mut Connections,
         registry: &Registry,
-        has_unfinished: bool,
     ) {
         if let Self::Mirror(mirror) = self
             && connections.is_role_due(engine, mirror.handle())
         {
-            connections.follow_role(engine, registry, mirror.handle().role(), has_unfinished);
+            let role = mirror.handle().role();
+            connections.follow_role(&mut Host { engine, layout: self, registry }, role);
         }
     }
 
@@ -129,18 +129,11 @@ impl Layout {
         }
     }
 
-    /// Goes on with the programs that wait for a helper or for held keys.
-    pub(crate) fn resume_aside(
-        &mut self,
-        engine: &mut Engine,
-        connections: &mut Connections,
-        fields: &mut FieldSweep,
-    ) {
+    /// Takes the results of the jobs that helpers have run for a ring.
+    pub(crate) fn take_from_helpers(&mut self) {
         if let Self::Ring(ring) = self {
-            return ring.take_from_helpers();
+            ring.take_from_helpers();
         }
-        connections.resume_deferred(engine, self);
-        fields.resume(engine, self.frees(engine, connections) == Frees::Cells);
     }
 
     /// Has the changes committed that replies wait for, and asks to be woken then.
@@ -171,11 +164,11 @@ impl Layout {
         }
     }
 
-    /// Does the periodic work for passed clients: it ends overdue waits for other nodes, and sends a changed timeout.
+    /// Does the periodic work for passed clients: it ends the relays of a node that stops, and sends a changed timeout.
     pub(crate) fn meet_deadlines(&self, engine: &mut Engine, connections: &mut Connections) {
         match self {
             Self::Standalone => {}
-            Self::Ring(_) => connections.attend_relays(engine),
+            Self::Ring(_) => connections.attend_ending(engine.now),
             Self::Mirror(_) => connections.send_idle_timeout(engine),
         }
     }

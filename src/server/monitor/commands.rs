@@ -3,8 +3,8 @@
 use std::num::NonZeroU32;
 
 use crate::channels::execute::ChannelQuery;
+use crate::channels::task::ChannelTask;
 use crate::execute::context::Context;
-use crate::execute::pause::Pause;
 use crate::session::transaction::Stage;
 use annulus_command::CommandError;
 use annulus_command::channels::ChannelError;
@@ -22,6 +22,6 @@ pub(crate) fn monitor(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     if context.session.stage() != Stage::None {
         return Err(ChannelError::MonitorInTransaction.into());
     }
-    context.ask(Pause::Channels(ChannelQuery::Monitor(sample)));
+    context.spawn(ChannelTask::new(ChannelQuery::Monitor(sample)));
     Ok(())
 }

@@ -6,7 +6,7 @@
 use std::num::NonZeroU32;
 
 use crate::execute::engine::Engine;
-use crate::execute::programs::obstacle;
+use crate::execute::preparation::obstacle;
 use crate::monitor::session::ShownTransaction;
 use crate::session::Session;
 use crate::session::transaction::Stage;

@@ -1,24 +1,27 @@
 //! Helpers: the threads that run large programs and wait for shards, while the workers go on with their other clients.
 //!
 //! Invariant: the jobs of a lane begin in their order, on at most a few more threads than there are workers, and a
-//! thread ends when no job waits. Each job belongs to a request that waits for it, which bounds their number. A job
-//! changes the store only under a [`Permit`] of its worker.
+//! thread ends when no job waits. Each job belongs to a request that waits for it, which bounds their number.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 
 use crate::machine::threads;
 use crate::shared::Shared;
 use crate::shared::messages::ToWorker;
 use annulus_core::config::program::SPARE_HELPERS;
+use annulus_core::message::trace::Culprit;
 use annulus_program::script::Interpreter;
 
 type Job = Box<dyn FnOnce(&Arc<Shared>) + Send>;
 
 #[derive(Default)]
 struct Jobs {
-    waiting: VecDeque<Job>,
+    /// With their numbers, which rise.
+    waiting: VecDeque<(u64, Job)>,
+    last_number: u64,
     threads: usize,
 }
 
@@ -31,42 +34,25 @@ pub(crate) enum Lane {
     Brief,
 }
 
-/// Which jobs of a worker may change the store.
-#[derive(Default)]
-struct Permits {
-    /// How often the worker has revoked them.
-    revocations: AtomicU64,
-    in_use: AtomicUsize,
-}
-
-/// The permission of a job to change the store, until its worker [revokes](Helpers::revoke_permits) it.
-#[derive(Clone, Copy)]
-pub(crate) struct Permit {
-    worker: usize,
-    revocations: u64,
-}
-
 /// The helpers of a node.
 pub(crate) struct Helpers {
     /// By their [`Lane`].
     jobs: [Mutex<Jobs>; 2],
-    permits: Box<[Permits]>,
     /// What earlier jobs have compiled. A helper that has waited for shards would otherwise compile under their locks.
     interpreters: Mutex<Vec<Interpreter>>,
-    /// For each worker, whether it has yet to look at what it has put aside.
+    /// The large commands that hold their shards, or are about to.
+    committing: Mutex<Vec<Arc<Culprit>>>,
+    /// For each worker of a ring, whether it has yet to take the results of its jobs.
     is_due: Box<[AtomicBool]>,
-    /// For each worker of a node with all keys, the number of its programs that wait.
-    pub(crate) waiting: Box<[AtomicUsize]>,
 }
 
 impl Helpers {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             jobs: Default::default(),
-            permits: (0..workers).map(|_| Permits::default()).collect(),
             interpreters: Mutex::default(),
+            committing: Mutex::default(),
             is_due: (0..workers).map(|_| AtomicBool::new(false)).collect(),
-            waiting: (0..workers).map(|_| AtomicUsize::new(0)).collect(),
         }
     }
 
@@ -82,41 +68,67 @@ impl Helpers {
         }
     }
 
-    pub(crate) fn permit(&self, worker: usize) -> Permit {
-        Permit { worker, revocations: self.permits[worker].revocations.load(Ordering::SeqCst) }
+    /// Names a large command as the cause of taken shards, until the result is dropped.
+    pub(crate) fn begin_commit<'h>(&'h self, command: &'h Arc<Culprit>) -> Committing<'h> {
+        lock(&self.committing).push(Arc::clone(command));
+        Committing { helpers: self, command }
     }
 
-    /// Calls `change`, unless the permit was revoked.
-    pub(crate) fn with_permit<R>(&self, permit: Permit, change: impl FnOnce() -> R) -> Option<R> {
-        let Permits { revocations, in_use } = &self.permits[permit.worker];
-        in_use.fetch_add(1, Ordering::SeqCst);
-        let result = (revocations.load(Ordering::SeqCst) == permit.revocations).then(change);
-        in_use.fetch_sub(1, Ordering::SeqCst);
-        result
+    /// The large command that holds shards, if exactly one does.
+    pub(crate) fn committing(&self) -> Option<Arc<Culprit>> {
+        if let [only] = &lock(&self.committing)[..] { Some(Arc::clone(only)) } else { None }
     }
 
-    /// Revokes the permits that a worker has given so far. Returns whether none of them is still in use.
-    pub(crate) fn revoke_permits(&self, worker: usize) -> bool {
-        self.permits[worker].revocations.fetch_add(1, Ordering::SeqCst);
-        self.permits[worker].in_use.load(Ordering::SeqCst) == 0
-    }
-
-    /// Whether a worker was [reminded](Shared::remind) since it has last asked.
+    /// Whether a job of a ring's worker has ended since that has last asked.
     pub(crate) fn take_due(&self, worker: usize) -> bool {
         self.is_due[worker].swap(false, Ordering::AcqRel)
     }
 }
 
-/// The result of a job, when it has ended.
-pub(crate) struct Aside<T>(Arc<Mutex<Option<T>>>);
+pub(crate) struct Committing<'h> {
+    helpers: &'h Helpers,
+    command: &'h Arc<Culprit>,
+}
+
+impl Drop for Committing<'_> {
+    fn drop(&mut self) {
+        lock(&self.helpers.committing).retain(|other| !Arc::ptr_eq(other, self.command));
+    }
+}
+
+/// The result of a job, and who waits for it.
+struct Slot<T> {
+    result: Option<T>,
+    waker: Option<Waker>,
+}
+
+/// A job that was given to a helper.
+pub(crate) struct Aside<T> {
+    slot: Arc<Mutex<Slot<T>>>,
+    lane: Lane,
+    number: u64,
+}
 
 impl<T> Aside<T> {
+    /// Its result, if it has ended.
     pub(crate) fn take(&self) -> Option<T> {
-        lock(&self.0).take()
+        lock(&self.slot).result.take()
     }
 
-    pub(crate) fn has_ended(&self) -> bool {
-        lock(&self.0).is_some()
+    /// The same, and otherwise has the waker called when it has.
+    pub(crate) fn poll(&self, waker: &Waker) -> Option<T> {
+        let mut slot = lock(&self.slot);
+        slot.waker = Some(waker.clone());
+        slot.result.take()
+    }
+
+    /// Drops the job unless a helper has begun it, and returns whether it has done so.
+    pub(crate) fn withdraw(&self, helpers: &Helpers) -> bool {
+        let mut jobs = lock(&helpers.jobs[self.lane as usize]);
+        let place = jobs.waiting.binary_search_by_key(&self.number, |(number, _)| *number);
+        let job = place.ok().and_then(|place| jobs.waiting.remove(place));
+        drop(jobs);
+        job.is_some()
     }
 }
 
@@ -125,29 +137,48 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
-    /// Has a helper run a job that may take long, and then remind the `worker`.
+    /// Has a helper run a job for an operation of a ring, and then tell the `worker`.
     pub(crate) fn run_aside<T: Send + 'static>(
         self: &Arc<Self>,
         worker: usize,
         job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
     ) -> Aside<T> {
-        self.run_in_lane(Lane::Long, worker, job)
+        self.queue_job(Lane::Long, job, move |shared| {
+            if !shared.helpers.is_due[worker].swap(true, Ordering::AcqRel) {
+                // If the mailbox is full, the worker finds the flag in its next housekeeping.
+                let _ = shared.mailboxes[worker].send(ToWorker::Aside);
+            }
+        })
     }
 
-    /// Has a helper of this lane run a job, and then remind the `worker`.
+    /// Has a helper of this lane run a job for a task.
     pub(crate) fn run_in_lane<T: Send + 'static>(
         self: &Arc<Self>,
         lane: Lane,
-        worker: usize,
         job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
     ) -> Aside<T> {
-        let result = Arc::new(Mutex::new(None));
-        let (aside, mut jobs) = (Aside(Arc::clone(&result)), lock(&self.helpers.jobs[lane as usize]));
-        jobs.waiting.push_back(Box::new(move |shared| {
-            let ended = job(shared);
-            *lock(&result) = Some(ended);
-            shared.remind(worker);
-        }));
+        self.queue_job(lane, job, |_| {})
+    }
+
+    fn queue_job<T: Send + 'static>(
+        self: &Arc<Self>,
+        lane: Lane,
+        job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
+        then: impl FnOnce(&Self) + Send + 'static,
+    ) -> Aside<T> {
+        let slot = Arc::new(Mutex::new(Slot { result: None, waker: None }));
+        let mut jobs = lock(&self.helpers.jobs[lane as usize]);
+        jobs.last_number += 1;
+        let aside = Aside { slot: Arc::clone(&slot), lane, number: jobs.last_number };
+        let run = move |shared: &Arc<Self>| {
+            let result = Some(job(shared));
+            let earlier = std::mem::replace(&mut *lock(&slot), Slot { result, waker: None });
+            if let Some(waker) = earlier.waker {
+                waker.wake();
+            }
+            then(shared);
+        };
+        jobs.waiting.push_back((aside.number, Box::new(run)));
         if jobs.threads < self.mailboxes.len() + SPARE_HELPERS {
             jobs.threads += 1;
             drop(jobs);
@@ -164,7 +195,7 @@ impl Shared {
     fn help(self: &Arc<Self>, lane: Lane) {
         loop {
             let mut jobs = lock(&self.helpers.jobs[lane as usize]);
-            let Some(job) = jobs.waiting.pop_front() else {
+            let Some((_, job)) = jobs.waiting.pop_front() else {
                 jobs.threads -= 1;
                 return;
             };
@@ -172,28 +203,4 @@ impl Shared {
             job(self);
         }
     }
-
-    /// Reminds the workers that have programs which wait, because some keys have become free.
-    pub(crate) fn remind_waiting(&self) {
-        let waits = |worker: &usize| self.helpers.waiting[*worker].load(Ordering::SeqCst) > 0;
-        (0..self.mailboxes.len()).filter(waits).for_each(|worker| self.remind(worker));
-    }
-
-    /// Has a worker look at the programs that it has put aside.
-    pub(crate) fn remind(&self, worker: usize) {
-        if !self.helpers.is_due[worker].swap(true, Ordering::AcqRel) {
-            // If the mailbox is full, the worker finds the flag in its next housekeeping.
-            let _ = self.mailboxes[worker].send(ToWorker::Aside);
-        }
-    }
-}
-
-#[test]
-fn a_worker_knows_when_no_job_changes_the_store_any_more() {
-    let helpers = Helpers::new(2);
-    let (early, other) = (helpers.permit(0), helpers.permit(1));
-    assert_eq!(helpers.with_permit(early, || helpers.revoke_permits(0)), Some(false), "it is in use");
-    assert_eq!(helpers.with_permit(early, || ()), None);
-    assert!(helpers.revoke_permits(0));
-    assert!([other, helpers.permit(0)].iter().all(|permit| helpers.with_permit(*permit, || ()).is_some()));
 }

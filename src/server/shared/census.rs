@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crossbeam::queue::ArrayQueue;
 
 use crate::net::mailbox::Mailbox;
+use crate::scheduler::commit::CommitState;
 use crate::session::client_filter::ClientFilter;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::messages::{ToControl, ToWorker};
@@ -55,6 +56,8 @@ pub(crate) struct Collected {
     pub(crate) killed: Vec<u64>,
     /// Whether each client that was to be unblocked was blocked.
     pub(crate) unblocked: Vec<bool>,
+    /// The commits that helpers are still making for clients that were closed.
+    pub(crate) commits: Vec<Arc<CommitState>>,
 }
 
 impl Collected {
@@ -63,6 +66,7 @@ impl Collected {
             ours.merge(theirs);
         }
         self.slow.extend(other.slow);
+        self.commits.extend(other.commits);
         self.key_samples.extend(other.key_samples);
         self.heaviest.extend(other.heaviest);
         self.lists.iter_mut().zip(other.lists).for_each(|(ours, theirs)| ours.extend(theirs));

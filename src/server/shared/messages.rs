@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::machine::sockets::TcpStream;
 use crate::net::stream::Stream;
-use crate::session::ConnectionId;
+use crate::scheduler::TaskId;
 use crate::shared::census::{Census, ClusterSearch};
 use crate::shared::listing::Listing;
 use crate::shared::published_view::PublishedView;
@@ -59,8 +59,10 @@ pub(crate) enum ToWorker {
     Channels,
     /// A batch of notices about blocked clients.
     Notices(Vec<u8>),
-    /// A program that you have put aside may be able to go on.
+    /// A helper has ended a job of your part in the ring.
     Aside,
+    /// The wakers of some of your tasks were called.
+    Woken,
     /// Users have changed.
     UsersChanged,
     /// Check whether the node is stopping.
@@ -100,11 +102,11 @@ pub(crate) enum ToControl {
     Stop,
 }
 
-/// A connection that waits for an outcome.
+/// A task that waits for an outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Requester {
     pub(crate) worker: usize,
-    pub(crate) client: ConnectionId,
+    pub(crate) task: TaskId,
     /// The number to reply with if the change is made; `None` stands for OK.
     pub(crate) count: Option<u32>,
     /// Whether its request was allowed by users that may lack the changes made while the node was down.

@@ -13,7 +13,6 @@ pub(crate) mod events;
 pub(crate) mod found_store;
 pub(crate) mod freeing;
 mod frequent_keys;
-pub(crate) mod holds;
 pub(crate) mod kept_settings;
 pub(crate) mod key_samples;
 pub(crate) mod kills;
@@ -145,7 +144,6 @@ pub(crate) struct Shared {
     pub(crate) frequent_keys: frequent_keys::FrequentKeys,
     pub(crate) freeing: Freeing,
     pub(crate) helpers: aside::Helpers,
-    pub(crate) holds: holds::Holds,
     pub(crate) programs: programs::Programs,
     pub(crate) answer_script: AnswerScript,
     pub(crate) saving: Saving,
@@ -274,7 +272,6 @@ impl Shared {
     /// Sets which keyspace notifications are published. While any are, no command takes a shortcut.
     pub(crate) fn set_notifications(&self, classes: EventClasses) {
         self.store.set_announced(classes);
-        self.holds.set_diverting(self.store.announcements().are_on());
     }
 
     /// Begins or extends a pause of clients, and tells the workers.

@@ -12,7 +12,6 @@ use crate::machine::sockets::Events;
 use crate::net::tap::Tap;
 use crate::ring::Finished;
 use crate::session::ConnectionId;
-use crate::session::readiness::Readiness;
 use crate::shared::slow_log::cut;
 use crate::trace::worker::Tracer;
 use crate::worker::connection::{BySession, Connection};
@@ -24,7 +23,8 @@ use annulus_core::message::trace::{ConnectionStep, TraceRecord, UsedKey, Work};
 
 /// Whether a connection waits for a command on this node: one that takes several turns, a query, or a blocking one.
 fn has_unfinished(connection: &Connection) -> bool {
-    !matches!(connection.session.readiness, Readiness::Ready | Readiness::BehindSaving)
+    connection.session.readiness.waits()
+        && !connection.session.readiness.is_behind_commit()
         && connection.pending_replies.as_ref().is_none_or(|pending| pending.is_empty())
 }
 

@@ -163,7 +163,7 @@ fn forget(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
     match passing_member(&context.engine.shared, context.session.id) {
         Some(member) => {
             let errand = Errand::asking(vec![member], MemberQuestion::ForgetStalls(events));
-            context.ask(Errand { number: Some(count), ..errand });
+            context.run_errand(Errand { number: Some(count), ..errand });
         }
         None => context.reply(&Reply::Integer(count)),
     }

@@ -16,7 +16,7 @@ use crate::worker::connections::Connections;
 use annulus_command::tracking_error::TrackingError;
 
 impl Connections {
-    /// Removes closed clients, answers the searches of all workers, and lets the queries go on whose search has ended.
+    /// Removes closed clients, answers the searches of all workers, and wakes the tasks whose search has ended.
     pub(crate) fn prepare_tracking(&mut self, engine: &mut Engine) {
         let searches = mem::take(&mut engine.shared.tracking.notices(self.index).searches);
         if !searches.is_empty() {
@@ -36,7 +36,9 @@ impl Connections {
         }
         let ended =
             tracking.searching.extract_if(.., |(_, search)| search.unanswered.load(Ordering::Acquire) == 0);
-        self.channels.asked.extend(ended.map(|(asked, _)| asked));
+        for (task, _) in ended {
+            self.tasks.wake(task);
+        }
     }
 
     /// Switches tracking on for a client, or gives it other options.

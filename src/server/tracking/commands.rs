@@ -6,8 +6,8 @@
 use bytes::Bytes;
 
 use crate::channels::execute::ChannelQuery;
+use crate::channels::task::ChannelTask;
 use crate::execute::context::Context;
-use crate::execute::pause::Pause;
 use crate::session::transaction::Stage;
 use crate::tracking::session::{Exception, Mode, Tracking, redirection};
 use annulus_command::error::capitals;
@@ -121,7 +121,7 @@ pub(crate) fn track(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
     };
     let (exception, skips_own) = (Exception::None, options.skips_own);
     let tracking = Tracking { mode, exception, skips_own, redirection, is_broken: false, prefixes };
-    context.ask(Pause::Channels(ChannelQuery::Track(Box::new(tracking), None)));
+    context.spawn(ChannelTask::new(ChannelQuery::Track(Box::new(tracking), None)));
     Ok(())
 }
 

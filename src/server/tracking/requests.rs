@@ -4,7 +4,6 @@
 //! with all keys a client is told of all earlier changes before each reply, and of its own ones right behind it.
 
 use crate::execute::engine::Engine;
-use crate::execute::pause::Pause;
 use crate::net::output::Output;
 use crate::ring::{Finished, KeptReply};
 use crate::session::ConnectionId;
@@ -15,6 +14,7 @@ use crate::worker::admission::Later;
 use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
+use crate::worker::task::Spawn;
 use crate::worker::transactions::behind_level;
 use annulus_command::spec::{CommandId, Flags, ProgramCommand, SET, Spec, Subject, entry, find, named};
 use annulus_core::config::tracking::COMMAND_KEYS_MAX;
@@ -63,7 +63,7 @@ impl Ran<'_> {
         output: &mut Output,
         (request, is_refused): (&Request, bool),
         (stage, sequence): (Stage, u64),
-        result: &Result<Option<Box<Pause>>, Later>,
+        result: &Result<Option<Box<Spawn>>, Later>,
     ) {
         Store::set_author(None);
         let Ok(query) = result else { return };

@@ -9,9 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use crate::channels::execute::ChannelQuery;
-use crate::channels::worker::ChannelRequest;
 use crate::execute::engine::Engine;
+use crate::scheduler::TaskId;
 use crate::tracking::shared::{Recipient, Search};
 
 use coverage::Coverage;
@@ -24,8 +23,8 @@ pub(crate) struct WorkerTracking {
     pub(super) follows: bool,
     /// The slots of clients that have tracked and were closed.
     pub(super) closed: Vec<usize>,
-    /// The queries that wait until all workers have searched for their recipients.
-    pub(super) searching: Vec<(ChannelRequest, Arc<Search>)>,
+    /// The tasks that wait until all workers have searched for their recipients.
+    pub(super) searching: Vec<(TaskId, Arc<Search>)>,
     /// The connections to which invalidations are redirected, and those among them for which some wait.
     pub(super) recipients: BTreeMap<usize, Arc<Recipient>>,
     pub(super) due_recipients: BTreeSet<usize>,
@@ -37,25 +36,25 @@ impl WorkerTracking {
         self.recipients.contains_key(&slot)
     }
 
-    /// Has all workers search for the recipient that a query names; returns the query if it names none.
-    pub(crate) fn search(&mut self, engine: &Engine, mut asked: ChannelRequest) -> Option<ChannelRequest> {
-        let ChannelQuery::Track(tracking, search) = &mut asked.query else { return Some(asked) };
-        if tracking.redirection == 0 {
-            return Some(asked);
+    /// Has all workers search for the recipient with this id, if that names one, and wakes the task at the end.
+    pub(crate) fn search(&mut self, engine: &Engine, recipient: u64, task: TaskId) -> Option<Arc<Search>> {
+        if recipient == 0 {
+            return None;
         }
         let workers = engine.shared.mailboxes.len();
-        let search = Arc::clone(search.insert(Arc::new(Search {
-            session: tracking.redirection,
+        let search = Arc::new(Search {
+            session: recipient,
             asker: engine.publishing.worker as u16,
             unanswered: workers.into(),
             found: OnceLock::new(),
             _survey: engine.shared.clients.moves.begin_survey(),
-        })));
+        });
         (0..workers)
             .for_each(|worker| engine.shared.tracking.notices(worker).searches.push(Arc::clone(&search)));
         engine.wake_for_messages(0..workers as u16);
-        self.searching.push((asked, search));
-        None
+        engine.publishing.set_due(true);
+        self.searching.push((task, Arc::clone(&search)));
+        Some(search)
     }
 
     /// Records that a connection is closed.

@@ -8,7 +8,6 @@ use ring::rand::{SecureRandom, SystemRandom};
 use crate::execute::context::Context;
 use crate::execute::engine::Engine;
 use crate::execute::errand::{Errand, living_members};
-use crate::execute::pause::Pause;
 use crate::users::password::Account;
 use crate::users::shared::UserCommand;
 use annulus_command::Reply;
@@ -113,7 +112,7 @@ pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
         Asked::WhoAmI => reply::bulk(context.out.bytes(), context.session.user_name().as_bytes()),
         Asked::Delete => {
             let names = texts(arguments)?;
-            context.ask(Pause::ChangeUsers(UserCommand::Delete { names }));
+            context.change_users(UserCommand::Delete { names });
         }
         Asked::Set => {
             let mut rules = texts(arguments)?;
@@ -130,7 +129,7 @@ pub(crate) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
                     rule.as_bytes(),
                 ));
             }
-            context.ask(Pause::ChangeUsers(UserCommand::Set { name, rules }));
+            context.change_users(UserCommand::Set { name, rules });
         }
         Asked::Get => match context.engine.shared.users.current().get(&arguments[2]) {
             Some(account) => context.reply(&describe(context.engine, &account.user)),
@@ -160,7 +159,7 @@ pub(crate) fn require_password(context: &mut Context<'_>, password: &[u8]) -> Re
         }
         password => vec!["resetpass".into(), format!(">{password}")],
     };
-    context.ask(Pause::ChangeUsers(UserCommand::Set { name: DEFAULT_USER.into(), rules }));
+    context.change_users(UserCommand::Set { name: DEFAULT_USER.into(), rules });
     Ok(())
 }
 
@@ -299,7 +298,7 @@ fn log(context: &mut Context<'_>, argument: Option<&[u8]>) -> Result<(), Command
     match (living_members(shared), count) {
         (Some(members), _) => {
             let question = count.map_or(MemberQuestion::ForgetRefusals, MemberQuestion::Refusals);
-            context.ask(Errand::asking(members, question));
+            context.run_errand(Errand::asking(members, question));
         }
         (None, Some(count)) => {
             context.reply(&describe_refusals(&shared.users.logged_refusals(context.engine.now, count)));

@@ -3,9 +3,10 @@
 use std::sync::{Arc, Weak};
 
 use crate::execute::engine::Engine;
-use crate::execute::pause::Pause;
 use crate::session::Session;
+use crate::users::login_task::{LoginTask, count_denial};
 use crate::users::shared::{Login, LoginReply, UserRegistry};
+use crate::worker::task::Spawn;
 use annulus_command::CommandError;
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::PASSWORD_BYTES_MAX;
@@ -14,14 +15,15 @@ use annulus_core::config::users::RULE_BYTES_MAX;
 /// Logs in the client whose request is running; returns what to reply.
 ///
 /// # Errors
-/// The query that replies later: the password must be hashed, or is wrong.
+/// The task that replies later: the password must be hashed, or is wrong.
 pub(crate) fn log_in(
-    &Engine { ref shared, peer, now, .. }: &Engine,
+    engine: &mut Engine,
     session: &mut Session,
     user: &[u8],
     guess: &[u8],
     reply: LoginReply,
-) -> Result<LoginReply, Box<Pause>> {
+) -> Result<LoginReply, Box<Spawn>> {
+    let Engine { ref shared, peer, now, .. } = *engine;
     // What is longer than any password and its line break is wrong, whatever follows.
     let guess = &guess[..guess.len().min(PASSWORD_BYTES_MAX + 3)];
     let users @ UserRegistry { password, wrong_passwords, .. } = &shared.users;
@@ -54,7 +56,7 @@ pub(crate) fn log_in(
             let (user, password) = (user.into(), guess.into());
             let (asked_at, client) = (now, Weak::new());
             let login = Login { user, password, peer, asked_at, reply, error, client };
-            return Err(Box::new(Pause::Login(Box::new(login))));
+            return Err(Spawn::new(LoginTask::Unchecked(Box::new(login))));
         }
     };
     match (checked, account) {
@@ -63,7 +65,10 @@ pub(crate) fn log_in(
             session.log_in(Arc::clone(account));
             Ok(reply)
         }
-        (Err(at), _) => Err(Box::new(Pause::Denied { at, user: user.into(), reply, error })),
+        (Err(at), _) => {
+            count_denial(engine, &error);
+            Err(Spawn::new(LoginTask::Denied { at, user: Some(user.into()), reply, error }))
+        }
         (Ok(()), None) => unreachable!("no password of an unknown user is right"),
     }
 }

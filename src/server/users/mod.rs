@@ -8,6 +8,7 @@ mod attend;
 pub(crate) mod commands;
 pub(crate) mod execute;
 pub(crate) mod file;
+mod login_task;
 pub(crate) mod password;
 pub(crate) mod session;
 pub(crate) mod shared;

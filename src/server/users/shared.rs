@@ -537,7 +537,7 @@ impl AuditLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::ConnectionId;
+    use crate::scheduler::TaskId;
     use annulus_core::config::users::LOGINS_SWEPT_MIN;
     use annulus_core::message::topology::UserRules;
 
@@ -589,12 +589,8 @@ mod tests {
     #[test]
     fn a_login_waits_for_one_of_each_other_address_and_a_change_for_none() {
         let registry = UserRegistry::new(UserTable::default(), true, None);
-        let requester = |session| Requester {
-            worker: 0,
-            client: ConnectionId { slot: 0, session },
-            count: None,
-            is_provisional: false,
-        };
+        let requester =
+            |session| Requester { worker: 0, task: TaskId(session), count: None, is_provisional: false };
         let login = |user: &str, address: &str, session| {
             let (user, peer) = (user.into(), Some(address.parse().expect("an address")));
             let (password, asked_at, reply) = (Vec::new(), Timestamp(0), LoginReply::Ok);
@@ -605,9 +601,7 @@ mod tests {
             )
         };
         let next = || match registry.next_task(Duration::ZERO) {
-            Some(UserTask::Login(_, requester) | UserTask::Change(_, requester, _)) => {
-                Some(requester.client.session)
-            }
+            Some(UserTask::Login(_, requester) | UserTask::Change(_, requester, _)) => Some(requester.task.0),
             Some(UserTask::Stop | UserTask::ChangeAgain(..)) | None => None,
         };
         // However many names and ports the guesses have.

@@ -1,22 +1,9 @@
-//! What a worker keeps about users and logins.
-
-use crate::session::ConnectionId;
-use annulus_command::{CommandError, Dialect};
-use annulus_core::types::Timestamp;
-
-/// A delayed error.
-pub(crate) struct Denied {
-    pub(crate) at: Timestamp,
-    pub(crate) client: ConnectionId,
-    pub(crate) dialect: Dialect,
-    pub(crate) error: CommandError,
-}
+//! What a worker keeps about users.
 
 #[derive(Default)]
 pub(crate) struct WorkerUsers {
     /// The version of the users that the sessions have.
     pub(super) version: u64,
-    pub(crate) denied: Vec<Denied>,
 }
 
 impl WorkerUsers {

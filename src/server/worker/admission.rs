@@ -15,6 +15,7 @@ use crate::session::transaction::Stage;
 use crate::users::shared::refused;
 use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::connection::Connection;
+use crate::worker::connections::Connections;
 use crate::worker::transactions;
 use annulus_command::channels::{ChannelError, refusal_of_subscriber};
 use annulus_command::monitor::is_refused_of_monitor;
@@ -47,6 +48,7 @@ pub(crate) enum Reason {
 }
 
 /// Why a request cannot run yet.
+#[derive(Clone, Copy)]
 pub(crate) enum Later {
     /// It must wait for earlier ones.
     Replies(Until),
@@ -64,14 +66,18 @@ impl From<Reason> for Admission {
 }
 
 impl Later {
-    /// Has the session wait.
-    pub(super) fn begin(self, engine: &mut Engine, session: &mut Session) {
+    /// Has the connection wait. Returns `false` if its request can be judged again at once.
+    #[inline(never)]
+    pub(super) fn begin(self, engine: &mut Engine, connections: &mut Connections, slot: usize) -> bool {
         engine.ends_turn = false;
-        session.readiness.wait(match self {
-            Self::Replies(until) => Readiness::BehindReplies(until),
-            Self::Gate => Readiness::AtGate,
-            Self::ClientPause => Readiness::HeldBack,
-        });
+        match self {
+            Self::Replies(until) => {
+                connections.slab[slot].session.readiness.wait(Readiness::BehindReplies(until));
+            }
+            Self::Gate => return !connections.admit(engine, slot),
+            Self::ClientPause => connections.hold_back(engine, slot),
+        }
+        true
     }
 }
 

@@ -3,19 +3,18 @@
 //! Invariant: such a request stays in its connection's input, and is judged anew after each change of the pause. A
 //! request that has begun is never held back. A pause holds only the clients that this node serves itself.
 
-use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::admin::ends_pause;
 use crate::execute::engine::Engine;
 use crate::session::Session;
-use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::shared::Shared;
 use crate::shared::client_pause::Paused;
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::connection::{BySession, Connection};
 use crate::worker::connections::Connections;
+use crate::worker::task::{Poll, Task, TaskContext};
 use crate::worker::transactions::behind_level;
 use annulus_command::functions::{changes_libraries, function_key};
 use annulus_command::spec::{Code, NodeCommand, ProgramCommand, Spec, Subject, entry, find};
@@ -120,49 +119,56 @@ fn native_writes(request: &NativeRequest<'_>, limits: &FrameLimits) -> bool {
     }
 }
 
+/// The task of a connection whose next request is held back.
+struct HeldBack(Arc<Shared>);
+
+impl Task for HeldBack {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        if !context.connections.held_back.contains(context.id) {
+            return Poll::Done;
+        }
+        // A request whose client has left, or whose node stops, is dropped.
+        let is_stopping = self.0.run.stopping.load(Ordering::Relaxed);
+        let Some(connection) = context.connection_mut() else { return Poll::Done };
+        let owes_replies = connection.pending_replies.as_ref().is_some_and(|it| !it.is_empty());
+        connection.session.closing |= (is_stopping || connection.read_closed) && !owes_replies;
+        if connection.session.closing { Poll::Done } else { Poll::Wait(WaitReason::ClientPause) }
+    }
+
+    fn uses_store(&self) -> bool {
+        false
+    }
+}
+
+impl Drop for HeldBack {
+    fn drop(&mut self) {
+        self.0.clients.pause.waiting.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Connections {
-    /// Records a connection whose request has just been held back.
+    /// Has a connection wait whose request has just been held back.
     #[cold]
     pub(super) fn hold_back(&mut self, engine: &Engine, slot: usize) {
-        self.held_back.push((self.slab[slot].id(slot), engine.now, engine.shared.clients.pause.culprit()));
-        engine.shared.clients.pause.waiting.fetch_add(1, Ordering::Relaxed);
+        let pause = &engine.shared.clients.pause;
+        pause.waiting.fetch_add(1, Ordering::Relaxed);
+        let task = HeldBack(Arc::clone(&engine.shared));
+        let id = self.delay_request(engine, slot, task, WaitReason::ClientPause, pause.culprit());
+        self.held_back.add(id);
     }
 
     /// Has all requests that are held back judged anew.
-    pub(crate) fn release_held_back(&mut self, engine: &mut Engine) {
-        self.release_if(engine, |_| true);
+    pub(crate) fn release_held_back(&mut self) {
+        self.tasks.wake_all(&mut self.held_back);
     }
 
-    /// Ends a pause whose time is over, and looks at the room in the log. A request whose client has left, or whose
-    /// node stops, is dropped.
-    pub(super) fn attend_client_pause(&mut self, engine: &mut Engine) {
+    /// Ends a pause whose time is over, looks at the room in the log, and has the waiting clients checked.
+    pub(super) fn attend_client_pause(&mut self, engine: &Engine) {
         engine.shared.end_client_pause(engine.now);
         engine.shared.attend_audit_room();
-        let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
-        self.release_if(engine, |connection| {
-            let owes_replies = connection.pending_replies.as_ref().is_some_and(|it| !it.is_empty());
-            connection.session.closing |= (is_stopping || connection.read_closed) && !owes_replies;
-            connection.session.closing
-        });
-    }
-
-    fn release_if(&mut self, engine: &mut Engine, releases: impl Fn(&mut Connection) -> bool) {
-        for (client, since, culprit) in mem::take(&mut self.held_back) {
-            if let Some(connection) = self.slab.client_mut(client) {
-                if !releases(connection) {
-                    self.held_back.push((client, since, culprit));
-                    continue;
-                }
-                (connection.session.readiness, connection.active_at) = (Readiness::Ready, engine.now);
-                self.queue(client.slot);
-            }
-            engine.record_wait(
-                client.session,
-                WaitReason::ClientPause,
-                since..engine.now,
-                culprit.as_deref(),
-            );
-            engine.shared.clients.pause.waiting.fetch_sub(1, Ordering::Relaxed);
+        for id in self.held_back.take().filter(|id| self.tasks.get(*id).is_some()).collect::<Vec<_>>() {
+            self.held_back.add(id);
+            self.tasks.wake(id);
         }
     }
 }

@@ -27,6 +27,7 @@ use crate::shared::Shared;
 use crate::users::password::Account;
 use crate::users::shared::{Refusal, Users};
 use annulus_core::config::{Limits, turn, work};
+use annulus_core::message::trace::WaitReason;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 
@@ -62,7 +63,7 @@ pub(crate) struct Connection {
     pub(crate) half_closed_since: Option<Timestamp>,
     /// Whether it is in the list of connections with work.
     pub(crate) queued: bool,
-    /// Memory of its unfinished command.
+    /// Memory of its task, or of its requests that wait for replicas.
     pub(crate) working_bytes: usize,
     /// Bytes of memory charged for it.
     pub(crate) charged_bytes: usize,
@@ -194,15 +195,12 @@ impl Connection {
 
     /// Whether published messages must wait for a reply. A blocked client gets them at once.
     pub(crate) fn delays_messages(&self) -> bool {
-        matches!(
-            self.session.readiness,
-            Readiness::BehindReplies(_) | Readiness::Paused(_) | Readiness::LoggingIn(..)
-        ) || self.is_within_reply()
+        self.session.readiness.is_within_command() || self.is_within_reply()
     }
 
     /// Whether its password is being checked, or the error for a wrong one is due later.
     pub(crate) const fn awaits_login(&self) -> bool {
-        matches!(self.session.readiness, Readiness::LoggingIn(..))
+        matches!(self.session.readiness, Readiness::InTask(_, WaitReason::Login))
     }
 
     /// Whether received bytes may contain a request.
@@ -330,7 +328,7 @@ impl Connection {
         let idle = idle_timeout.is_some_and(|timeout| longer(self.active_at, timeout));
         // A client that has closed its sending side may be gone, and its guess would delay the logins of others.
         let abandoned = self.awaits_login() && self.read_closed && longer(self.active_at, work::AFTER_CLOSE);
-        // Nothing is read from a blocked client, and it is not idle.
+        // Nothing is read from a client that waits, and it is not idle.
         first_byte_late
             || deaf
             || abandoned

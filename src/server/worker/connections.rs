@@ -12,13 +12,13 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::io::Write;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use slab::Slab;
 
 use crate::blocking::worker::BlockedClients;
 use crate::channels::worker::WorkerChannels;
-use crate::execute::deferred::WaitingProgram;
 use crate::execute::engine::Engine;
 use crate::layout::confirming::Confirming;
 use crate::layout::passage::Passing;
@@ -26,19 +26,24 @@ use crate::monitor::worker::WorkerMonitors;
 use crate::net::input::Input;
 use crate::net::link::LimitedLog;
 use crate::net::output::Output;
-use crate::session::readiness::PauseEnd;
-use crate::session::{ConnectionId, Presence, Protocol, Session};
+use crate::scheduler::{Scheduler, WaitList};
+use crate::session::{ConnectionId, Presence, Protocol};
+use crate::shared::Shared;
+use crate::shared::messages::ToWorker;
 use crate::trace::worker::Tracer;
 use crate::tracking::worker::WorkerTracking;
 use crate::users::worker::WorkerUsers;
+use crate::worker::census_rounds::Censuses;
 use crate::worker::connection::{BySession, Connection, Received};
-use crate::worker::saving::HeldReplies;
+use crate::worker::held_replies::HeldReplies;
+use crate::worker::tasks::Running;
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::config::turn;
 use annulus_core::message::RequestId;
 use annulus_core::metrics::ErrorKind;
-use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::protocol::resp::RespVersion;
 use annulus_core::tls::KEYS;
+use annulus_value::budget::Budget;
 
 /// The connections of a worker.
 pub(crate) struct Connections {
@@ -60,18 +65,18 @@ pub(crate) struct Connections {
         reason = "a connection holds one as a pointer, so that an idle one stays small"
     )]
     pub(crate) spare_outputs: Vec<Box<Output>>,
-    /// Bytes charged for all of them.
+    /// Bytes charged for all of them, and for the tasks that have no connection.
     pub(super) buffered_bytes: usize,
     /// Bytes written in this turn.
     written_bytes: usize,
     /// Those whose replies wait until changes are saved.
     pub(crate) held: HeldReplies,
-    /// Those whose next request waits for the end of CLIENT PAUSE.
-    pub(super) held_back: Vec<(
-        ConnectionId,
-        annulus_core::types::Timestamp,
-        Option<std::sync::Arc<annulus_core::message::trace::Culprit>>,
-    )>,
+    pub(crate) tasks: Scheduler<Running>,
+    /// What each queue of tasks has left of this turn, once it has run.
+    pub(super) task_budgets: [Option<Budget>; 3],
+    /// The tasks that wait for the end of CLIENT PAUSE.
+    pub(super) held_back: WaitList,
+    pub(super) censuses: Censuses,
     pub(crate) confirming: Confirming,
     pub(crate) users: WorkerUsers,
     pub(crate) channels: WorkerChannels,
@@ -80,14 +85,20 @@ pub(crate) struct Connections {
     pub(crate) blocked: BlockedClients,
     /// Present while connections of this worker are traced.
     pub(crate) tracer: Option<Box<Tracer>>,
-    pub(crate) deferred: Vec<WaitingProgram>,
     pub(crate) passing: Passing,
     /// Log lines about closed connections.
     pub(crate) limited_log: LimitedLog,
 }
 
 impl Connections {
-    pub(super) fn new(index: usize) -> Self {
+    pub(super) fn new(index: usize, shared: &Arc<Shared>) -> Self {
+        let shared = Arc::downgrade(shared);
+        let signal = move || {
+            if let Some(shared) = shared.upgrade() {
+                // If the mailbox is full, the next housekeeping finds the wake-ups.
+                let _ = shared.mailboxes[index].send(ToWorker::Woken);
+            }
+        };
         Self {
             index,
             slab: Slab::new(),
@@ -100,7 +111,10 @@ impl Connections {
             buffered_bytes: 0,
             written_bytes: 0,
             held: HeldReplies::default(),
-            held_back: Vec::new(),
+            tasks: Scheduler::new(signal),
+            task_budgets: Default::default(),
+            held_back: WaitList::default(),
+            censuses: Censuses::default(),
             confirming: Confirming::default(),
             users: WorkerUsers::default(),
             channels: WorkerChannels::default(),
@@ -108,7 +122,6 @@ impl Connections {
             monitors: WorkerMonitors::default(),
             blocked: BlockedClients::default(),
             tracer: None,
-            deferred: Vec::new(),
             passing: Passing::default(),
             limited_log: LimitedLog::default(),
         }
@@ -224,16 +237,13 @@ impl Connections {
         }
     }
 
-    /// Settles a connection that runs no request now. If its client is blocked, the event may be that it has left.
+    /// Settles a connection that runs no request now. The event may matter to its task.
     #[inline(never)]
     pub(super) fn settle_waiting(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
         if self.slab[slot].passage.is_some() {
             self.attend_passage(engine, slot, space);
         }
-        let session = &self.slab[slot].session;
-        if session.readiness.is_blocked() {
-            self.blocked.stir(engine, session.id);
-        }
+        self.on_connection_event(slot);
         self.settle(engine, slot);
     }
 
@@ -302,6 +312,8 @@ impl Connections {
     #[cold]
     fn cut(&mut self, engine: &mut Engine) {
         self.share_charges();
+        // The requests of clients that have hung up come first.
+        self.cancel_tasks(engine, |running| running.is_request() && running.client().is_none());
         while self.holds_too_much(engine) {
             let holders = self.slab.iter().filter(|(_, connection)| connection.charged_bytes > 0);
             let greatest = holders
@@ -347,6 +359,7 @@ impl Connections {
                 return self.half_close(engine, slot);
             }
         }
+        self.close_behind_replies(engine, slot);
         self.close(engine, slot);
     }
 
@@ -401,15 +414,18 @@ impl Connections {
         }
     }
 
-    /// Closes a connection.
+    /// Closes a connection. Its task is cancelled, unless the client itself has hung up.
     pub(crate) fn close(&mut self, engine: &Engine, slot: usize) {
+        if let Some(task) = self.slab[slot].session.readiness.task() {
+            if !self.slab[slot].broken {
+                self.cancel_task(engine, task);
+            }
+            self.leave_task(engine.now, slot);
+        }
         self.leave_features(engine, slot);
         // Closing the descriptor also removes it from the poll.
         let connection = self.slab.remove(slot);
         let Connection { stream, session, peer, .. } = &connection;
-        if session.readiness.is_blocked() {
-            self.blocked.stir(engine, session.id);
-        }
         // A client leaves out a certificate that this node could not verify, and then sees nothing but `NOAUTH`.
         if stream.is_encrypted()
             && connection.passage.is_none()
@@ -453,42 +469,6 @@ impl Connections {
     /// The state of a client that waits.
     pub(crate) fn presence(&self, client: ConnectionId) -> Presence {
         self.slab.client(client).map_or(Presence::Gone, Connection::presence)
-    }
-
-    /// Ends the pause of a connection with the reply that `write` appends, unless the connection is gone.
-    pub(crate) fn end_pause(
-        &mut self,
-        engine: &mut Engine,
-        client: ConnectionId,
-        write: impl FnOnce(&mut Engine, &mut Session, &mut Output),
-    ) {
-        let Some(end) = self.slab.client_mut(client).and_then(|it| it.session.readiness.end_pause()) else {
-            return;
-        };
-        let (mut output, connection) = (self.take_output(client.slot), &mut self.slab[client.slot]);
-        (connection.working_bytes, connection.active_at, engine.peer) = (0, engine.now, connection.peer);
-        match end {
-            PauseEnd::Replies => write(engine, &mut connection.session, &mut output),
-            PauseEnd::Silent => write(engine, &mut connection.session, &mut Output::default()),
-        }
-        self.confirming.confirm_late(engine, &mut connection.session, client.slot);
-        self.send(engine, client.slot, output);
-        self.settle(engine, client.slot);
-    }
-
-    /// Sends a waiting connection the outcome of its request.
-    pub(crate) fn answer(
-        &mut self,
-        engine: &mut Engine,
-        client: ConnectionId,
-        dialect: Dialect,
-        outcome: &Result<Option<u32>, CommandError>,
-    ) {
-        self.end_pause(engine, client, |_, _, output| match outcome {
-            Ok(None) => reply::ok(output.bytes()),
-            Ok(Some(count)) => reply::integer(output.bytes(), i64::from(*count)),
-            Err(error) => refuse(dialect, "", error, output.bytes()),
-        });
     }
 }
 

@@ -1,32 +1,34 @@
 //! Runs single requests on this node.
 //!
-//! Invariant: a command gets one reply, or begins a pause that ends with the reply. It is counted as itself, also after
+//! Invariant: a command gets one reply, or becomes a task that ends with the reply. It is counted as itself, also after
 //! AT, and is logged if it took long.
-
-use std::sync::atomic::Ordering;
 
 use crate::admin;
 use crate::admin::unknown::note_transaction;
 use crate::blocking;
-use crate::execute::context::{Context, LocalContext, fail};
+use crate::blocking::task::BlockedCommand;
+use crate::execute::context::{Context, LocalContext};
 use crate::execute::engine::Engine;
-use crate::execute::hindrance::Hindrance;
-use crate::execute::pause::Pause;
+use crate::execute::replies::fail;
+use crate::execute::replies::log_if_slow;
+use crate::execute::stop::Stop;
 use crate::execute::updates::Change;
 use crate::execute::{flushes, native, programs, reads, updates};
 use crate::net::output::Output;
 use crate::session::Session;
 use crate::shared::slow_log::{cut, excerpt};
+use crate::worker::command_task::CommandTask;
+use crate::worker::task::Spawn;
 use crate::worker::transactions::refusal;
 use annulus_command::blocking::Shape;
-use annulus_command::counted::{operation_name, tells_secrets};
+use annulus_command::counted::operation_name;
 use annulus_command::level::Leveled;
 use annulus_command::parse::{Parser, parse};
 use annulus_command::spec::{CommandId, GET, ProgramCommand, SET, Spec, Subject, entry, named};
 use annulus_command::words::Words;
 use annulus_command::{Command, CommandError, Dialect, Scan};
 use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
-use annulus_core::message::control::SlowEntry;
+use annulus_core::message::notification::{EventClasses, KeyEvent};
 use annulus_core::protocol::FrameLimits;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
@@ -58,7 +60,7 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
 }
 
 /// Runs a GET of a stored key, or with a `value` a SET without options. Returns `false` if it has done nothing, because
-/// the shard is taken.
+/// it would block.
 #[inline(always)]
 pub(super) fn execute_short(
     engine: &mut Engine,
@@ -74,23 +76,16 @@ pub(super) fn execute_short(
         None => reads::get(engine, hash, (space, key), session.resp, out),
         Some(value) => updates::set(engine, hash, (space, key), value, out),
     };
-    result.map_or_else(|error| fail_short(engine, session, out, id, &error), |()| true)
+    result.map_or_else(|stop| fail_short(engine, session, out, id, &stop), |()| true)
 }
 
 #[cold]
-fn fail_short(
-    engine: &mut Engine,
-    session: &Session,
-    out: &mut Output,
-    id: CommandId,
-    error: &CommandError,
-) -> bool {
-    let is_answered = Hindrance::of(error).is_none();
-    match is_answered {
-        true => fail(engine, out, Dialect::Resp(session.resp), id.0, error),
-        false => engine.recorder.uncount(id.0),
+fn fail_short(engine: &mut Engine, session: &Session, out: &mut Output, id: CommandId, stop: &Stop) -> bool {
+    match stop {
+        Stop::Failed(error) => fail(engine, out, Dialect::Resp(session.resp), id.0, error),
+        Stop::Retry(_) => engine.recorder.uncount(id.0),
     }
-    is_answered
+    matches!(stop, Stop::Failed(_))
 }
 
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -131,9 +126,10 @@ fn run_on_keys(
     stored: &Arguments<'_>,
 ) -> Result<(), CommandError> {
     let command = parse(parser, stored, &context.engine.bounds(context.session.database()))?;
-    let shared = &context.engine.shared;
-    let is_hindered = shared.may_hinder() && shared.hinders(spec, stored, &command);
-    if is_hindered || matches!(command, Command::MultiKey { .. }) {
+    let announcements = context.engine.shared.store.announcements();
+    if matches!(command, Command::MultiKey { .. })
+        || announcements.are_on() && has_program_events(announcements.classes(), &command)
+    {
         return programs::run_alone(context, arguments);
     }
     if let Command::Scan(scan) = &command
@@ -145,31 +141,42 @@ fn run_on_keys(
     match run_parsed(&mut context.local(), command) {
         Ok(Change::Made) => Ok(()),
         Ok(Change::Outdated | Change::Large) => run(context, arguments),
-        Err(error) if Hindrance::of(&error).is_none() => Err(error),
-        Err(error) => {
+        Err(Stop::Failed(error)) => Err(error),
+        Err(stop) => {
             context.out.rewind(mark);
-            defer(context, (spec, parser), arguments, error)
+            retry(context, (spec, parser), arguments, stop)
         }
+    }
+}
+
+/// Whether only a program finds the keyspace notifications of a command. A reply with a version cannot come from one.
+#[cold]
+fn has_program_events(classes: EventClasses, command: &Command<'_>) -> bool {
+    match command {
+        _ if command.tells_version() => false,
+        Command::PerKey { each, .. } if each.changes() && !classes.is_empty() => true,
+        Command::Read { .. } | Command::PerKey { .. } => classes.include(KeyEvent::Keymiss),
+        _ => false,
     }
 }
 
 /// Runs a command about strings or keys that was parsed just now.
 #[inline(always)]
-fn run_parsed(local: &mut LocalContext<'_>, command: Command<'_>) -> Result<Change, CommandError> {
+fn run_parsed(local: &mut LocalContext<'_>, command: Command<'_>) -> Result<Change, Stop> {
     let Command::Update { key, update } = command else { return local.run(command).map(|()| Change::Made) };
     updates::run(local, key, &update, Some(local.engine.clock.wall()))
 }
 
-/// Defers such a command. It is parsed again for each try.
+/// Makes a task of such a command. It is parsed again for each try.
 #[cold]
-fn defer(
+fn retry(
     context: &mut Context<'_>,
     (spec, parser): (&'static Spec, Parser),
     arguments: &Arguments<'_>,
-    error: CommandError,
+    stop: Stop,
 ) -> Result<(), CommandError> {
     let (space, owned) = (context.session.database(), context.engine.own(arguments));
-    context.defer(arguments, error, owned.held_bytes(), move |local| {
+    context.retry(arguments, stop, owned.held_bytes(), move |local| {
         let mut words = Words::default();
         let stored = words.in_space(space, spec, &owned.arguments());
         while run_parsed(local, parse(parser, &stored, &local.engine.bounds(space))?)? == Change::Outdated {}
@@ -201,7 +208,7 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
     if matches!(spec.subject, Subject::Program(ProgramCommand::Multi)) {
         context.session.transaction.iter_mut().for_each(|transaction| transaction.raise_level(level));
     }
-    if let Some(Pause::Blocked(wait)) = context.pause.as_deref_mut() {
+    if let Some(BlockedCommand { wait, .. }) = context.task.as_mut().and_then(|task| task.task_mut()) {
         (wait.level, wait.durable) = (Some(level), durable);
         // In a cluster, the replicas sync.
         context.session.awaits_sync &= context.engine.has_all_keys;
@@ -213,8 +220,8 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
 fn run_timed(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let started = context.engine.time.now();
     let result = run(context, arguments);
-    let Context { engine, session, id, pause, .. } = context;
-    note_time(engine, session, pause, id.0, started, || excerpt(arguments));
+    let Context { engine, session, id, task, .. } = context;
+    note_time(engine, session, task, id.0, started, || excerpt(arguments));
     result
 }
 
@@ -228,38 +235,37 @@ pub(super) fn execute_frame(
     input: &[u8],
     limits: &FrameLimits,
     hash: Option<KeyHash>,
-) -> Option<Box<Pause>> {
+) -> Option<Box<Spawn>> {
     if hash.is_some() && !engine.times_all {
         return native::execute(engine, session, out, input, limits, hash);
     }
     let started = engine.time.now();
-    let mut pause = native::execute(engine, session, out, input, limits, hash);
+    let mut task = native::execute(engine, session, out, input, limits, hash);
     if let Some((operation, key)) = native::described(input, limits) {
         let name = || Vec::from(operation_name(usize::from(operation)));
         let words = || [Some(name()), key.map(cut)].into_iter().flatten().collect();
-        note_time(engine, session, &mut pause, operation, started, words);
+        note_time(engine, session, &mut task, operation, started, words);
     }
-    pause
+    task
 }
 
 /// Logs a command that started at `started` if it took long: now, or when it is finished.
 fn note_time(
     engine: &mut Engine,
     session: &Session,
-    pause: &mut Option<Box<Pause>>,
+    task: &mut Option<Box<Spawn>>,
     operation: u16,
     started: Timestamp,
     excerpt: impl Fn() -> Vec<Vec<u8>>,
 ) {
     let spent_ns = time_request(engine, session, operation, started, &excerpt);
-    match pause.as_deref_mut() {
-        Some(Pause::Rest(rest)) => {
-            rest.spent_ns += spent_ns;
-            rest.excerpt = excerpt();
+    if let Some(command) = task.as_mut().and_then(|task| task.task_mut::<CommandTask>()) {
+        command.attempt.spent_ns += spent_ns;
+        if command.excerpt.is_empty() {
+            command.excerpt = excerpt();
         }
-        Some(Pause::Deferred(request)) => request.deferred.spent_ns += spent_ns,
-        Some(Pause::Blocked(_)) => {}
-        _ => log_if_slow(engine, session, operation, spent_ns / 1000, excerpt),
+    } else if task.as_mut().and_then(|task| task.task_mut::<BlockedCommand>()).is_none() {
+        log_if_slow(engine, session, operation, spent_ns / 1000, excerpt);
     }
 }
 
@@ -275,27 +281,4 @@ pub(super) fn time_request(
     let now = engine.time.now();
     engine.lap_if_long(started..now, |it| it.shared.culprit(operation, &excerpt(), Some((session, it.peer))));
     now.nanos_since(started)
-}
-
-/// Logs a request of this duration if that counts as slow.
-pub(crate) fn log_if_slow(
-    engine: &mut Engine,
-    session: &Session,
-    operation: u16,
-    duration_us: u64,
-    excerpt: impl FnOnce() -> Vec<Vec<u8>>,
-) {
-    if engine.is_slow(duration_us) && !tells_secrets(operation) {
-        let entry = SlowEntry {
-            id: engine.shared.run.next_slow_entry.fetch_add(1, Ordering::Relaxed),
-            at: engine.clock.wall(),
-            duration_us,
-            arguments: excerpt(),
-            peer: engine.peer,
-            client_name: session.details.name.clone(),
-        };
-        // SLOWLOG is logged before it reads the log, and must not displace an entry that it returns.
-        let entries_max = engine.shared.settings.slow_entries_max();
-        engine.slow_log.add(entry, entries_max + usize::from(entries_max > 0));
-    }
 }

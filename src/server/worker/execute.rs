@@ -8,18 +8,17 @@ use crate::admin::unknown;
 use crate::execute::context::Context;
 use crate::execute::engine::Engine;
 use crate::execute::native;
-use crate::execute::pause::Pause;
 use crate::layout::{Dispatch, Layout};
 use crate::monitor::requests::BeforeMonitored;
 use crate::net::output::{Mark, Output};
 use crate::session::Session;
-use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::worker::admission::{Admission, Later};
 use crate::worker::batch::{Batch, Failure, Kind, Ran, Request};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
 use crate::worker::series::Series;
+use crate::worker::task::Spawn;
 use crate::worker::{dispatch, transactions};
 use annulus_command::spec;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -81,7 +80,7 @@ impl Batch {
 /// Whether a GET or SET without options needs nothing but the store.
 #[inline(always)]
 fn allows_short(engine: &Engine) -> bool {
-    !engine.times_all && engine.long_input.is_none() && !engine.shared.may_hinder()
+    !engine.times_all && engine.long_input.is_none() && !engine.shared.store.announcements().are_on()
 }
 
 /// Whether the session goes on with a request as it was parsed. One whose key was hashed for another database must be
@@ -124,8 +123,8 @@ impl Ran<'_> {
         key.is_some_and(|key| sight(key).flatten().map_or_else(|| peek(key), |(is_long, _)| is_long))
     }
 
-    /// Runs the requests. Returns the offset of the first one that did not run, if any, and the pause that a request
-    /// has asked.
+    /// Runs the requests. Returns the offset of the first one that did not run, if any, and the task that a request
+    /// has become.
     #[inline]
     pub(super) fn run(
         &self,
@@ -134,34 +133,24 @@ impl Ran<'_> {
         connections: &mut Connections,
         output: &mut Output,
         output_bytes_high: usize,
-    ) -> (Option<usize>, Option<Box<Pause>>) {
+    ) -> (Option<usize>, Option<Box<Spawn>>) {
         let mut first = self.requests.start;
         loop {
             let connection = &mut connections.slab[self.slot];
-            let (at, pause) = self.run_from(first, engine, layout, connection, output, output_bytes_high);
-            let pause = match pause {
-                Some(pause) => connections.subscribe_at_once(engine, self.slot, pause, output),
-                None if at.is_some()
-                    && matches!(connection.session.readiness, Readiness::AtGate)
-                    && connections.admit(engine, self.slot) =>
-                {
-                    None
-                }
-                None if at.is_some()
-                    && matches!(connections.slab[self.slot].session.readiness, Readiness::HeldBack) =>
-                {
-                    connections.hold_back(engine, self.slot);
-                    return (at, None);
-                }
-                None => return (at, None),
+            let (at, waits) = self.run_from(first, engine, layout, connection, output, output_bytes_high);
+            let task = match waits {
+                Ok(None) => return (at, None),
+                Ok(Some(task)) => connections.subscribe_at_once(engine, self.slot, task, output),
+                Err(later) if later.begin(engine, connections, self.slot) => return (at, None),
+                Err(_) => None,
             };
-            let (Some(at), None) = (at, &pause) else { return (at, pause) };
+            let (Some(at), None) = (at, &task) else { return (at, task) };
             first +=
                 self.batch.requests[first..self.requests.end].partition_point(|request| request.start < at);
         }
     }
 
-    /// Runs the requests from the index `first` on, up to the first pause.
+    /// Runs the requests from the index `first` on, up to the first one that waits.
     #[inline(always)]
     fn run_from(
         &self,
@@ -171,7 +160,7 @@ impl Ran<'_> {
         connection: &mut Connection,
         output: &mut Output,
         output_bytes_high: usize,
-    ) -> (Option<usize>, Option<Box<Pause>>) {
+    ) -> (Option<usize>, Result<Option<Box<Spawn>>, Later>) {
         let requests = &self.batch.requests;
         // No short request changes this, and what another worker does after the requests have arrived is concurrent.
         let mut runs_short = allows_short(engine);
@@ -180,15 +169,15 @@ impl Ran<'_> {
             let request = &requests[index];
             if !is_runnable(&connection.session, request) {
                 connection.session.parse_backoff = PARSE_BACKOFF;
-                return (Some(request.start), None);
+                return (Some(request.start), Ok(None));
             }
             if output.waiting_bytes() >= output_bytes_high {
-                return (Some(request.start), None);
+                return (Some(request.start), Ok(None));
             }
             if index + CELLS_AHEAD >= self.batch.prefetched.get() {
                 self.batch.prefetch(engine, &connection.session, index);
             }
-            let pause = match self.admit(engine, layout, &mut connection.session, request) {
+            let task = match self.admit(engine, layout, &mut connection.session, request) {
                 Admission::Run if connection.session.is_plain() => {
                     // GETs in a row share one pin.
                     match request.is_get() && runs_short {
@@ -207,35 +196,35 @@ impl Ran<'_> {
                     } else if request.begins_series
                         && let Some(series) = self.run_series(engine, &mut connection.session, output, index)
                     {
-                        let Series::Ran(count, pause) = series else { return (Some(request.start), None) };
+                        let (count, task) = match series {
+                            Series::Ran(count, task) => (count, task),
+                            Series::Waits(task) => return (Some(request.start), Ok(Some(task))),
+                        };
                         (indexes.start, runs_short) = (index + count, allows_short(engine));
-                        pause
+                        task
                     } else {
                         pinned = None;
-                        let pause = self.run_one(engine, connection, output, request);
+                        let task = self.run_one(engine, connection, output, request);
                         runs_short = !matches!(request.kind, Kind::Frame) && allows_short(engine);
-                        pause
+                        task
                     }
                 }
                 admission => {
                     pinned = None;
                     let served = self.serve(engine, layout, connection, output, request, admission);
-                    let Ok(pause) = served.map_err(|later| later.begin(engine, &mut connection.session))
-                    else {
-                        return (Some(request.start), None);
-                    };
+                    let Ok(task) = served else { return (Some(request.start), served) };
                     runs_short = allows_short(engine);
-                    pause
+                    task
                 }
             };
-            if pause.is_some() || mem::take(&mut engine.ends_turn) {
+            if task.is_some() || mem::take(&mut engine.ends_turn) {
                 if connection.session.stage() == Stage::Replying {
-                    return (Some(request.start), pause);
+                    return (Some(request.start), Ok(task));
                 }
-                return (indexes.next().map(|next| requests[next].start), pause);
+                return (indexes.next().map(|next| requests[next].start), Ok(task));
             }
         }
-        (None, None)
+        (None, Ok(None))
     }
 
     /// Does what the admission of a request says, and tells its observers and client-side caching of it.
@@ -248,7 +237,7 @@ impl Ran<'_> {
         output: &mut Output,
         request: &Request,
         admission: Admission,
-    ) -> Result<Option<Box<Pause>>, Later> {
+    ) -> Result<Option<Box<Spawn>>, Later> {
         if let Admission::Wait(later) = admission {
             return Err(later);
         }
@@ -302,7 +291,7 @@ impl Ran<'_> {
         output: &mut Output,
         request: &Request,
         admission: Admission,
-    ) -> Result<Option<Box<Pause>>, Later> {
+    ) -> Result<Option<Box<Spawn>>, Later> {
         if connection.session.stage() == Stage::Replying {
             return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
         }
@@ -323,13 +312,13 @@ impl Ran<'_> {
             connection.session.end_command();
             return Ok(None);
         }
-        let (mark, mut pause) = (output.mark(), None);
+        let (mark, mut task) = (output.mark(), None);
         match admission {
             Admission::Run
                 if request.is_short
                     && allows_short(engine)
                     && self.run_short(engine, &connection.session, output, request) => {}
-            Admission::Run => pause = self.run_one(engine, connection, output, request),
+            Admission::Run => task = self.run_one(engine, connection, output, request),
             Admission::Queue(id) => {
                 transactions::queue(engine, &mut connection.session, output, id, &self.arguments(request));
             }
@@ -337,9 +326,9 @@ impl Ran<'_> {
             Admission::Wait(_) => unreachable!("a request that waits is not answered"),
         }
         if connection.session.stage() == Stage::Replying {
-            return Ok(pause.or_else(|| transactions::reply_to_exec(engine, &mut connection.session, output)));
+            return Ok(task.or_else(|| transactions::reply_to_exec(engine, &mut connection.session, output)));
         }
-        Ok(end_command(connection, output, mark, pause))
+        Ok(end_command(connection, output, mark, task))
     }
 
     /// The arguments of a command.
@@ -358,7 +347,7 @@ impl Ran<'_> {
         }
     }
 
-    /// Runs a GET or SET without options. Returns `false` if it must run as any other command, which can be deferred.
+    /// Runs a GET or SET without options. Returns `false` if it must run as any other command, which can become a task.
     #[inline(always)]
     fn run_short(&self, engine: &mut Engine, session: &Session, out: &mut Output, request: &Request) -> bool {
         let (arguments, hash) = (self.arguments(request), request.hash.expect("it has a key"));
@@ -374,16 +363,16 @@ impl Ran<'_> {
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
-    ) -> Option<Box<Pause>> {
+    ) -> Option<Box<Spawn>> {
         let input = &self.input[request.start..];
         let session = &mut connection.session;
         let arguments = || self.arguments(request);
         match request.kind {
             Kind::Command(id) => {
                 let hash = request.hash.unwrap_or(KeyHash(0));
-                let mut context = Context { engine, session, out: output, id, hash, pause: None };
+                let mut context = Context { engine, session, out: output, id, hash, task: None };
                 dispatch::execute(&mut context, &arguments());
-                context.pause
+                context.task
             }
             // A web page can make a browser send this, with a body that looks like commands.
             Kind::UnknownCommand if unknown::is_http(&arguments()) => {
@@ -413,18 +402,18 @@ fn end_command(
     connection: &mut Connection,
     output: &mut Output,
     mark: Mark,
-    pause: Option<Box<Pause>>,
-) -> Option<Box<Pause>> {
+    task: Option<Box<Spawn>>,
+) -> Option<Box<Spawn>> {
     if !connection.session.end_command() {
         output.rewind(mark);
-        return pause.and_then(Pause::silenced);
+        return task.and_then(Spawn::silenced);
     }
     // Only MULTI and the commands that it queues run while earlier requests have no reply.
     if let Some(pending_replies) = connection.pending_replies.as_mut().filter(|it| !it.is_empty()) {
-        seeded_bug!(QueuedRepliesOvertake => return pause);
+        seeded_bug!(QueuedRepliesOvertake => return task);
         pending_replies.add_reply(output.split_off(mark).into_bytes());
     }
-    pause
+    task
 }
 
 /// Sends the reason, and closes the connection.

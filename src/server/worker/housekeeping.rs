@@ -81,7 +81,7 @@ impl Housekeeping {
         let mut sweeps = (frees != Frees::Nothing && self.keys.run(engine, layout, self.job))
             | self.sweep(engine, frees)
             | (frees != Frees::Nothing && self.fields.run(engine, layout, self.job));
-        self.attend_overdue(engine, frees);
+        self.attend_overdue(engine, connections, frees);
         engine.lap(Work::Expiry);
         sweeps |= frees == Frees::Cells && self.evict_excess(engine);
         engine.lap(Work::Eviction);
@@ -108,7 +108,7 @@ impl Housekeeping {
 
     /// Takes the result of the helper that has waited for overdue shards, and gives it the next ones. A worker that
     /// may sleep waits for them itself.
-    fn attend_overdue(&mut self, engine: &mut Engine, frees: Frees) {
+    fn attend_overdue(&mut self, engine: &mut Engine, connections: &mut Connections, frees: Frees) {
         if let Some(job) = &self.overdue {
             let Some(done) = job.take() else { return };
             self.overdue = None;
@@ -123,7 +123,7 @@ impl Housekeeping {
                 fields: self.fields.take_overdue(),
                 has_excess: self.blocked_evictions == SKIPS_MAX,
             };
-            self.overdue = work.begin(engine, self.index);
+            self.overdue = work.begin(engine, connections);
         }
     }
 

@@ -4,22 +4,21 @@
 //! input unchanged. All buffers are reused.
 
 use std::mem;
-use std::net::SocketAddr;
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 
 use crate::execute::engine::Engine;
-use crate::execute::pause::Pause;
 use crate::layout::Layout;
 use crate::net::input::Input;
 use crate::net::link::LimitedLog;
-use crate::session::readiness::{PauseEnd, Readiness};
-use crate::session::{ConnectionId, Protocol};
+use crate::session::Protocol;
 use crate::worker::batch::{Batch, Behind, Failure, Kind, Ran, Source, Span};
+use crate::worker::command_task::CommandTask;
 use crate::worker::connection::{Connection, Received, output_bytes_max};
 use crate::worker::connections::Connections;
 use crate::worker::execute::fail;
+use crate::worker::task::Spawn;
 use annulus_core::config::Limits;
 use annulus_core::config::turn::{self, SPARES_MAX};
 use annulus_core::message::trace::{Culprit, Work};
@@ -42,15 +41,6 @@ impl Own {
     }
 }
 
-/// The pause of a connection.
-pub(super) struct Asked {
-    pub(super) client: ConnectionId,
-    pub(super) peer: Option<SocketAddr>,
-    /// What the session was when its request was checked.
-    pub(super) is_provisional: bool,
-    pub(super) pause: Pause,
-}
-
 /// The input of a turn.
 pub(crate) struct Intake {
     input: Box<[u8]>,
@@ -59,8 +49,6 @@ pub(crate) struct Intake {
     read_long_at: Timestamp,
     pub(crate) batch: Batch,
     spare_inputs: Vec<Vec<u8>>,
-    /// Queries of this turn.
-    pub(super) asked: Vec<Asked>,
 }
 
 impl Intake {
@@ -71,7 +59,6 @@ impl Intake {
             read_long_at: Timestamp::default(),
             batch: Batch::new(limits),
             spare_inputs: Vec::new(),
-            asked: Vec::new(),
         }
     }
 
@@ -251,7 +238,7 @@ impl Intake {
         if let Some(Own::Held(bytes)) = &own {
             layout.share_input(engine, Some(bytes));
         }
-        let (stopped_at, pause) = ran.run(engine, layout, connections, &mut output, high);
+        let (stopped_at, task) = ran.run(engine, layout, connections, &mut output, high);
         let (stopped_at, connection) = (stopped_at.or(waits), &mut connections.slab[slot]);
         if let Some(Own::Held(_)) = own {
             layout.share_input(engine, None);
@@ -269,13 +256,13 @@ impl Intake {
                 log_foreign(engine, &mut connections.limited_log, name);
             }
             // A client that was authenticated in this turn may continue with a request that was too long before. An
-            // error after a pause is found again, and reported, when the pause has ended.
-            if pause.is_none() && authenticated == connection.session.is_authenticated() {
+            // error behind a task is found again, and reported, when the task has ended.
+            if task.is_none() && authenticated == connection.session.is_authenticated() {
                 fail(engine, connection, &mut output, failure);
             }
         }
-        if let Some(pause) = pause {
-            self.asked.push(begin_pause(engine, slot, connection, *pause));
+        if let Some(task) = task {
+            spawn(engine, connections, slot, *task);
         }
         connections.spare_unbound(engine, slot);
         connections.hold_requests(engine, &ran, stopped_at);
@@ -305,14 +292,14 @@ fn log_foreign(engine: &mut Engine, log: &mut LimitedLog, name: &str) {
     log.log_client(engine.now, "closed", engine.peer, &why);
 }
 
-/// Begins the pause that a request has asked for.
-fn begin_pause(engine: &mut Engine, slot: usize, connection: &mut Connection, pause: Pause) -> Asked {
-    // A request that goes on is counted when it ends, with its whole time.
-    pause.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
-    let end = if matches!(pause, Pause::Silent(_)) { PauseEnd::Silent } else { PauseEnd::Replies };
-    connection.session.readiness.wait(Readiness::Paused(end));
-    let is_provisional = connection.session.login.is_provisional;
-    Asked { client: connection.id(slot), peer: connection.peer, is_provisional, pause }
+/// Hands the task that a request has become to the scheduler.
+#[cold]
+fn spawn(engine: &mut Engine, connections: &mut Connections, slot: usize, mut task: Spawn) {
+    // A command that goes on is counted when it ends, with its whole time.
+    if let Some(command) = task.task_mut::<CommandTask>() {
+        engine.recorder.uncount(command.operation);
+    }
+    connections.spawn_task(engine, slot, task);
 }
 
 /// Keeps the bytes that were not executed: `rest` of the connection's own buffer, or of the worker's `input`.

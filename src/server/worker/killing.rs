@@ -1,7 +1,7 @@
 //! Lists or closes the connections of a worker that a filter of CLIENT LIST or CLIENT KILL names.
 //!
-//! Invariant: a connection that waits for a command is closed after its reply, and runs nothing further. A client that
-//! is passed on counts only on the node that has its present session.
+//! Invariant: a connection runs nothing further, and is closed behind the reply to a command that has begun. A client
+//! that is passed on counts only on the node that has its present session.
 
 use crate::execute::client_line;
 use crate::execute::engine::Engine;
@@ -48,14 +48,10 @@ impl Connections {
         let matching = self.slab.iter().filter(|(_, it)| concerns(&it.session) && it.matches(engine, filter));
         let slots: Vec<usize> = matching.map(|(slot, _)| slot).collect();
         for &slot in &slots {
-            let session = &mut self.slab[slot].session;
-            match session.readiness {
-                ref state if state.is_before_request() => self.close(engine, slot),
-                Readiness::Blocked(_) => {
-                    session.closing = true;
-                    self.blocked.stir(engine, session.id);
-                }
-                _ => session.closing = true,
+            if self.slab[slot].session.readiness.is_before_request() {
+                self.close(engine, slot);
+            } else {
+                self.close_behind_replies(engine, slot);
             }
         }
         slots.len() as u64

@@ -5,8 +5,8 @@
 //! Requests and bytes per turn are bounded, and the thread blocks only to wait for events.
 //!
 //! ```text
-//! poll -> blocked clients -> read (parse, hash) -> execute (prefetch ahead, run in order) -> write -> other nodes
-//!      -> messages -> accept -> features (in the order that `features` states)
+//! poll -> tasks -> read (parse, hash) -> execute (prefetch ahead, run in order) -> write -> other nodes
+//!      -> messages -> accept -> tasks -> features (in the order that `features` states)
 //! ```
 
 pub(crate) mod accept;
@@ -14,24 +14,27 @@ pub(crate) mod admission;
 mod audit_room;
 mod balancing;
 pub(crate) mod batch;
+mod census;
+mod census_rounds;
 mod client_pause;
+pub(crate) mod command_task;
 pub(crate) mod connection;
 pub(crate) mod connections;
-mod deferred;
 pub(crate) mod dispatch;
 pub(crate) mod execute;
 mod features;
 mod handshakes;
+pub(crate) mod held_replies;
 mod housekeeping;
 pub(crate) mod intake;
 pub(crate) mod killing;
 mod moving;
-mod queries;
+pub(crate) mod queries;
 pub(crate) mod saving;
 mod series;
-mod snapshot_waits;
+pub(crate) mod task;
+pub(crate) mod tasks;
 pub(crate) mod transactions;
-mod unfinished;
 
 use std::io;
 use std::mem;
@@ -44,6 +47,7 @@ use crate::admin::info;
 use crate::execute::engine::Engine;
 use crate::layout::Layout;
 use crate::machine::sockets::{Event, Events, Poll};
+use crate::scheduler::Queue;
 use crate::shared::messages::ToWorker;
 use annulus_core::config::turn;
 use annulus_core::message::trace::Work;
@@ -52,11 +56,11 @@ use annulus_core::types::Timestamp;
 pub(crate) use accept::Listener;
 use accept::{Acceptor, FIRST_CONNECTION, serve};
 use balancing::Balancing;
+use census::Collector;
 use connections::Connections;
 use housekeeping::Housekeeping;
 use intake::Intake;
-use queries::{Queries, QueryContext};
-use unfinished::UnfinishedCommands;
+use task::Host;
 
 const LISTENER: Token = Token(0);
 const TLS_LISTENER: Token = Token(2);
@@ -73,13 +77,8 @@ pub(crate) struct Worker {
     acceptors: Vec<Acceptor>,
     connections: Connections,
     intake: Intake,
-    /// Commands such as INFO and CLIENT LIST, which need data of all workers.
-    queries: Queries,
-    unfinished: UnfinishedCommands,
     housekeeping: Housekeeping,
     balancing: Balancing,
-    /// When housekeeping or a blocked client is due next.
-    due_at: Timestamp,
     /// Duration of busy polling after an event, and when it ends.
     spin: Duration,
     awake_until: Timestamp,
@@ -102,13 +101,10 @@ impl Worker {
             poll,
             layout,
             acceptors: listeners.into_iter().map(|listener| Acceptor::new(index, listener)).collect(),
-            connections: Connections::new(index),
+            connections: Connections::new(index, &engine.shared),
             intake: Intake::new(&engine.limits),
-            queries: Queries::new(index),
-            unfinished: UnfinishedCommands::default(),
             housekeeping: Housekeeping::new(index, engine.shared.mailboxes.len()),
             balancing: Balancing::default(),
-            due_at: Timestamp::default(),
             spin,
             awake_until: Timestamp::default(),
             stop_at: None,
@@ -175,7 +171,7 @@ impl Worker {
         connections.begin_turn();
         connections.adopt_users(engine);
         // A node that has lost its role must not send the replies that it holds.
-        layout.follow_role(engine, connections, self.poll.registry(), !self.unfinished.is_empty());
+        layout.follow_role(engine, connections, self.poll.registry());
         connections.release_saved(engine);
         for event in events {
             self.handle_event(event);
@@ -184,10 +180,13 @@ impl Worker {
         self.connections.charge_unread_input(&mut self.engine);
     }
 
-    /// Goes on with the commands that have waited, and then runs new requests.
+    /// Polls the tasks that can go on, and then runs new requests.
     fn serve_clients(&mut self, events: &Events) {
-        self.attend_blocked();
-        self.unfinished.resume(&mut self.engine, &mut self.connections);
+        if !self.connections.tasks.is_empty() {
+            self.connections.task_budgets = Default::default();
+            self.connections.tasks.expire_timers(self.engine.now);
+            self.run_tasks(&[Queue::New, Queue::Woken, Queue::Yielded]);
+        }
         if self.balancing.has_step() && self.stop_at.is_none() {
             let Self { engine, layout, connections, intake, poll, .. } = self;
             self.balancing.advance((engine, layout), (connections, intake), poll.registry());
@@ -196,6 +195,10 @@ impl Worker {
             self.connections.serve_traced(&mut self.engine, &mut self.layout, &mut self.intake, events);
         }
         self.serve_active();
+        if self.connections.tasks.queued(Queue::New) > 0 {
+            // In a cluster, the first try of a blocking command then leaves in this turn.
+            self.run_tasks(&[Queue::New]);
+        }
         self.layout.exchange(&mut self.engine, &mut self.connections, self.poll.registry());
     }
 
@@ -219,13 +222,18 @@ impl Worker {
         if engine.now >= self.housekeeping.next_at {
             self.run_housekeeping();
         }
-        let (queries, mut context) = self.queries_with_context();
-        queries.attend(&mut context);
+        if self.connections.censuses.has_work() {
+            self.collector().advance();
+        }
+        if !self.connections.tasks.is_empty() {
+            self.connections.tasks.end_turn();
+            self.run_tasks(&[Queue::New, Queue::Woken]);
+        }
         if self.engine.publishing.is_due() {
             self.engine.lap(Work::Other);
-            self.connections.attend_features(&mut self.engine, &mut self.layout);
+            let (connections, mut host) = self.host();
+            connections.attend_features(&mut host);
             self.engine.lap(Work::Delivery);
-            self.due_at = self.housekeeping.next_at.min(self.connections.blocked.next_at);
         }
     }
 
@@ -233,12 +241,17 @@ impl Worker {
     #[inline]
     fn idle_for(&self) -> Duration {
         let mailbox = &self.engine.shared.mailboxes[self.index];
-        let unfinished = !self.connections.queued.is_empty() || self.unfinished.can_continue();
-        let unfinished = unfinished || self.queries.has_more() || !self.connections.handshakes.is_empty();
+        let Connections { queued, handshakes, censuses, tasks, .. } = &self.connections;
+        let unfinished = !queued.is_empty() || !handshakes.is_empty() || censuses.is_due();
         if unfinished || self.acceptors.iter().any(|acceptor| acceptor.accepting) || !mailbox.is_empty() {
             return Duration::ZERO;
         }
-        self.layout.idle_for(&self.connections, self.engine.now, self.due_at.min(self.balancing.due_at()))
+        let due_at = self.housekeeping.next_at.min(self.balancing.due_at());
+        self.layout.idle_for(
+            &self.connections,
+            self.engine.now,
+            tasks.due_at().map_or(due_at, |at| at.min(due_at)),
+        )
     }
 
     /// Records an I/O event.
@@ -284,29 +297,24 @@ impl Worker {
         intake.execute(engine, layout, connections);
         active.clear();
         connections.active = active;
-        if !intake.asked.is_empty() {
-            for asked in intake.asked.drain(..) {
-                self.queries.ask(asked, engine, connections, &mut self.unfinished, self.poll.registry());
-            }
-            // In a cluster, the first try of a blocking command then leaves in this turn.
-            self.attend_blocked();
+    }
+
+    fn host(&mut self) -> (&mut Connections, Host<'_>) {
+        let Self { engine, layout, poll, connections, .. } = self;
+        (connections, Host { engine, layout, registry: poll.registry() })
+    }
+
+    #[inline(never)]
+    fn run_tasks(&mut self, queues: &[Queue]) {
+        let (connections, mut host) = self.host();
+        for queue in queues {
+            connections.run_tasks(&mut host, *queue);
         }
     }
 
-    #[inline]
-    fn attend_blocked(&mut self) {
-        if self.engine.now >= self.connections.blocked.next_at {
-            self.connections.attend_blocked(&mut self.engine, &mut self.layout);
-        }
-    }
-
-    /// This worker's queries, and the state from which its data is collected, for its own queries and those of other
-    /// workers.
-    #[inline]
-    fn queries_with_context(&mut self) -> (&mut Queries, QueryContext<'_>) {
-        let Self { engine, connections, layout, unfinished, queries, .. } = self;
-        let unfinished = unfinished.len() + connections.deferred.len();
-        (queries, QueryContext { engine, connections, layout, unfinished })
+    fn collector(&mut self) -> Collector<'_> {
+        let Self { engine, connections, layout, .. } = self;
+        Collector { engine, connections, layout }
     }
 
     /// Handles a bounded number of messages.
@@ -333,7 +341,7 @@ impl Worker {
             ToWorker::Layout(message) => {
                 layout.handle_message(engine, connections, self.poll.registry(), message);
             }
-            ToWorker::Collect(census) => self.queries_with_context().1.contribute(&census),
+            ToWorker::Collect(census) => self.collector().contribute(&census),
             ToWorker::Adopt(cluster_view) => {
                 layout.adopt(engine, &cluster_view);
                 self.intake.batch.limit(&engine.limits);
@@ -342,27 +350,28 @@ impl Worker {
                 }
             }
             ToWorker::ChangeOutcome { requester, outcome } => {
-                self.queries.changes.finish(engine, connections, requester, outcome);
+                connections.send_to_task(requester.task, (requester, outcome));
             }
             ToWorker::LoggedIn { login, requester, outcome } => {
-                connections.finish_login(engine, login, requester, outcome);
+                connections.finish_login(engine, requester, (login, outcome));
             }
             ToWorker::Notices(batch) => {
                 engine.notices.add_batch(engine.own_destination(), batch);
                 engine.publishing.set_due(true);
             }
             ToWorker::Aside => self.attend_aside(),
+            ToWorker::Woken => connections.tasks.receive_wakes(),
             ToWorker::Channels => engine.publishing.set_due(true),
-            // These only wake the loop, which checks queries, users, what is saved and `stopping` in every turn.
+            // These only wake the loop, which checks its census, users, what is saved and `stopping` in every turn.
             ToWorker::Collected | ToWorker::Saved | ToWorker::Stop | ToWorker::UsersChanged => {}
         }
     }
 
-    /// Goes on with the programs that wait for a helper or for held keys, if there was a reminder.
+    /// Takes the results of the jobs that helpers have run for the layout, if one has ended.
     #[cold]
     fn attend_aside(&mut self) {
         if self.engine.shared.helpers.take_due(self.index) {
-            self.layout.resume_aside(&mut self.engine, &mut self.connections, &mut self.housekeeping.fields);
+            self.layout.take_from_helpers();
         }
     }
 
@@ -373,10 +382,14 @@ impl Worker {
         info::sample(engine);
         self.balancing.measure(engine, self.index);
         self.housekeeping.keep(engine, connections, layout);
+        for removal in self.housekeeping.fields.take_tasks() {
+            connections.spawn_background(engine, removal);
+        }
+        // The signal of a waker is lost if the mailbox is full.
+        connections.tasks.receive_wakes();
+        engine.shared.store.settle_key_locks();
         connections.renew_waiters(engine, layout);
         self.acceptors.iter_mut().for_each(Acceptor::try_again);
-        connections.answer_denied(engine);
-        self.queries.snapshots.attend(engine, connections);
         connections.attend_client_pause(engine);
         layout.meet_deadlines(engine, connections);
         if let Some((_, until)) = engine.shared.clients.pause.at(engine.now) {
@@ -411,19 +424,18 @@ impl Worker {
                 connection.readable = false;
                 if answered {
                     connections.half_close(engine, slot);
-                } else if connection.session.readiness.is_blocked()
-                    && !mem::replace(&mut connection.session.closing, true)
-                {
-                    connections.queue(slot);
+                } else if connection.session.readiness.is_blocked() && !connection.session.closing {
+                    connections.close_behind_replies(engine, slot);
                 }
             }
         }
         if !connections.slab.is_empty() || !self.layout.has_departed(connections, engine.now, late) {
             return false;
         }
-        let has_ended = engine.shared.helpers.revoke_permits(self.index);
+        connections.cancel_tasks(engine, |_| true);
+        let has_ended = connections.cancelled_commits().next().is_none();
         if late && !has_ended {
-            // A script that a helper runs under the locks of its shards would keep its permit.
+            // A script that a helper runs under the locks of its shards would go on committing.
             engine.shared.programs.kill_scripts();
         }
         has_ended

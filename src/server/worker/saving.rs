@@ -4,14 +4,12 @@
 //! part of the latency of the request. Its connection goes on meanwhile, so its output can have replies for several
 //! groups, and each leaves when its own group is saved. Without a commit log no reply waits.
 
-use std::collections::VecDeque;
-use std::ops::Range;
-
 use crate::execute::engine::Engine;
 use crate::execute::native;
+use crate::execute::replies::log_if_slow;
 use crate::layout::confirming::Confirming;
 use crate::session::ConnectionId;
-use crate::session::readiness::Readiness;
+use crate::session::readiness::{Readiness, Until};
 use crate::session::transaction::Stage;
 use crate::shared::client_pause::Paused;
 use crate::shared::slow_log::{disk_note, majority_note, shown};
@@ -19,7 +17,7 @@ use crate::shared::until_saved::UntilSaved;
 use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::connection::{BySession, Connection};
 use crate::worker::connections::Connections;
-use crate::worker::dispatch::log_if_slow;
+use crate::worker::held_replies::{HeldReplies, HeldTurn, Waiting};
 use annulus_command::counted::{is_write, operation_name};
 use annulus_command::level::Leveled;
 use annulus_command::spec::{self, Subject};
@@ -30,43 +28,6 @@ use annulus_core::metrics::{HeldRequests, Timing};
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
-
-/// A connection whose replies wait for a group.
-struct HeldTurn {
-    client: ConnectionId,
-    /// The requests that it has just run, if that is why it waits.
-    requests: Option<Waiting>,
-}
-
-/// What is needed to record the latency of the requests that a connection has run in one turn.
-struct Waiting {
-    /// When they were read, and when they had run.
-    read_at: Timestamp,
-    held_at: Timestamp,
-    /// Number of their entries in [`HeldReplies::counted`].
-    counted: usize,
-    /// Their entries in the slow log.
-    logged: Range<u64>,
-    /// The operation that stands for them otherwise, and the length of its key.
-    about: Option<(u16, usize)>,
-}
-
-/// The connections of a worker that wait.
-#[derive(Default)]
-pub(crate) struct HeldReplies {
-    queue: UntilSaved<HeldTurn>,
-    /// Their requests and the beginnings of their keys, in the same order.
-    counted: VecDeque<HeldRequests>,
-    keys: VecDeque<u8>,
-}
-
-impl HeldReplies {
-    /// The first group that a reply waits for.
-    #[inline]
-    pub(crate) fn first_group(&self) -> Option<u64> {
-        self.queue.first_group()
-    }
-}
 
 /// The operation and the first key of a request.
 fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
@@ -157,7 +118,7 @@ impl Connections {
         let is_crowded =
             self.held.queue.len() >= HELD_TURNS_MAX || engine.shared.store.journal().is_crowded();
         if (is_crowded || connection.is_full(&engine.limits)) && !connection.session.readiness.waits() {
-            connection.session.readiness.wait(Readiness::BehindSaving);
+            connection.session.readiness.wait(Readiness::BehindReplies(Until::Committed));
         }
     }
 
@@ -261,7 +222,7 @@ impl Connections {
         if connection.unsaved <= saved {
             connection.unsaved = 0;
         }
-        if matches!(connection.session.readiness, Readiness::BehindSaving) {
+        if connection.session.readiness.is_behind_commit() {
             connection.session.readiness = Readiness::Ready;
         }
         self.write(engine, client.slot);

@@ -2,34 +2,60 @@
 //! the record in the commit log, and those of one key its lock and the copies of its pages.
 //!
 //! Invariant: no client can tell that from running them one by one. So a series has no key on which a client is
-//! blocked, and one that meets a limit or a hindrance has changed nothing, and leaves its requests to run alone. If
+//! blocked, and one that meets a limit or a key lock has changed nothing, and leaves its requests to run alone. If
 //! only a shard is taken, it first tries again in a few later turns.
 
+use crate::channels::task::ChannelTask;
 use crate::execute::commit::access_of;
 use crate::execute::engine::Engine;
-use crate::execute::hindrance::Hindrance;
-use crate::execute::pause::Pause;
 use crate::execute::programs::run_series;
+use crate::execute::replies::log_if_slow;
+use crate::execute::stop::{Obstacle, Stop};
 use crate::net::output::Output;
 use crate::session::Session;
 use crate::shared::Shared;
 use crate::shared::slow_log::excerpt;
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::dispatch::{log_if_slow, time_request};
+use crate::worker::dispatch::time_request;
+use crate::worker::task::{Poll, Spawn, Task, TaskContext};
 use annulus_command::spec::{CommandId, entry};
 use annulus_core::config::program::TRIES_ON_WORKER_MAX;
 use annulus_core::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
 use annulus_core::config::work::STEPS_PER_TAKEN_SHARD;
+use annulus_core::message::trace::WaitReason;
 use annulus_core::metrics::ErrorKind;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_store::Access;
 
 /// What has become of the requests that could form a series.
 pub(super) enum Series {
-    /// So many have run, and have asked this pause.
-    Ran(usize, Option<Box<Pause>>),
-    /// They are left for the next turn.
-    Waits,
+    /// So many have run, and have become this task.
+    Ran(usize, Option<Box<Spawn>>),
+    /// They stay in the input until this task has ended.
+    Waits(Box<Spawn>),
+}
+
+/// The task of a series that has found a shard taken. It lets one turn pass.
+#[derive(Default)]
+struct ShardWait {
+    has_yielded: bool,
+}
+
+impl Task for ShardWait {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        if std::mem::replace(&mut self.has_yielded, true) {
+            return Poll::Done;
+        }
+        context.culprit = context.engine.shared.helpers.committing();
+        context.yield_turn(WaitReason::Shard)
+    }
+}
+
+impl Series {
+    #[cold]
+    fn waits() -> Self {
+        Self::Waits(Spawn::new(ShardWait::default()))
+    }
 }
 
 /// The command of a request that may be a part of a series.
@@ -84,7 +110,7 @@ impl Ran<'_> {
         // However many clients wait for a taken shard, their tries end with the budget of the turn.
         if may_wait && session.series_tries > 0 && engine.budget.is_spent() {
             session.series_tries += 1;
-            return Some(Series::Waits);
+            return Some(Series::waits());
         }
         let (started, first) = (engine.time.now(), &series[0]);
         let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;
@@ -98,12 +124,12 @@ impl Ran<'_> {
                 engine.recorder.error_reply(ErrorKind::State, Some(operation(&series[number])), error);
             });
         // Alone, each request would meet the taken shard too, and make a commit of its own.
-        let waits = result == Err(Some(Hindrance::Taken)) && may_wait;
+        let waits = matches!(result, Err(Stop::Retry(Obstacle::SHARD))) && may_wait;
         seeded_bug!(TakenShardEndsSeries => let waits = false);
         session.series_tries = if waits { session.series_tries + 1 } else { 0 };
         if result.is_err() {
             engine.budget.charge(if waits { STEPS_PER_TAKEN_SHARD } else { 0 });
-            return waits.then_some(Series::Waits);
+            return waits.then(Series::waits);
         }
         series.iter().for_each(|request| engine.recorder.count(operation(request)));
         // A series is small work, so a slow one has waited, as its first request would have.
@@ -112,7 +138,7 @@ impl Ran<'_> {
         log_if_slow(engine, session, operation(first), spent_us, words);
         Some(Series::Ran(
             series.len(),
-            engine.room_after_program().map(|query| Box::new(Pause::Channels(query))),
+            engine.room_after_program().map(|query| Spawn::new(ChannelTask::new(query))),
         ))
     }
 }

@@ -1,20 +1,22 @@
 //! The requests of a connection between MULTI and the end of the reply to EXEC.
 //!
 //! Invariant: commands about the connection or the node run after the commit, in their order, and their replies stand
-//! at their places in that of EXEC. One of them may pause, so EXEC stays in the input, and runs again until
+//! at their places in that of EXEC. One of them may wait, so EXEC stays in the input, and runs again until
 //! its reply is complete.
 
 use crate::admin::subcommands::is_miscounted;
 use crate::execute::client_line::record_subcommand;
-use crate::execute::context::{Context, fail};
+use crate::execute::context::Context;
 use crate::execute::engine::Engine;
-use crate::execute::pause::Pause;
-use crate::execute::programs::{count_inner_errors, publish};
+use crate::execute::programs::publish;
 use crate::execute::refusals::log_refusals;
+use crate::execute::replies::count_inner_errors;
+use crate::execute::replies::fail;
 use crate::net::output::Output;
 use crate::session::transaction::{Stage, Transaction};
 use crate::session::{Replies, Session};
 use crate::worker::dispatch;
+use crate::worker::task::Spawn;
 use annulus_command::error::{WrongWord, small_letters};
 use annulus_command::level::Leveled;
 use annulus_command::program_error::ProgramError;
@@ -145,30 +147,30 @@ pub(crate) fn refusal(session: &mut Session, id: CommandId, error: CommandError)
     error
 }
 
-/// Goes on with the reply to EXEC until it is complete, or until a command pauses.
+/// Goes on with the reply to EXEC until it is complete, or until a command becomes a task.
 #[cold]
 pub(super) fn reply_to_exec(
     engine: &mut Engine,
     session: &mut Session,
     out: &mut Output,
-) -> Option<Box<Pause>> {
+) -> Option<Box<Spawn>> {
     let (mark, is_sent) = (out.mark(), session.replies() == Replies::All);
     let mut transaction = session.transaction.take().unwrap_or_default();
     if transaction.unsent.effects == 0 {
         session.monitoring.note_exec(Some(&transaction.unsent.outcome));
         count_inner_errors(&mut engine.recorder, &transaction.unsent.outcome.reply);
     }
-    let pause = run_effects(engine, session, out, &mut transaction, is_sent);
+    let task = run_effects(engine, session, out, &mut transaction, is_sent);
     session.transaction = Some(transaction);
     if !is_sent {
         out.rewind(mark);
     }
-    if pause.is_none() {
+    if task.is_none() {
         session.end_transaction();
         session.begin_command();
         session.end_command();
     }
-    pause
+    task
 }
 
 fn run_effects(
@@ -177,7 +179,7 @@ fn run_effects(
     out: &mut Output,
     Transaction { unsent, own_commands, .. }: &mut Transaction,
     is_sent: bool,
-) -> Option<Box<Pause>> {
+) -> Option<Box<Spawn>> {
     let Outcome { reply, effects, databases, .. } = &unsent.outcome;
     while let Some(entire @ (at, effect)) = effects.get(unsent.effects) {
         out.bytes().extend_from_slice(reply.get(unsent.bytes..*at).unwrap_or_default());
@@ -199,11 +201,11 @@ fn run_effects(
             continue;
         }
         let hash = engine.first_hash(session.database(), entry(id), &arguments);
-        let mut context = Context { engine, session, out, id, hash, pause: None };
+        let mut context = Context { engine, session, out, id, hash, task: None };
         dispatch::execute(&mut context, &arguments);
-        let pause = if is_sent { context.pause } else { context.pause.and_then(Pause::silenced) };
-        if pause.is_some() {
-            return pause;
+        let task = if is_sent { context.task } else { context.task.and_then(Spawn::silenced) };
+        if task.is_some() {
+            return task;
         }
     }
     databases.last().into_iter().for_each(|database| session.select(*database));
@@ -212,14 +214,4 @@ fn run_effects(
         sent_bytes => out.bytes().extend_from_slice(reply.get(sent_bytes..).unwrap_or_default()),
     }
     None
-}
-
-/// Has the EXEC that waits in the input reply with this result when it runs again.
-pub(crate) fn prepare_reply(session: &mut Session, result: Result<Outcome, CommandError>) {
-    session.transaction.get_or_insert_default().unsent.outcome = result.unwrap_or_else(|error| {
-        let mut outcome = Outcome::default();
-        reply::error(&mut outcome.reply, error.text("exec"));
-        outcome
-    });
-    session.set_stage(Stage::Replying);
 }

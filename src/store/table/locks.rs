@@ -211,7 +211,7 @@ impl Table {
 
     /// Locks a shard exclusively, for a thread that holds no other one.
     #[inline(always)]
-    pub(super) fn writing(&self, index: usize, patience: Patience) -> Result<Writing<'_>, ShardTaken> {
+    pub(crate) fn writing(&self, index: usize, patience: Patience) -> Result<Writing<'_>, ShardTaken> {
         self.before_lock(patience)?;
         let lock = match self.try_write_uncongested(index) {
             Some(lock) => lock,

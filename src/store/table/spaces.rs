@@ -8,7 +8,7 @@ use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
-use super::{Access, HeldShards, Patience, ShardTaken, Table};
+use super::{HeldShards, Locked, Patience, Table};
 use crate::cell::{Cell, CellRef};
 use crate::grace::Grace;
 use crate::memory::hollow_bytes;
@@ -100,15 +100,15 @@ impl Table {
         })
     }
 
-    /// Detaches all cells of these spaces atomically. Only shards that have cells of other spaces too are walked.
-    /// If few cells stay, `tell_left` gets the bytes of their values and tables before any write can follow.
+    /// Detaches all cells of these spaces under the locks of all shards. Only shards that have cells of other spaces
+    /// too are walked. If few cells stay, `tell_left` gets the bytes of their values and tables before any write can
+    /// follow.
     pub(crate) fn take(
         &self,
+        mut locked: Locked<'_>,
         spaces: Spaces,
-        patience: Patience,
         tell_left: impl FnOnce(i64),
-    ) -> Result<Vec<Taken>, ShardTaken> {
-        let mut locked = self.lock_all(self.every_shard(), Access::Exclusive, patience)?;
+    ) -> Vec<Taken> {
         locked.begin_counting();
         let until = Stamp(self.issued.load(Ordering::Relaxed));
         let has =
@@ -155,7 +155,7 @@ impl Table {
             let cells = Some(ManuallyDrop::into_inner(cells));
             Taken { cells, table_bytes, grace, retired: Arc::clone(retired) }
         };
-        Ok(taken.into_iter().map(with_grace).collect())
+        taken.into_iter().map(with_grace).collect()
     }
 }
 

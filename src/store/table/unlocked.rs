@@ -150,6 +150,10 @@ impl Table {
         if is_claimed && self.claims.filter.may_have(hash) || self.has(Observers::NEW_LISTENER) {
             return None;
         }
+        if self.has(Observers::KEY_LOCKS) && self.key_locks().is_woken(hash) {
+            seeded_bug!(ReadPassesKeyLock => return Some(()));
+            return None;
+        }
         if let Some(slot) = slot.filter(|_| self.has(Observers::USES)) {
             // SAFETY: the caller's promises are passed on, and only the word is read.
             self.uses.count(hash, unsafe { Found::of(slot) });

@@ -92,7 +92,10 @@ fn writers_wait_at_the_bound_while_a_reader_stands_still() {
     let (mut writer, values) = (Writer::new(&store, 1), [[1; 3000], [2; 3000]]);
     let mut put = |value| {
         let decide = |_: Option<LiveCell<'_>>| (string(value), ());
-        store.try_update((store.hash(b"key"), b"key"), &mut writer.clock, Patience::Spins, decide).is_ok()
+        store
+            .accessor(Patience::Spins, crate::accessor::Precedence::Normal)
+            .update((store.hash(b"key"), b"key"), &mut writer.clock, decide)
+            .is_ok()
     };
     let pinned = store.pin();
     let writes = values.iter().cycle().take(10_000).take_while(|value| put(&value[..])).count();

@@ -172,7 +172,10 @@ fn a_clients_flush_frees_its_memory_at_once_and_the_account_ends_exact() {
     // Its cells are still charged at the next flush.
     let earlier = store.flush(database(1).into());
     fill(Space::DEFAULT, 5000);
-    let garbage = store.flush_at(Spaces::DATABASES, WallTime(1), crate::Patience::Sleeps).unwrap();
+    let garbage = store
+        .accessor(crate::Patience::Sleeps, crate::accessor::Precedence::Normal)
+        .flush(Spaces::DATABASES, WallTime(1))
+        .unwrap();
     let at_once = store.memory.used_bytes();
     assert!(
         garbage.cells() == 5000 && at_once >= only_kept.memory.used_bytes() && at_once < 20_000,

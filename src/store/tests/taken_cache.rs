@@ -5,6 +5,7 @@ use std::iter::once;
 use std::thread::scope;
 
 use super::{Writer, get, spawn_sleeper, store};
+use crate::accessor::{Precedence, WouldBlock};
 use crate::read_shards::ReadShards;
 use crate::{OutOfMemory, Patience, ShardTaken, Shareable, Store};
 use annulus_core::config::Eviction;
@@ -18,7 +19,7 @@ const VALUE: &[u8] = &[b'v'; 50_000];
 /// The written key. No other one is in its shard.
 const KEY: &[u8] = b"key";
 
-type Write = fn(&Store, Patience) -> Result<Result<(), OutOfMemory>, ShardTaken>;
+type Write = fn(&Store, Patience) -> Result<Result<(), OutOfMemory>, WouldBlock>;
 
 /// Each way to write [`KEY`].
 const WRITES: [Write; 4] = [
@@ -26,7 +27,11 @@ const WRITES: [Write; 4] = [
     |store, patience| update::<true>(store, patience, NewValue::Bytes(VALUE)),
     |store, patience| update::<false>(store, patience, NewValue::Appended(VALUE)),
     |store, patience| {
-        store.put_all(once((store.hash(KEY), KEY, VALUE)), Shareable(None), &mut clock(), patience)
+        store.accessor(patience, Precedence::Normal).put_all(
+            once((store.hash(KEY), KEY, VALUE)),
+            Shareable(None),
+            &mut clock(),
+        )
     },
 ];
 
@@ -38,10 +43,10 @@ fn update<const ANNOUNCES: bool>(
     store: &Store,
     patience: Patience,
     value: NewValue<'_>,
-) -> Result<Result<(), OutOfMemory>, ShardTaken> {
-    let updated = store.update_with_events::<ANNOUNCES, _, 0>(
+) -> Result<Result<(), OutOfMemory>, WouldBlock> {
+    let updated = store.accessor(patience, Precedence::Normal).update_with_events::<ANNOUNCES, _, 0>(
         (store.hash(KEY), KEY),
-        (&mut clock(), patience),
+        &mut clock(),
         &Cell::new([]),
         |_| (Mutation::string(value, None), ()),
     );
@@ -79,7 +84,7 @@ fn a_write_that_may_not_sleep_finds_the_shards_taken_and_is_not_refused() {
     for write in WRITES {
         let store = full_cache();
         let others = take_other_shards(&store);
-        assert_eq!(write(&store, Patience::Spins), Err(ShardTaken));
+        assert_eq!(write(&store, Patience::Spins), Err(WouldBlock::Shard));
         assert_eq!(store.try_make_room(VALUE.len(), Patience::Spins), Err(ShardTaken));
         assert!(!is_stored(&store));
         drop(others);
@@ -114,12 +119,12 @@ fn a_write_that_has_made_room_is_stored_once_although_others_have_taken_that() {
         let others = take_other_shards(&store);
         let writer = spawn_sleeper(scope, &store, || write(&store, Patience::Sleeps));
         drop(others);
-        assert_eq!(writer.join().unwrap(), Err(ShardTaken));
+        assert_eq!(writer.join().unwrap(), Err(WouldBlock::Shard));
     });
     fill(&store);
     let others = take_other_shards(&store);
     assert_eq!(write(&store, Patience::Spins), Ok(Ok(())));
-    assert_eq!(append(&store, Patience::Spins), Err(ShardTaken), "the credit is spent");
+    assert_eq!(append(&store, Patience::Spins), Err(WouldBlock::Shard), "the credit is spent");
     assert_eq!(store.evict_excess(Patience::Skips), Ok(true), "the key's own shard is free");
     drop(others);
 }

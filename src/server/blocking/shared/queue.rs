@@ -6,12 +6,12 @@
 use std::collections::VecDeque;
 
 use super::notices::{Notice, Notices};
-use super::reservations::Reservation;
 use annulus_command::blocking::Lane;
 use annulus_core::config::blocking::LEASE;
 use annulus_core::types::{Timestamp, ValueType, Version};
 use annulus_program::transaction::step::Blob;
 use annulus_program::waiter::Waiter;
+use annulus_store::key_locks::WakeLock;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -28,14 +28,16 @@ struct Entry {
     seen: Version,
     /// The end of its lease.
     until: Timestamp,
-    /// On a node with all keys: it begins when the waiter is woken, and ends with its next try.
-    reservation: Option<Reservation>,
+    /// On a node with all keys: it is granted when the waiter is woken, and ends with its next try.
+    lock: Option<WakeLock>,
 }
 
 impl Entry {
     fn wake(&mut self, version: Version, waking: &mut Waking<'_>) {
         let waiter = self.waiter;
-        self.reservation.iter_mut().for_each(Reservation::begin);
+        if let Some(lock) = &mut self.lock {
+            lock.grant();
+        }
         waking
             .notices
             .add((waiter.node, waiter.worker), &Notice::Wake { key: Blob(waking.key), waiter, version });
@@ -62,30 +64,35 @@ impl Queue {
         self.0.len()
     }
 
-    /// Adds a waiter or renews its lease. It is asleep afterwards. Returns the place of its reservation.
-    pub(super) fn keep(&mut self, waiter: Waiter, seen: Version, now: Timestamp) -> &mut Option<Reservation> {
-        let mut entry =
-            Entry { waiter, state: State::Asleep, seen, until: now.after(LEASE), reservation: None };
+    /// Adds a waiter or renews its lease. It is asleep afterwards. Returns the place of its lock.
+    pub(super) fn keep(&mut self, waiter: Waiter, seen: Version, now: Timestamp) -> &mut Option<WakeLock> {
+        let mut entry = Entry { waiter, state: State::Asleep, seen, until: now.after(LEASE), lock: None };
         let place = self.0.binary_search_by_key(&waiter, |entry| entry.waiter);
         if let Ok(place) = place {
-            entry.reservation = self.0[place].reservation.take();
+            entry.lock = self.0[place].lock.take();
             self.0[place] = entry;
-            return &mut self.0[place].reservation;
+            return &mut self.0[place].lock;
         }
-        &mut self.0.insert_mut(place.unwrap_or_else(|place| place), entry).reservation
+        &mut self.0.insert_mut(place.unwrap_or_else(|place| place), entry).lock
     }
 
-    /// Wakes the waiters again whose reservations have begun, because a lost wake-up would make these last for ever.
-    pub(super) fn wake_reserving(&mut self, waking: &mut Waking<'_>) {
+    /// The key lock of a waiter.
+    pub(super) fn lock_of(&mut self, waiter: Waiter) -> Option<&mut WakeLock> {
+        let place = self.0.binary_search_by_key(&waiter, |entry| entry.waiter).ok()?;
+        self.0[place].lock.as_mut()
+    }
+
+    /// Wakes the waiters again whose locks are granted, because a lost wake-up would make these last for ever.
+    pub(super) fn wake_lock_owners(&mut self, waking: &mut Waking<'_>) {
         let is_due = |it: &&mut Entry| {
-            it.state == State::Asleep && it.reservation.as_ref().is_some_and(Reservation::has_begun)
+            it.state == State::Asleep && it.lock.as_ref().is_some_and(|lock| lock.rank().is_some())
         };
         self.0.iter_mut().filter(is_due).for_each(|entry| entry.wake(Version::default(), waking));
     }
 
-    /// Removes a waiter, and returns its reservation. Unless a change of the key will tell what it has left, its
+    /// Removes a waiter, and returns its lock. Unless a change of the key will tell what it has left, its
     /// wake-up is passed on.
-    pub(super) fn remove(&mut self, waiter: Waiter, waking: &mut Waking<'_>) -> Option<Reservation> {
+    pub(super) fn remove(&mut self, waiter: Waiter, waking: &mut Waking<'_>) -> Option<WakeLock> {
         let entry = self.0.remove(self.0.binary_search_by_key(&waiter, |entry| entry.waiter).ok()?)?;
         let passes_on = match waiter.lane {
             Lane::Stream => false,
@@ -95,7 +102,7 @@ impl Queue {
         if passes_on {
             self.wake_lane(waiter.lane, waking);
         }
-        entry.reservation
+        entry.lock
     }
 
     /// Wakes the first waiter of a lane, or all readers of the stream.

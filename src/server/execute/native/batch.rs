@@ -7,12 +7,15 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::{refuse_frame, run};
-use crate::execute::context::fail;
+use super::{refuse_frame, retry, run};
+use crate::execute::attempt::Attempt;
+use crate::execute::continuation::Continuation;
 use crate::execute::engine::Engine;
-use crate::execute::long_running::{LongCommand, Unfinished};
-use crate::execute::pause::Pause;
+use crate::execute::replies::fail;
+use crate::execute::stop::{Obstacle, Stop};
 use crate::net::output::{Mark, Output};
+use crate::worker::command_task::CommandTask;
+use crate::worker::task::Spawn;
 use annulus_command::counted::operation_of;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::turn::BATCH_KEYS_AHEAD;
@@ -21,6 +24,7 @@ use annulus_core::message::{Envelope, Request, RequestBatch, RequestId};
 use annulus_core::protocol::FrameLimits;
 use annulus_core::protocol::client::BatchWriter;
 use annulus_core::types::{Level, WallTime};
+use annulus_store::accessor::Precedence;
 use annulus_value::budget::Progress;
 
 /// The incomplete response to a batch.
@@ -29,12 +33,27 @@ struct Answer {
     limits: FrameLimits,
     /// When the batch arrived: relative expiry times count from it, in whichever turn the requests run.
     asked_at: WallTime,
-    /// The request that was not finished when a turn ended.
+    /// The request that has not ended in its first try.
     unfinished: Option<Box<Unfinished>>,
 }
 
+/// The rest of one request of a batch.
+struct Unfinished {
+    work: Box<dyn Continuation>,
+    dialect: Dialect,
+    operation: u16,
+    only_reads: bool,
+    /// What its last try has met, until the batch has reported that.
+    obstacle: Option<Obstacle>,
+    result: Option<Result<(), CommandError>>,
+}
+
+const fn only_reads(request: &Request<'_>) -> bool {
+    matches!(request, Request::Get { .. } | Request::GetRange { .. } | Request::Scan { .. })
+}
+
 impl Answer {
-    /// Runs requests of `batch` until the budget is spent; returns the others.
+    /// Runs requests of `batch` until the budget is spent or one does not end; returns the others.
     fn resume<'a>(
         &mut self,
         engine: &mut Engine,
@@ -57,10 +76,9 @@ impl Answer {
                     return requests.rest();
                 }
                 engine.budget.charge(work::STEPS_PER_KEY);
-                let before = requests.clone();
+                let frames = requests.rest().frames;
                 match requests.next() {
-                    Some(Ok(envelope)) if !self.add(engine, out, &envelope) => return before.rest(),
-                    Some(Ok(_)) => {}
+                    Some(Ok(envelope)) => self.add(engine, out, &envelope, frames),
                     Some(Err(error)) => refuse_frame(engine, out, &error),
                     None => {}
                 }
@@ -68,58 +86,64 @@ impl Answer {
         }
     }
 
-    /// Continues the unfinished request; returns `false` if it is still unfinished.
+    /// Continues the unfinished request; returns `false` if the batch cannot go on with the next one now.
     fn finish_last(&mut self, engine: &mut Engine, out: &mut Output) -> bool {
-        let Some(mut last) = self.unfinished.take() else { return true };
-        let (dialect, operation) = (last.dialect, last.operation);
-        match last.work.resume(engine) {
-            Ok(Progress::Unfinished) => {
-                self.unfinished = Some(last);
-                return false;
+        let Some(last) = &mut self.unfinished else { return true };
+        if last.result.is_none() {
+            match last.work.resume(engine) {
+                Ok(Progress::Done) => last.result = Some(Ok(())),
+                Ok(Progress::Unfinished) => {}
+                Err(Stop::Failed(error)) => last.result = Some(Err(error)),
+                Err(Stop::Retry(obstacle)) => last.obstacle = Some(obstacle),
             }
-            Ok(Progress::Done) => {
-                let (mark, before) = (out.mark(), out.shared_bytes());
-                last.work.answer(out);
-                self.fit(engine, out, (dialect, operation), mark, before);
-            }
-            Err(error) => fail(engine, out, dialect, operation, &error),
+        }
+        // The helper and the precedence are for that request alone.
+        if last.result.is_none() || engine.is_helper || engine.precedence != Precedence::Normal {
+            return false;
+        }
+        let Unfinished { mut work, dialect, operation, only_reads, result, .. } =
+            *self.unfinished.take().expect("it has a result");
+        let (mark, before) = (out.mark(), out.shared_bytes());
+        match result {
+            Some(Err(error)) => fail(engine, out, dialect, operation, &error),
+            _ => work.answer(out),
+        }
+        if only_reads {
+            self.fit(engine, out, (dialect, operation), mark, before);
         }
         true
     }
 
-    /// Runs a request. Returns `false` if its shard is taken, so that it must be tried again in another turn.
-    fn add(&mut self, engine: &mut Engine, out: &mut Output, envelope: &Envelope<'_>) -> bool {
+    /// Takes the obstacle that the unfinished request has just met.
+    fn take_obstacle(&mut self) -> Option<Obstacle> {
+        self.unfinished.as_mut()?.obstacle.take()
+    }
+
+    /// Runs the request at the beginning of `frames`.
+    fn add(&mut self, engine: &mut Engine, out: &mut Output, envelope: &Envelope<'_>, frames: &[u8]) {
         if let Some(level @ (Level::All | Level::Linearizable)) = envelope.level
             && let Err(error) = engine.require_level(level)
         {
             let operation = operation_of(&envelope.request);
             engine.recorder.count(operation);
             fail(engine, out, Dialect::Native(envelope.id), operation, &error);
-            return true;
+            return;
         }
         let (mark, before) = (out.mark(), out.shared_bytes());
-        // No helper runs a part of a batch.
-        let was_helper = mem::replace(&mut engine.is_helper, true);
-        let ran = run(engine, out, &self.limits, envelope, None, self.asked_at);
-        engine.is_helper = was_helper;
-        let Ok(pause) = ran else {
-            engine.recorder.uncount(operation_of(&envelope.request));
-            engine.budget.charge(work::STEPS_PER_TAKEN_SHARD);
-            return false;
-        };
-        match pause.map(|pause| *pause) {
-            None => {}
-            Some(Pause::Rest(rest)) => {
-                self.unfinished = Some(rest);
-                return true;
-            }
-            Some(_) => unreachable!("the decoder lets no Stats and no batch into a batch"),
+        let (dialect, only_reads) = (Dialect::Native(envelope.id), only_reads(&envelope.request));
+        let spawn =
+            run(engine, out, &self.limits, envelope, None, self.asked_at).unwrap_or_else(|obstacle| {
+                retry(engine, out, frames, &self.limits, obstacle, Some(self.asked_at))
+            });
+        if let Some(spawn) = spawn {
+            let task = spawn.into_task::<CommandTask>().expect("the decoder lets no Stats into a batch");
+            let (work, obstacle) = task.attempt.into_continuation().expect("no native request is a program");
+            let operation = task.operation;
+            self.unfinished =
+                Some(Box::new(Unfinished { work, dialect, operation, only_reads, obstacle, result: None }));
+        } else if only_reads {
+            self.fit(engine, out, (dialect, operation_of(&envelope.request)), mark, before);
         }
-        if matches!(envelope.request, Request::Get { .. } | Request::GetRange { .. } | Request::Scan { .. }) {
-            let asked = (Dialect::Native(envelope.id), operation_of(&envelope.request));
-            self.fit(engine, out, asked, mark, before);
-        }
-        true
     }
 
     /// Replaces the reply to a read by an error if the response would become too long. Nothing was changed.
@@ -148,7 +172,7 @@ pub(super) fn run_batch(
     limits: &FrameLimits,
     id: RequestId,
     batch: RequestBatch<'_>,
-) -> Option<Box<Pause>> {
+) -> Option<Box<Spawn>> {
     let mark = out.mark();
     let writer = BatchWriter::begin(id, batch.count(), out.bytes());
     let asked_at = engine.clock.wall();
@@ -162,9 +186,15 @@ pub(super) fn run_batch(
     // A long frame is shared, not copied.
     let frames = engine.shareable().share(batch.frames).slice(batch.frames.len() - rest.frames.len()..);
     answer.writer = answer.writer.at_beginning();
+    let obstacle = answer.take_obstacle();
     let rest = Rest { answer, frames, count: rest.count(), out: out.split_off(mark) };
-    let operation = operation_of(&Request::Batch(batch));
-    Some(Box::new(Pause::Rest(Box::new(Unfinished::new(rest, Dialect::Native(id), operation)))))
+    let attempt = Attempt::of(engine, Box::new(rest), obstacle);
+    Some(Spawn::new(CommandTask::new(
+        engine,
+        attempt,
+        Dialect::Native(id),
+        operation_of(&Request::Batch(batch)),
+    )))
 }
 
 /// The rest of a batch.
@@ -175,13 +205,16 @@ struct Rest {
     out: Output,
 }
 
-impl LongCommand for Rest {
-    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, CommandError> {
+impl Continuation for Rest {
+    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
         let batch = RequestBatch { count: self.count, frames: &self.frames };
         let rest = self.answer.resume(engine, &mut self.out, batch);
         let at = self.frames.len() - rest.frames.len();
         self.count = rest.count();
         self.frames = self.frames.slice(at..);
+        if let Some(obstacle) = self.answer.take_obstacle() {
+            return Err(Stop::Retry(obstacle));
+        }
         let done = self.count == 0 && self.answer.unfinished.is_none();
         Ok(if done { Progress::Done } else { Progress::Unfinished })
     }

@@ -5,17 +5,19 @@
 
 mod batch;
 
-use crate::execute::context::{LocalContext, fail};
+use crate::execute::context::LocalContext;
 use crate::execute::engine::Engine;
-use crate::execute::hindrance::Hindrance;
-use crate::execute::pause::Pause;
 use crate::execute::query::Query;
 use crate::execute::reads::read_one;
+use crate::execute::replies::fail;
+use crate::execute::stop::{Obstacle, Stop};
 use crate::net::output::Output;
 use crate::session::Session;
 use crate::shared::slow_log::cut;
 use crate::users::execute::log_in;
 use crate::users::shared::LoginReply;
+use crate::worker::queries::QueryTask;
+use crate::worker::task::Spawn;
 use annulus_command::counted::operation_name;
 use annulus_command::counted::{BAD_REQUEST, operation_of};
 use annulus_command::users::DEFAULT_USER;
@@ -58,7 +60,7 @@ pub(crate) fn execute(
     input: &[u8],
     limits: &FrameLimits,
     hash: Option<KeyHash>,
-) -> Option<Box<Pause>> {
+) -> Option<Box<Spawn>> {
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { return None };
     match decode_request(frame, limits) {
         Ok(Envelope { id, level: Some(level @ (Level::All | Level::Linearizable)), request, .. })
@@ -70,7 +72,7 @@ pub(crate) fn execute(
         }
         Ok(Envelope { id, request: Request::Get { key }, durable: false, .. }) => {
             get(engine, out, id, key, hash)
-                .unwrap_or_else(|hindrance| defer(engine, out, (input, limits), hindrance))
+                .unwrap_or_else(|obstacle| retry(engine, out, input, limits, obstacle, None))
         }
         Ok(Envelope { id, request: Request::Authenticate { user, password }, .. }) => {
             authenticate(engine, session, out, id, (user, password))
@@ -83,7 +85,7 @@ pub(crate) fn execute(
         Ok(envelope) => {
             let asked_at = engine.catch_up();
             run(engine, out, limits, &envelope, hash, asked_at)
-                .unwrap_or_else(|hindrance| defer(engine, out, (input, limits), hindrance))
+                .unwrap_or_else(|obstacle| retry(engine, out, input, limits, obstacle, None))
         }
         Err(error) => {
             refuse_frame(engine, out, &error);
@@ -118,7 +120,7 @@ fn authenticate(
     out: &mut Output,
     id: RequestId,
     (user, password): (&[u8], &[u8]),
-) -> Option<Box<Pause>> {
+) -> Option<Box<Spawn>> {
     let operation = operation_of(&Request::Authenticate { user, password });
     engine.recorder.count(operation);
     let user = if user.is_empty() { DEFAULT_USER.as_bytes() } else { user };
@@ -127,7 +129,7 @@ fn authenticate(
             encode_response(id, &Outcome::Done(Reply::Authenticated), out.bytes());
             None
         }
-        Err(pause) => Some(pause),
+        Err(task) => Some(task),
     }
 }
 
@@ -178,25 +180,28 @@ fn get(
     id: RequestId,
     key: &[u8],
     hash: Option<KeyHash>,
-) -> Result<Option<Box<Pause>>, Hindrance> {
+) -> Result<Option<Box<Spawn>>, Obstacle> {
     let operation = operation_of(&Request::Get { key });
     engine.recorder.count(operation);
     let hash = hash.unwrap_or_else(|| engine.shared.store.hash(key));
-    read_one(engine, operation, hash, key, Read::Value, id, out).map(|()| None).map_err(|_| Hindrance::Taken)
+    read_one(engine, operation, hash, key, Read::Value, id, out).map(|()| None).map_err(Obstacle::WouldBlock)
 }
 
-/// Defers the request about a single key at the beginning of `input`.
+/// Makes a task of the request about a single key at the beginning of `input`. Relative expiry times count from now,
+/// unless it was `asked_at` an earlier time.
 #[cold]
-fn defer(
+fn retry(
     engine: &mut Engine,
     out: &mut Output,
-    (input, limits): (&[u8], &FrameLimits),
-    hindrance: Hindrance,
-) -> Option<Box<Pause>> {
+    input: &[u8],
+    limits: &FrameLimits,
+    obstacle: Obstacle,
+    asked_at: Option<WallTime>,
+) -> Option<Box<Spawn>> {
     const VALID: &str = "the request has run once";
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { unreachable!("{VALID}") };
-    let (kept, limits, asked_at) =
-        (engine.shareable().share(&input[..frame.bytes_total()]), *limits, engine.clock.wall());
+    let kept = engine.shareable().share(&input[..frame.bytes_total()]);
+    let (limits, asked_at) = (*limits, asked_at.unwrap_or(engine.clock.wall()));
     let Envelope { id, request, .. } = decode_request(frame, &limits).expect(VALID);
     let (operation, key, held_bytes) = (operation_of(&request), request.key().expect(VALID), kept.len());
     let run = move |local: &mut LocalContext<'_>| {
@@ -205,13 +210,13 @@ fn defer(
         local.run(Command::of(&request, asked_at).expect(VALID))
     };
     let excerpt = vec![operation_name(usize::from(operation)).into(), cut(key)];
-    let (dialect, hash, mut pause) = (Dialect::Native(id), engine.shared.store.hash(key), None);
-    let mut local = LocalContext { engine, out, dialect, operation, hash, pause: &mut pause };
-    local.defer(hindrance, excerpt, held_bytes, Box::new(run));
-    pause
+    let (dialect, hash, mut task) = (Dialect::Native(id), engine.shared.store.hash(key), None);
+    let mut local = LocalContext { engine, out, dialect, operation, hash, task: &mut task };
+    local.retry(obstacle, excerpt, held_bytes, run);
+    task
 }
 
-/// Runs a request; relative expiry times count from `asked_at`. One that is hindered has only been counted.
+/// Runs a request; relative expiry times count from `asked_at`. One that meets an obstacle has only been counted.
 #[inline]
 fn run(
     engine: &mut Engine,
@@ -220,7 +225,7 @@ fn run(
     envelope: &Envelope<'_>,
     hash: Option<KeyHash>,
     asked_at: WallTime,
-) -> Result<Option<Box<Pause>>, Hindrance> {
+) -> Result<Option<Box<Spawn>>, Obstacle> {
     let Envelope { id, request, .. } = *envelope;
     if let Request::Get { key } = request {
         return get(engine, out, id, key, hash);
@@ -235,14 +240,16 @@ fn run(
     let Some(command) = Command::of(&request, asked_at) else {
         return Ok(run_other(engine, out, limits, envelope));
     };
-    let (dialect, mark, mut pause) = (Dialect::Native(id), out.mark(), None);
-    let result = LocalContext { engine, out, dialect, operation, hash, pause: &mut pause }.run(command);
-    if let Err(error) = result {
+    let (dialect, mark, mut task) = (Dialect::Native(id), out.mark(), None);
+    let result = LocalContext { engine, out, dialect, operation, hash, task: &mut task }.run(command);
+    if let Err(stop) = result {
         out.rewind(mark);
-        Hindrance::of(&error).map_or(Ok(()), Err)?;
-        fail(engine, out, dialect, operation, &error);
+        match stop {
+            Stop::Failed(error) => fail(engine, out, dialect, operation, &error),
+            Stop::Retry(obstacle) => return Err(obstacle),
+        }
     }
-    Ok(pause)
+    Ok(task)
 }
 
 /// Runs a request that concerns no key, or a batch.
@@ -252,11 +259,11 @@ fn run_other(
     out: &mut Output,
     limits: &FrameLimits,
     envelope: &Envelope<'_>,
-) -> Option<Box<Pause>> {
+) -> Option<Box<Spawn>> {
     let Envelope { id, request, .. } = *envelope;
     let json;
     let reply = match request {
-        Request::Stats => return Some(Box::new(Query::Stats { id }.into())),
+        Request::Stats => return Some(Spawn::new(QueryTask::new(Query::Stats { id }))),
         Request::Batch(batch) => return batch::run_batch(engine, out, limits, id, batch),
         Request::Cluster => match engine.shared.described(engine.now) {
             Some(cluster) => {

@@ -26,6 +26,7 @@ use crate::worker::connection::{Connection, Received};
 use crate::worker::connections::Connections;
 use annulus_core::config::passing::{BULKY_SESSION_BYTES, BULKY_SESSIONS_BYTES_MAX};
 use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::message::trace::WaitReason;
 use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
 use annulus_core::seeded_bug::seeded_bug;
 
@@ -97,11 +98,10 @@ impl Connections {
     fn is_between_commands(&self, slot: usize) -> bool {
         let (session, is_committed) = (&self.slab[slot].session, self.slab[slot].unsaved == 0);
         let is_at_rest = match session.readiness {
-            Readiness::Ready | Readiness::AwaitsPrimary(_) => {
+            Readiness::Ready | Readiness::InTask(_, WaitReason::Primary) => {
                 session.stage() != Stage::Replying || session.closing
             }
-            Readiness::Blocked(_) => self.blocked.is_at_rest(session.id),
-            _ => false,
+            _ => self.is_blocked_at_rest(slot),
         };
         is_committed && is_at_rest
     }
@@ -139,15 +139,12 @@ impl Connections {
     /// Has a connection closed when its client has read its replies, which the hand-over does not wait for. Returns
     /// `false` if a blocked command must end first.
     fn close_after_replies(&mut self, engine: &Engine, slot: usize) -> bool {
-        self.queue(slot);
-        let session = &mut self.slab[slot].session;
-        session.closing = true;
-        if session.readiness.is_blocked() {
-            self.blocked.stir(engine, session.id);
+        self.close_behind_replies(engine, slot);
+        if self.is_blocked_at_rest(slot) {
             return false;
         }
         seeded_bug!(ClosingClientDelaysHandOver => return false);
-        session.set_binding(Binding::Unbound);
+        self.slab[slot].session.set_binding(Binding::Unbound);
         self.leave_features(engine, slot);
         // The follower then takes the last replies even if its client does not, and sees that no session follows.
         if let Transport::Circuit(circuit) = &self.slab[slot].stream
@@ -160,7 +157,9 @@ impl Connections {
 
     /// Takes the session out of this worker, and sends it on its way to the node of its client.
     pub(super) fn detach(&mut self, engine: &mut Engine, slot: usize, term: Option<u64>) {
-        let (wait, connection, now) = (self.take_wait(engine, slot), &self.slab[slot], engine.time.now());
+        let wait = self.take_wait(engine, slot);
+        self.leave_task(engine.now, slot);
+        let (connection, now) = (&self.slab[slot], engine.time.now());
         let mut moved = Box::new(connection.session.to_moved(connection.encode_passed(engine), now));
         (moved.term, moved.wait, moved.is_recipient) = (term, wait, self.tracking.is_recipient(slot));
         moved.subscriptions = self.channels.subscribers.names(slot);

@@ -9,15 +9,12 @@ use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
 use crate::layout::Layout;
-use crate::layout::passage::{KillReply, SentKill, Side, Trunk};
+use crate::layout::passage::{SentKill, Side, Trunk};
 use crate::net::link::LinkError;
-use crate::session::ConnectionId;
 use crate::session::client_filter::ClientFilter;
 use crate::shared::kills::Kill;
 use crate::shared::messages::ToWorker;
 use crate::worker::connections::Connections;
-use crate::worker::killing::answer_kill;
-use annulus_core::config::passing::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
 use annulus_core::protocol::trunk::TrunkFrame;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
@@ -123,39 +120,5 @@ impl Connections {
         let missed = engine.shared.kills.between(after, engine.shared.kills.last());
         let found = missed.iter().find(|(_, kill)| self.slab[slot].matches(engine, &kill.filter));
         found.inspect(|(_, kill)| _ = kill.closed[self.index].fetch_add(1, Ordering::Relaxed)).is_some()
-    }
-
-    /// Has the reply to a kill wait for the other members. This node has `closed` so many connections.
-    pub(crate) fn await_kill(
-        &mut self,
-        now: Timestamp,
-        client: ConnectionId,
-        kill: Arc<Kill>,
-        closed: u64,
-        is_counted: bool,
-    ) {
-        kill.closed[self.index].fetch_add(closed, Ordering::Relaxed);
-        self.passing.kill_replies.push(KillReply {
-            client,
-            kill,
-            is_counted,
-            until: now.after(KILL_WAIT_MAX),
-        });
-        self.passing.attend_by(now);
-    }
-
-    pub(super) fn answer_kills(&mut self, engine: &mut Engine) {
-        for reply in mem::take(&mut self.passing.kill_replies) {
-            if reply.kill.outstanding.load(Ordering::Acquire) > 0 && engine.now < reply.until {
-                self.passing.kill_replies.push(reply);
-                self.passing.attend_by(engine.now.after(KILL_CHECK_INTERVAL));
-                continue;
-            }
-            let closed = reply.kill.closed.iter().map(|count| count.load(Ordering::Relaxed));
-            let closed = closed.fold(0, u64::saturating_add);
-            self.end_pause(engine, reply.client, |engine, session, output| {
-                answer_kill(engine, closed, reply.is_counted, session.resp, output.bytes());
-            });
-        }
     }
 }

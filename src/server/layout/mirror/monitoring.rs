@@ -4,37 +4,16 @@
 //! its client, so it arrives before that client's later requests. No request waits for a trunk: its line is dropped.
 
 use std::mem;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
 use crate::layout::passage::Side;
 use crate::monitor::requests::show_line;
-use crate::shared::Shared;
 use crate::worker::connections::Connections;
 use annulus_command::monitor::{Origin, write_gap};
 use annulus_core::config::passing::TRUNK_QUEUED_BYTES_HIGH;
 use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::protocol::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
 use annulus_core::space::Space;
-
-/// While a trunk has this, all workers of the follower make lines.
-pub(in crate::layout) struct MonitorRelay(Arc<Shared>);
-
-impl MonitorRelay {
-    pub(super) fn new(shared: &Arc<Shared>) -> Self {
-        shared.monitors.relays.fetch_add(1, Ordering::Relaxed);
-        shared.users.review_sessions();
-        Self(Arc::clone(shared))
-    }
-}
-
-impl Drop for MonitorRelay {
-    fn drop(&mut self) {
-        self.0.monitors.relays.fetch_sub(1, Ordering::Relaxed);
-        self.0.users.review_sessions();
-    }
-}
 
 impl Connections {
     /// Queues what the other ends of the trunks must know for monitors, at the end of a turn.

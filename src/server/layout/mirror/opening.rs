@@ -237,6 +237,7 @@ impl Connections {
         transport: Transport,
         primary: PrimaryAddress,
     ) {
+        self.leave_task(engine.now, slot);
         let connection = &mut self.slab[slot];
         let session = connection.encode_passed(engine);
         connection.passage = Some(Box::new(Passage::Open(Upstream::new(transport, primary, session))));

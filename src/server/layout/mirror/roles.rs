@@ -5,13 +5,13 @@
 
 use crate::execute::engine::Engine;
 use crate::layout::passage::NEVER;
-use crate::machine::sockets::Registry;
 use crate::session::binding::Binding;
 use crate::session::transaction::Stage;
 use crate::shared::mirror::{MirrorHandle, WorkerRole};
 use crate::worker::connection::Connection;
 use crate::worker::connections::Connections;
-use crate::worker::saving::HeldReplies;
+use crate::worker::held_replies::HeldReplies;
+use crate::worker::task::Host;
 use annulus_core::config::passing::ADOPTION_INTERVAL;
 
 impl Connections {
@@ -24,19 +24,14 @@ impl Connections {
     }
 
     #[cold]
-    pub(in crate::layout) fn follow_role(
-        &mut self,
-        engine: &mut Engine,
-        registry: &Registry,
-        (role, change): (WorkerRole, u64),
-        has_unfinished: bool,
-    ) {
+    pub(in crate::layout) fn follow_role(&mut self, host: &mut Host<'_>, (role, change): (WorkerRole, u64)) {
+        let engine = &mut *host.engine;
         self.passing.next_at = NEVER;
         if change != self.passing.change {
             self.adopt_role(engine, role, change);
         }
         if self.passing.is_adopting {
-            if role != WorkerRole::Serves && self.passing.has_served && self.is_busy(engine, has_unfinished) {
+            if role != WorkerRole::Serves && self.passing.has_served && self.is_busy(engine) {
                 // The client of a script is gone by now, and SCRIPT KILL would go to the next primary.
                 if matches!(role, WorkerRole::Waits | WorkerRole::Passes(_)) {
                     engine.shared.programs.kill_scripts();
@@ -47,26 +42,31 @@ impl Connections {
             }
         }
         self.catch_up_on_kills(engine);
-        self.answer_kills(engine);
-        self.keep_trunk(engine, registry);
-        self.attend_waiting(engine, registry);
+        self.keep_trunk(engine, host.registry);
+        for task in self.passing.waiting.take() {
+            self.poll_task(host, task);
+        }
+        let engine = &mut *host.engine;
         self.attend_ending(engine.now);
         self.attend_held(engine);
         self.report_gathered(engine);
     }
 
     /// Whether a worker that has ceased to serve has yet to carry out its role.
-    fn is_busy(&mut self, engine: &mut Engine, has_unfinished: bool) -> bool {
+    fn is_busy(&mut self, engine: &mut Engine) -> bool {
         if self.passing.hands_over() {
             self.end_late_commands(engine);
         }
-        // A helper may be removing expired fields.
-        let runs_commands =
-            has_unfinished || self.awaits_deferred() || !engine.shared.helpers.revoke_permits(self.index);
+        if !self.passing.serves() {
+            // A helper may be removing expired fields, or running the command of a client that has hung up.
+            let ends_term = matches!(self.passing.role, WorkerRole::Waits | WorkerRole::Passes(_));
+            self.cancel_tasks(engine, |it| !it.is_request() || ends_term && it.client().is_none());
+        }
+        let runs_commands = self.tasks.iter().any(|(_, running)| running.uses_store());
         // The rest of an EXEC may publish.
         let is_replying =
             |(_, it): (usize, &Connection)| it.session.stage() == Stage::Replying && !it.session.closing;
-        let is_quiet = !runs_commands && self.blocked.are_at_rest() && !self.slab.iter().any(is_replying);
+        let is_quiet = !runs_commands && !self.slab.iter().any(is_replying);
         match self.passing.role {
             WorkerRole::Serves | WorkerRole::Gathers(_) => false,
             WorkerRole::Drains => !is_quiet,
@@ -102,7 +102,7 @@ impl Connections {
             passing.has_served = true;
         }
         passing.retry_at = engine.now;
-        self.release_held_back(engine);
+        self.release_held_back();
         self.end_passages(
             engine.now,
             if let WorkerRole::Passes(primary) = role { Some(primary) } else { None },
@@ -131,7 +131,7 @@ impl Connections {
             }
         }
         if matches!(role, WorkerRole::Serves | WorkerRole::Drains) {
-            self.blocked.stir_all(engine);
+            self.wake_all_blocked();
             self.resume_tracking(engine);
         }
     }

@@ -8,8 +8,9 @@ use std::mem;
 use mio::Token;
 
 use super::TRUNKS;
-use super::monitoring::{MonitorRelay, show_relayed};
+use super::monitoring::show_relayed;
 use crate::execute::engine::Engine;
+use crate::layout::passage::MonitorRelay;
 use crate::layout::passage::{Passage, SentKill, Side, Trunk};
 use crate::net::link::LinkError;
 use crate::net::stream::Stream;

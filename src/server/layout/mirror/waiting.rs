@@ -5,21 +5,19 @@
 //! refused at once, so that a pipeline waits only once. A node that stops closes the connection instead. The request
 //! of a bound session waits for the end of the hand-over, and is never refused.
 
-use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::opening::has_trunks;
 use crate::execute::engine::Engine;
 use crate::layout::passage::{NEVER, Passage};
-use crate::machine::sockets::Registry;
 use crate::session::binding::Binding;
-use crate::session::readiness::Readiness;
 use crate::shared::Shared;
 use crate::shared::mirror::WorkerRole;
-use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
+use crate::worker::task::{Poll, Task, TaskContext};
 use annulus_core::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
+use annulus_core::message::trace::WaitReason;
 use annulus_core::types::Timestamp;
 
 /// How long a request waits for a primary.
@@ -29,16 +27,44 @@ pub(super) fn wait_max(shared: &Shared) -> Duration {
     Duration::from_millis(timeout_ms.into()).max(WAIT_MIN)
 }
 
+/// The task of a connection whose next request waits for a primary. It is polled whenever the worker attends to its
+/// role.
+struct AwaitsPrimary {
+    since: Timestamp,
+    deadline: Timestamp,
+}
+
+impl Task for AwaitsPrimary {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        let Some(client) = context.client() else { return Poll::Done };
+        let TaskContext { engine, connections, registry, id, .. } = context;
+        if !connections.waits_on(engine, client.slot, self) {
+            return Poll::Done;
+        }
+        connections.passing.waiting.add(*id);
+        if !connections.slab[client.slot].session.is_bound_to_primary() {
+            connections.passing.attend_by(self.deadline);
+            if let WorkerRole::Passes(primary) = connections.passing.role
+                && !has_trunks(engine, primary)
+            {
+                connections.open_passage(engine, registry, client.slot, primary);
+            }
+        }
+        Poll::Wait(WaitReason::Primary)
+    }
+
+    fn uses_store(&self) -> bool {
+        false
+    }
+}
+
 impl Connections {
     /// Decides on a connection whose request has just stopped at the gate. Returns whether the request can run now.
     #[cold]
     pub(crate) fn admit(&mut self, engine: &Engine, slot: usize) -> bool {
-        let connection = &mut self.slab[slot];
-        let session = &mut connection.session;
-        session.readiness = Readiness::Ready;
+        let session = &mut self.slab[slot].session;
         if session.binding() == Binding::Draining {
-            session.readiness.wait(Readiness::AwaitsPrimary(NEVER));
-            self.passing.waiting.push((connection.id(slot), engine.now));
+            self.await_primary(engine, slot, AwaitsPrimary { since: engine.now, deadline: NEVER });
             if engine.shared.run.stopping.load(Ordering::Relaxed) {
                 self.passing.attend_by(engine.now);
             }
@@ -49,12 +75,16 @@ impl Connections {
             return true;
         }
         let deadline = engine.now.after(wait_max(&engine.shared));
-        session.readiness.wait(Readiness::AwaitsPrimary(deadline));
-        self.passing.waiting.push((connection.id(slot), engine.time.now()));
+        self.await_primary(engine, slot, AwaitsPrimary { since: engine.time.now(), deadline });
         let passes = matches!(self.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
         let is_due = passes || engine.shared.run.stopping.load(Ordering::Relaxed);
         self.passing.attend_by(if is_due { engine.now } else { deadline });
         false
+    }
+
+    fn await_primary(&mut self, engine: &Engine, slot: usize, task: AwaitsPrimary) {
+        let id = self.delay_request(engine, slot, task, WaitReason::Primary, None);
+        self.passing.waiting.add(id);
     }
 
     /// Whether the next write of a session would run on this node. If so, the session is bound, as the gate would do.
@@ -66,55 +96,43 @@ impl Connections {
         matches!(session.binding(), Binding::Needless | Binding::Bound)
     }
 
-    /// Ends the waits that can end, and opens the passages that are due.
-    pub(super) fn attend_waiting(&mut self, engine: &mut Engine, registry: &Registry) {
+    /// Ends the wait of a connection if it can end, and otherwise returns `true`.
+    fn waits_on(&mut self, engine: &mut Engine, slot: usize, wait: &AwaitsPrimary) -> bool {
         let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
-        let without_trunks = match self.passing.role {
-            WorkerRole::Passes(primary) if !has_trunks(engine, primary) => Some(primary),
-            _ => None,
-        };
-        for (client, since) in mem::take(&mut self.passing.waiting) {
-            let Some(connection) = self.slab.client_mut(client) else { continue };
-            let Readiness::AwaitsPrimary(deadline) = connection.session.readiness else { continue };
-            let is_bound = connection.session.is_bound_to_primary();
-            let is_misplaced = !is_bound
-                && matches!(connection.passage.as_deref(), Some(Passage::Arrived { .. }))
-                && matches!(self.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
-            // A client is never passed on twice in a row. It goes back to its follower, or reconnects.
-            if is_misplaced && self.can_move(engine, client.slot, None) {
-                self.detach(engine, client.slot, None);
-                continue;
-            }
-            let connection = &mut self.slab[client.slot];
-            connection.session.closing |= is_misplaced;
-            // Libraries take an error for the command's result, but look for another node when a connection ends.
-            connection.session.closing |= is_stopping && !self.passing.serves();
-            if self.passing.serves() || connection.session.closing {
-                self.end_wait(engine.now, client.slot, Binding::Unbound);
-            } else if is_bound {
-                self.passing.waiting.push((client, since));
-            } else if self.pass_on_trunk(engine, client.slot, since, engine.now >= deadline) {
-                self.activate(client.slot);
-            } else if engine.now >= deadline {
-                self.end_wait(engine.now, client.slot, Binding::Refused(engine.now.after(REFUSAL_PERIOD)));
-            } else {
-                self.passing.waiting.push((client, since));
-                self.passing.attend_by(deadline);
-                if let Some(primary) = without_trunks {
-                    self.open_passage(engine, registry, client.slot, primary);
-                }
-            }
+        let connection = &self.slab[slot];
+        let is_bound = connection.session.is_bound_to_primary();
+        let is_misplaced = !is_bound
+            && matches!(connection.passage.as_deref(), Some(Passage::Arrived { .. }))
+            && matches!(self.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
+        // A client is never passed on twice in a row. It goes back to its follower, or reconnects.
+        if is_misplaced && self.can_move(engine, slot, None) {
+            self.detach(engine, slot, None);
+            return false;
         }
+        let session = &mut self.slab[slot].session;
+        session.closing |= is_misplaced;
+        // Libraries take an error for the command's result, but look for another node when a connection ends.
+        session.closing |= is_stopping && !self.passing.serves();
+        if self.passing.serves() || session.closing {
+            self.end_wait(slot, Binding::Unbound);
+        } else if is_bound {
+            return true;
+        } else if self.pass_on_trunk(engine, slot, wait.since, engine.now >= wait.deadline) {
+            self.activate(slot);
+        } else if engine.now >= wait.deadline {
+            self.end_wait(slot, Binding::Refused(engine.now.after(REFUSAL_PERIOD)));
+        } else {
+            return true;
+        }
+        false
     }
 
-    /// Has the request of a connection come to the gate again.
-    fn end_wait(&mut self, now: Timestamp, slot: usize, binding: Binding) {
+    /// Prepares the request of a connection for coming to the gate again.
+    fn end_wait(&mut self, slot: usize, binding: Binding) {
         let connection = &mut self.slab[slot];
-        (connection.session.readiness, connection.active_at) = (Readiness::Ready, now);
         if !connection.session.is_bound_to_primary() {
             connection.session.set_binding(binding);
         }
         connection.passage.take_if(|passage| matches!(**passage, Passage::Opening(_)));
-        self.queue(slot);
     }
 }

@@ -3,41 +3,60 @@
 //! Invariant: the client gets `OK` only after the process that the topology log names has answered the handshake.
 //! Otherwise it gets an error, and stays on this node.
 
-use std::mem;
-
 use mio::Token;
 
 use crate::execute::engine::Engine;
 use crate::layout::mirror::{PASSAGES, tolerate_full_buffers};
 use crate::layout::passage::{Opening, Passage};
-use crate::machine::sockets::Registry;
 use crate::net::transport::Transport;
-use crate::session::ConnectionId;
 use crate::shared::mirror::PrimaryAddress;
-use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
+use crate::worker::task::{Poll, Task, TaskContext, WhenSilent};
 use annulus_command::Dialect;
 use annulus_command::saving_error::SavingError;
+use annulus_core::message::trace::WaitReason;
 use annulus_core::protocol::resp::{RespVersion, reply};
 
-impl Connections {
-    /// Begins to connect to another node, for a client that is paused.
-    #[cold]
-    pub(crate) fn open_relay(
-        &mut self,
-        engine: &Engine,
-        registry: &Registry,
-        client: ConnectionId,
-        member: PrimaryAddress,
-    ) {
-        let (Some(connection), Some(cluster)) = (self.slab.client_mut(client), &engine.shared.cluster) else {
-            return;
-        };
-        let opening = Opening::begin(engine.now, cluster, member, registry, Token(PASSAGES + client.slot));
-        connection.passage = opening.ok().map(|opening| Box::new(Passage::Opening(Box::new(opening))));
-        self.passing.relays.push(client);
+/// The task of such a client, until it is passed on. It has the other node until it has begun to connect.
+pub(crate) struct Relay(Option<PrimaryAddress>);
+
+impl Relay {
+    pub(crate) const fn new(member: PrimaryAddress) -> Self {
+        Self(Some(member))
+    }
+}
+
+impl Task for Relay {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        context.watch_connection();
+        let Some(client) = context.client() else { return Poll::Done };
+        let now = context.engine.now;
+        let passage = &mut context.connections.slab[client.slot].passage;
+        if let (Some(member), Some(cluster)) = (self.0.take(), &context.engine.shared.cluster) {
+            let opening =
+                Opening::begin(now, cluster, member, context.registry, Token(PASSAGES + client.slot));
+            *passage = opening.ok().map(|opening| Box::new(Passage::Opening(Box::new(opening))));
+        }
+        if let Some(Passage::Opening(opening)) = passage.as_deref()
+            && now < opening.deadline
+        {
+            let deadline = opening.deadline;
+            return context.sleep_until(deadline, WaitReason::Cluster);
+        }
+        *passage = None;
+        context.answer(Dialect::Resp(RespVersion::Two), &Err(SavingError::MemberUnreached.into()))
     }
 
+    fn uses_store(&self) -> bool {
+        false
+    }
+
+    fn when_silent(&self) -> WhenSilent {
+        WhenSilent::Skipped
+    }
+}
+
+impl Connections {
     /// Goes on with the handshake, and passes the client on when that is complete. A failure leaves no passage.
     pub(in crate::layout) fn greet_member(&mut self, engine: &mut Engine, slot: usize) {
         let connection = &mut self.slab[slot];
@@ -57,30 +76,9 @@ impl Connections {
         let Opening { wire, primary: member, .. } = *opening;
         let Some(mut stream) = wire.into_stream() else { return };
         tolerate_full_buffers(&mut stream);
-        self.passing.relays.retain(|client| client.slot != slot);
         self.pass_on(engine, slot, Transport::Socket(stream), member);
         let mut output = self.take_output(slot);
         reply::ok(output.bytes());
         self.send_unless_held(engine, slot, output);
-    }
-
-    /// Answers the clients whose relay has failed or is overdue, and ends the relays of a node that stops.
-    pub(in crate::layout) fn attend_relays(&mut self, engine: &mut Engine) {
-        for client in mem::take(&mut self.passing.relays) {
-            let Some(connection) = self.slab.client_mut(client) else { continue };
-            if matches!(connection.passage.as_deref(), Some(Passage::Opening(it)) if engine.now < it.deadline)
-            {
-                self.passing.relays.push(client);
-            } else {
-                connection.passage = None;
-                self.answer(
-                    engine,
-                    client,
-                    Dialect::Resp(RespVersion::Two),
-                    &Err(SavingError::MemberUnreached.into()),
-                );
-            }
-        }
-        self.attend_ending(engine.now);
     }
 }

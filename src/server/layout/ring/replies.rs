@@ -5,8 +5,11 @@
 
 use crate::execute::engine::Engine;
 use crate::execute::flushes;
-use crate::execute::programs::{count_inner_errors, publish};
+use crate::execute::programs::publish;
 use crate::execute::refusals::log_refusals;
+use crate::execute::replies::count_inner_errors;
+use crate::execute::replies::log_if_slow;
+use crate::execute::replies::prepare_reply;
 use crate::machine::sockets::Registry;
 use crate::ring::{Finished, KeptReply, Owner, PartReply, Recipient, ReplyTo, RingWorker};
 use crate::session::last_write::LastWrite;
@@ -17,8 +20,6 @@ use crate::shared::slow_log::disk_note;
 use crate::users::shared::Actor;
 use crate::worker::connection::BySession;
 use crate::worker::connections::Connections;
-use crate::worker::dispatch::log_if_slow;
-use crate::worker::transactions::prepare_reply;
 use annulus_command::counted::{is_write, operation_name};
 use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
 use annulus_command::{CommandError, Reply};

@@ -242,6 +242,7 @@ impl PendingReplies {
     pub(crate) fn has_reached(&self, until: Until) -> bool {
         match until {
             Until::Empty => self.awaited.is_empty(),
+            Until::Committed => false,
             Until::Free(hash) => !self.concerns(hash),
             Until::Room { under_way, request_bytes } => {
                 self.under_way <= under_way || self.request_bytes < request_bytes

@@ -8,7 +8,7 @@ use std::time::Duration;
 use slab::Slab;
 
 use super::visitors::RingPlacement;
-use crate::execute::programs::{keys_to_watch, obstacle, prepare};
+use crate::execute::preparation::{keys_to_watch, obstacle, prepare};
 use crate::machine::clock::Clock;
 use crate::ring::clients::given::Given;
 use crate::ring::clients::key_operation::KeyOperation;

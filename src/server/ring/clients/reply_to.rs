@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::execute::walk::write_keys;
+use crate::execute::replies::write_keys;
 use crate::net::output::Output;
 use crate::session::ConnectionId;
 use annulus_command::keyspace::scan::Listing;

@@ -3,9 +3,9 @@
 //! Invariant: a request is started, runs on this worker, or waits for earlier ones. Parts of a request with many keys
 //! may start later (`multi_key`).
 
-use crate::execute::context::fail;
 use crate::execute::engine::Engine;
 use crate::execute::reads::read_one;
+use crate::execute::replies::fail;
 use crate::net::output::Output;
 use crate::ring::clients::given::Given;
 use crate::ring::clients::key_operation::{KeyOperation, Part};
@@ -134,7 +134,12 @@ impl Dispatcher<'_, '_> {
         let started = parsed.and_then(|command| match command {
             Command::MultiKey { .. } => Ok(self.begin_in_series(arguments, given)),
             Command::Read { key, read: Read::Frequency } if self.engine.shared.store.evictor().evicts() => {
-                let read = Read::KnownFrequency(self.engine.frequency(given.hash, key)?.0);
+                let read = Read::KnownFrequency(
+                    self.engine
+                        .frequency(given.hash, key)
+                        .expect("a ring sleeps on shards, and locks no key")
+                        .0,
+                );
                 self.begin_plain(Command::Read { key, read }, arguments, given)
             }
             Command::Read { read, .. } if read.looks_into_collections() => {

@@ -36,6 +36,7 @@ mod stops;
 mod taken_shards;
 mod tracking;
 mod transactions;
+mod waiting;
 mod zones;
 
 use std::rc::Rc;

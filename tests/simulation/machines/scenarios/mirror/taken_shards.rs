@@ -72,7 +72,10 @@ fn scan_until_a_copy(cluster: &Rc<Cluster>) -> Verdict {
     crash(cluster, behind);
     write(cluster, primary)?;
     let mut client = cluster.connect(follower)?;
+    // The helper that takes over is held up until the copy has begun.
+    cluster.machine(follower, |machine| machine.new_threads_wait = Duration::from_secs(10));
     wait_for_shards(cluster, follower, &mut client, &["AT", "ONE", "SCAN", "0"])?;
+    cluster.machine(follower, |machine| machine.new_threads_wait = Duration::ZERO);
     // The primary restarts one group ahead, and without a backlog.
     stalls.stall(Stalled::Streams, primary, &[follower]);
     reply_within(post(cluster, primary, &["SET", "other", "v"])?, 50);
@@ -82,6 +85,7 @@ fn scan_until_a_copy(cluster: &Rc<Cluster>) -> Verdict {
     cluster.start(primary);
     watch(cluster, "the copy begins", || stalls.has_caught())?;
     set_taken(cluster, follower, false);
+    client.set_patience_ms(11_000);
     let reply = client.reply();
     ensure(
         matches!(&reply, Ok(Reply::Error(it)) if it.starts_with("TRYAGAIN")),

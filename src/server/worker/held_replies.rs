@@ -1,0 +1,46 @@
+//! The queue of the connections whose replies [wait until changes are saved](super::saving).
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use crate::session::ConnectionId;
+use crate::shared::until_saved::UntilSaved;
+use annulus_core::metrics::HeldRequests;
+use annulus_core::types::Timestamp;
+
+/// A connection whose replies wait for a group.
+pub(super) struct HeldTurn {
+    pub(super) client: ConnectionId,
+    /// The requests that it has just run, if that is why it waits.
+    pub(super) requests: Option<Waiting>,
+}
+
+/// What is needed to record the latency of the requests that a connection has run in one turn.
+pub(super) struct Waiting {
+    /// When they were read, and when they had run.
+    pub(super) read_at: Timestamp,
+    pub(super) held_at: Timestamp,
+    /// Number of their entries in [`HeldReplies::counted`].
+    pub(super) counted: usize,
+    /// Their entries in the slow log.
+    pub(super) logged: Range<u64>,
+    /// The operation that stands for them otherwise, and the length of its key.
+    pub(super) about: Option<(u16, usize)>,
+}
+
+/// The connections of a worker that wait.
+#[derive(Default)]
+pub(crate) struct HeldReplies {
+    pub(super) queue: UntilSaved<HeldTurn>,
+    /// Their requests and the beginnings of their keys, in the same order.
+    pub(super) counted: VecDeque<HeldRequests>,
+    pub(super) keys: VecDeque<u8>,
+}
+
+impl HeldReplies {
+    /// The first group that a reply waits for.
+    #[inline]
+    pub(crate) fn first_group(&self) -> Option<u64> {
+        self.queue.first_group()
+    }
+}

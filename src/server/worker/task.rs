@@ -1,0 +1,229 @@
+//! What a request becomes that cannot end in its first try, and what it may use while it is polled.
+//!
+//! Invariant: the connection of a task runs nothing else. A task that returns [`Poll::Wait`] has arranged a wake-up,
+//! and tolerates being polled without one. The defaults of [`Task`] suit a command that has no effect before its last
+//! poll: it is charged to its connection, dropped when that closes, awaited by a hand-over, and traced.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::task::Waker;
+
+use crate::execute::engine::Engine;
+use crate::layout::Layout;
+use crate::machine::sockets::Registry;
+use crate::net::output::Output;
+use crate::scheduler::TaskId;
+use crate::scheduler::commit::CommitState;
+use crate::session::{ConnectionId, Presence, Session};
+use crate::shared::messages::Requester;
+use crate::worker::connection::{BySession, Connection};
+use crate::worker::connections::Connections;
+use annulus_command::{CommandError, Dialect, refuse};
+use annulus_core::config::work::STEPS_PER_REPLY;
+use annulus_core::message::trace::{Culprit, WaitReason};
+use annulus_core::protocol::resp::reply;
+use annulus_core::types::Timestamp;
+
+/// The rest of a request, or other work of a worker that must wait.
+pub(crate) trait Task: Any + Send {
+    /// Goes on as far as it can within the engine's budget.
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll;
+
+    /// Bytes of memory that it holds.
+    fn bytes(&self) -> usize {
+        0
+    }
+
+    /// Lets nothing begin that has not begun, because the node closes the connection.
+    fn cancel(&mut self, _engine: &Engine) -> Cancellation {
+        Cancellation::Dropped
+    }
+
+    /// Whether it is polled to its end although its connection is gone.
+    fn outlives_connection(&self) -> bool {
+        false
+    }
+
+    /// Whether it may still read or change keys, so that a change of the primary must wait for it.
+    fn uses_store(&self) -> bool {
+        true
+    }
+
+    /// Whether it is work for a helper, which a change of the primary gives up before it gives up other tasks.
+    fn is_large(&self) -> bool {
+        false
+    }
+
+    /// What becomes of it if its client wants no reply.
+    fn when_silent(&self) -> WhenSilent {
+        WhenSilent::Runs
+    }
+
+    /// The operation and the words of its request, if it has kept them.
+    fn request(&self) -> Option<(u16, Vec<Vec<u8>>)> {
+        None
+    }
+}
+
+/// How a poll has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Poll {
+    Done,
+    Wait(WaitReason),
+}
+
+/// What has become of a task that was cancelled.
+pub(crate) enum Cancellation {
+    /// It will do nothing more, and can be dropped.
+    Dropped,
+    /// It will have no effect, but a helper still holds its memory.
+    Disarmed,
+    /// A helper has begun its commit. It gets its reply if that succeeds.
+    Committing(Arc<CommitState>),
+    /// It has begun, and ends in its own way.
+    Continues,
+}
+
+/// What `CLIENT REPLY` makes of a task.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WhenSilent {
+    /// It runs, and its reply is discarded.
+    Runs,
+    /// It is left out, because it does nothing but reply.
+    Skipped,
+    Replies,
+}
+
+/// A task that a request has asked for.
+pub(crate) struct Spawn {
+    pub(super) task: Box<dyn Task>,
+    pub(crate) is_silent: bool,
+}
+
+impl Spawn {
+    pub(crate) fn new(task: impl Task) -> Box<Self> {
+        Box::new(Self { task: Box::new(task), is_silent: false })
+    }
+
+    /// The same for a client that wants no reply, if it is still needed.
+    pub(crate) fn silenced(mut self: Box<Self>) -> Option<Box<Self>> {
+        let when_silent = self.task.when_silent();
+        self.is_silent = when_silent == WhenSilent::Runs;
+        (when_silent != WhenSilent::Skipped).then_some(self)
+    }
+
+    /// The task, if it has this type.
+    pub(crate) fn task_mut<T: Task>(&mut self) -> Option<&mut T> {
+        (&mut *self.task as &mut dyn Any).downcast_mut()
+    }
+
+    pub(crate) fn into_task<T: Task>(self) -> Option<Box<T>> {
+        (self.task as Box<dyn Any>).downcast().ok()
+    }
+}
+
+/// The parts of a worker that its tasks use, apart from its connections.
+pub(crate) struct Host<'w> {
+    pub(crate) engine: &'w mut Engine,
+    pub(crate) layout: &'w mut Layout,
+    pub(crate) registry: &'w Registry,
+}
+
+/// The state of one poll.
+pub(crate) struct TaskContext<'w> {
+    pub(crate) engine: &'w mut Engine,
+    pub(crate) layout: &'w mut Layout,
+    pub(crate) registry: &'w Registry,
+    pub(crate) connections: &'w mut Connections,
+    pub(crate) id: TaskId,
+    /// The request that causes the wait which this poll returns, if one does.
+    pub(crate) culprit: Option<Arc<Culprit>>,
+    pub(super) message: Option<Box<dyn Any + Send>>,
+}
+
+impl TaskContext<'_> {
+    /// The connection that waits for this task, if there is one.
+    pub(crate) fn client(&self) -> Option<ConnectionId> {
+        self.connections.client_of(self.id)
+    }
+
+    pub(crate) fn connection(&self) -> Option<&Connection> {
+        self.connections.slab.client(self.client()?)
+    }
+
+    pub(crate) fn connection_mut(&mut self) -> Option<&mut Connection> {
+        let client = self.client()?;
+        self.connections.slab.client_mut(client)
+    }
+
+    pub(crate) fn presence(&self) -> Presence {
+        self.connection().map_or(Presence::Gone, Connection::presence)
+    }
+
+    /// Takes the message that was [sent](Connections::send_to_task) to this task, if it has this type.
+    pub(crate) fn take_message<M: Any>(&mut self) -> Option<M> {
+        self.message.take()?.downcast().ok().map(|message| *message)
+    }
+
+    /// This task as the one that waits for the answer of another thread.
+    pub(crate) const fn requester(&self, is_provisional: bool) -> Requester {
+        Requester { worker: self.connections.index, task: self.id, count: None, is_provisional }
+    }
+
+    /// A waker that any thread may call.
+    pub(crate) fn waker(&mut self) -> Waker {
+        self.connections.tasks.waker(self.id)
+    }
+
+    /// Waits until the next turn.
+    pub(crate) fn yield_turn(&mut self, reason: WaitReason) -> Poll {
+        self.connections.tasks.yield_turn(self.id);
+        Poll::Wait(reason)
+    }
+
+    /// Waits until this time, or an earlier wake-up.
+    pub(crate) fn sleep_until(&mut self, at: Timestamp, reason: WaitReason) -> Poll {
+        self.connections.tasks.set_timer(self.id, Some(at));
+        Poll::Wait(reason)
+    }
+
+    /// Waits for something that wakes the worker, but does not know the task. The worker turns at least at each round
+    /// of housekeeping.
+    pub(crate) fn wait_for_worker(&mut self, reason: WaitReason) -> Poll {
+        self.connections.tasks.wake_with_next_turn(self.id);
+        Poll::Wait(reason)
+    }
+
+    /// Has every event of its connection wake the task from now on, and also the closing of that.
+    pub(crate) fn watch_connection(&mut self) {
+        self.connections.watch_for_task(self.id);
+    }
+
+    /// Ends the task with the reply that `write` appends, unless the connection is gone.
+    pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Engine, &mut Session, &mut Output)) -> Poll {
+        // Each reply costs a write to a socket.
+        self.engine.budget.charge(STEPS_PER_REPLY);
+        self.connections.reply_for_task(self.engine, self.id, write);
+        Poll::Done
+    }
+
+    /// Ends the task with `OK`, a number or an error.
+    pub(crate) fn answer(&mut self, dialect: Dialect, outcome: &Result<Option<u32>, CommandError>) -> Poll {
+        self.reply(|_, _, output| match outcome {
+            Ok(None) => reply::ok(output.bytes()),
+            Ok(Some(count)) => reply::integer(output.bytes(), i64::from(*count)),
+            Err(error) => refuse(dialect, "", error, output.bytes()),
+        })
+    }
+}
+
+/// A request as the culprit of a wait. Without its words, its connection tells which command it was.
+pub(crate) fn culprit_of(
+    engine: &Engine,
+    connection: Option<&Connection>,
+    request: Option<(u16, Vec<Vec<u8>>)>,
+) -> Option<Culprit> {
+    let last_command = || Some((connection?.session.details.command?.0, Vec::new()));
+    let (operation, words) = request.or_else(last_command)?;
+    Some(engine.shared.culprit(operation, &words, connection.map(|it| (&it.session, it.peer))))
+}

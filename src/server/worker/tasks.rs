@@ -1,0 +1,374 @@
+//! Polls the [tasks](super::task) of a worker, charges them, cancels them, and times their waits.
+//!
+//! Invariant: a connection is in a task exactly while that task names it as its client. The memory of a task is
+//! charged to its connection, and without one to the worker. Each queue of the scheduler gets a budget of its own in
+//! each turn, so long commands delay neither woken clients nor new requests.
+
+use std::any::Any;
+use std::mem;
+use std::sync::Arc;
+
+use crate::execute::engine::Engine;
+use crate::net::output::Output;
+use crate::scheduler::commit::CommitState;
+use crate::scheduler::{Queue, TaskId};
+use crate::session::readiness::Readiness;
+use crate::session::{ConnectionId, Session};
+use crate::worker::connection::BySession;
+use crate::worker::connections::Connections;
+use crate::worker::task::{Cancellation, Host, Poll, Spawn, Task, TaskContext, culprit_of};
+use annulus_core::config::work;
+use annulus_core::message::trace::{Culprit, WaitReason, Work};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
+use annulus_value::budget::Budget;
+
+/// The present wait of a task.
+struct Waiting {
+    reason: WaitReason,
+    since: Timestamp,
+    culprit: Option<Arc<Culprit>>,
+}
+
+/// A task, and what its worker knows of it.
+pub(crate) struct Running {
+    /// `None` while it is polled, and when it was dropped before its end.
+    task: Option<Box<dyn Task>>,
+    /// The id of the session that has sent its request; `None` for work of the node itself.
+    session: Option<u64>,
+    /// The connection that waits for it.
+    client: Option<ConnectionId>,
+    is_silent: bool,
+    watches_connection: bool,
+    is_cancelled: bool,
+    /// The commit that was under way when it was cancelled.
+    commit: Option<Arc<CommitState>>,
+    /// The bytes that are charged to the worker, because it has no connection.
+    orphaned_bytes: usize,
+    waiting: Waiting,
+    message: Option<Box<dyn Any + Send>>,
+}
+
+impl Running {
+    fn new(spawn: Spawn, client: Option<ConnectionId>, reason: WaitReason, now: Timestamp) -> Self {
+        Self {
+            task: Some(spawn.task),
+            session: client.map(|client| client.session),
+            client,
+            is_silent: spawn.is_silent,
+            watches_connection: false,
+            is_cancelled: false,
+            commit: None,
+            orphaned_bytes: 0,
+            waiting: Waiting { reason, since: now, culprit: None },
+            message: None,
+        }
+    }
+
+    pub(crate) const fn client(&self) -> Option<ConnectionId> {
+        self.client
+    }
+
+    /// Whether a client has sent it.
+    pub(crate) const fn is_request(&self) -> bool {
+        self.session.is_some()
+    }
+
+    pub(crate) const fn is_silent(&self) -> bool {
+        self.is_silent
+    }
+
+    pub(crate) const fn reason(&self) -> WaitReason {
+        self.waiting.reason
+    }
+
+    pub(crate) fn uses_store(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| task.uses_store())
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| task.is_large())
+    }
+
+    /// Records the wait so far, and begins another.
+    fn end_wait(&mut self, engine: &mut Engine, reason: WaitReason, culprit: Option<Arc<Culprit>>) {
+        let ended = mem::replace(&mut self.waiting, Waiting { reason, since: engine.now, culprit });
+        if let Some(session) = self.session.filter(|_| ended.since < engine.now) {
+            engine.record_wait(session, ended.reason, ended.since..engine.now, ended.culprit.as_deref());
+        }
+    }
+}
+
+impl Connections {
+    /// Has a connection wait for the task that its request has become.
+    pub(crate) fn spawn_task(&mut self, engine: &Engine, slot: usize, spawn: Spawn) -> TaskId {
+        let connection = &mut self.slab[slot];
+        connection.working_bytes = spawn.task.bytes();
+        let id =
+            self.tasks.spawn(Running::new(spawn, Some(connection.id(slot)), WaitReason::Turn, engine.now));
+        connection.session.readiness.wait(Readiness::InTask(id, WaitReason::Turn));
+        id
+    }
+
+    /// Has the next request of a connection wait in its input. The task is first polled when it is woken.
+    pub(crate) fn delay_request(
+        &mut self,
+        engine: &Engine,
+        slot: usize,
+        task: impl Task,
+        reason: WaitReason,
+        culprit: Option<Arc<Culprit>>,
+    ) -> TaskId {
+        let connection = &mut self.slab[slot];
+        let mut running = Running::new(*Spawn::new(task), Some(connection.id(slot)), reason, engine.now);
+        running.waiting.culprit = culprit;
+        let id = self.tasks.insert(running);
+        connection.session.readiness.wait(Readiness::InTask(id, reason));
+        assert!(connection.session.readiness.is_before_request(), "no request has begun");
+        id
+    }
+
+    /// Adds a task for which no client waits.
+    pub(crate) fn spawn_background(&mut self, engine: &Engine, task: impl Task) {
+        self.tasks.spawn(Running::new(*Spawn::new(task), None, WaitReason::Turn, engine.now));
+    }
+
+    /// The task with this id, if it has this type and is not being polled.
+    pub(crate) fn task<T: Task>(&self, id: TaskId) -> Option<&T> {
+        (self.tasks.get(id)?.task.as_deref()? as &dyn Any).downcast_ref()
+    }
+
+    pub(crate) fn task_mut<T: Task>(&mut self, id: TaskId) -> Option<&mut T> {
+        (self.tasks.get_mut(id)?.task.as_deref_mut()? as &mut dyn Any).downcast_mut()
+    }
+
+    pub(super) fn client_of(&self, id: TaskId) -> Option<ConnectionId> {
+        self.tasks.get(id)?.client
+    }
+
+    pub(super) fn watch_for_task(&mut self, id: TaskId) {
+        if let Some(running) = self.tasks.get_mut(id) {
+            running.watches_connection = true;
+        }
+    }
+
+    /// Wakes a task with the one message that it waits for, unless it has ended.
+    pub(crate) fn send_to_task(&mut self, id: TaskId, message: impl Any + Send) {
+        if let Some(running) = self.tasks.get_mut(id) {
+            running.message = Some(Box::new(message));
+            self.tasks.wake(id);
+        }
+    }
+
+    /// Wakes the task of a connection, if it watches that.
+    pub(crate) fn on_connection_event(&mut self, slot: usize) {
+        if let Some(id) = self.slab[slot].session.readiness.task()
+            && self.tasks.get(id).is_some_and(|running| running.watches_connection)
+        {
+            self.tasks.wake(id);
+        }
+    }
+
+    /// Polls the tasks of a queue, within a budget. New ones are all polled, because others may rely on what their
+    /// first poll registers; they do no long work when the budget is spent.
+    #[inline]
+    pub(super) fn run_tasks(&mut self, host: &mut Host<'_>, queue: Queue) {
+        if self.tasks.queued(queue) > 0 {
+            self.run_queue(host, queue);
+        }
+    }
+
+    #[inline(never)]
+    fn run_queue(&mut self, host: &mut Host<'_>, queue: Queue) {
+        let left = self.task_budgets[queue as usize].take().unwrap_or(Budget::new(work::STEPS));
+        let budget = mem::replace(&mut host.engine.budget, left);
+        // No task goes on under rules that have been replaced.
+        self.adopt_users(host.engine);
+        for _ in 0..self.tasks.queued(queue) {
+            if host.engine.budget.is_spent() && !matches!(queue, Queue::New) {
+                break;
+            }
+            let Some(id) = self.tasks.pop(queue) else { break };
+            host.engine.budget.charge(work::STEPS_PER_POLL);
+            self.poll_task(host, id);
+        }
+        let left = mem::replace(&mut host.engine.budget, budget);
+        self.task_budgets[queue as usize] = Some(left).filter(|_| !self.tasks.is_empty());
+        host.engine.ends_turn = false;
+    }
+
+    /// Polls a task at once, unless it has ended. A feature does that where the order of a turn's steps matters.
+    pub(crate) fn poll_task(&mut self, host: &mut Host<'_>, id: TaskId) {
+        let Some(running) = self.tasks.get_mut(id) else { return };
+        let Some(mut task) = running.task.take() else { return self.end_task(host.engine, id) };
+        let (message, was_cancelled) = (running.message.take(), running.is_cancelled);
+        let client = running.client;
+        let begun = host.engine.time.glance();
+        let Host { engine, layout, registry } = host;
+        let mut context =
+            TaskContext { engine, layout, registry, connections: self, id, culprit: None, message };
+        let poll = task.poll(&mut context);
+        let culprit = context.culprit;
+        engine.lap_if_long(begun..engine.time.glance(), |engine| {
+            let connection = client.and_then(|client| self.slab.client(client));
+            culprit_of(engine, connection, task.request()).unwrap_or_else(|| Work::Other.into())
+        });
+        let Poll::Wait(reason) = poll else { return self.end_task(engine, id) };
+        let running = self.tasks.get_mut(id).expect("only its poll ends a task");
+        running.task = Some(task);
+        let is_other_culprit = running.waiting.culprit.as_ref().zip(culprit.as_ref());
+        if reason != running.waiting.reason
+            || is_other_culprit.is_some_and(|(old, new)| !Arc::ptr_eq(old, new))
+        {
+            running.end_wait(engine, reason, culprit);
+        } else if culprit.is_some() {
+            running.waiting.culprit = culprit;
+        }
+        // Its own poll may have closed its connection.
+        if running.is_cancelled && !was_cancelled {
+            self.cancel_task(engine, id);
+        }
+        self.charge_task(id);
+    }
+
+    /// Charges the memory of a task that waits, and drops one that is of no use without its connection.
+    fn charge_task(&mut self, id: TaskId) {
+        let Some(running) = self.tasks.get_mut(id) else { return };
+        let Some(task) = &running.task else { return };
+        let bytes = task.bytes();
+        if let Some(client) = running.client {
+            let connection = self.slab.client_mut(client).expect("a closed connection has left its task");
+            connection.session.readiness = Readiness::InTask(id, running.waiting.reason);
+            if mem::replace(&mut connection.working_bytes, bytes) != bytes {
+                self.charge(client.slot);
+            }
+        } else if running.is_request() && !task.outlives_connection() {
+            self.drop_task(id);
+        } else {
+            self.buffered_bytes =
+                self.buffered_bytes + bytes - mem::replace(&mut running.orphaned_bytes, bytes);
+        }
+    }
+
+    /// Frees a task before its end. Its next poll only records its wait.
+    fn drop_task(&mut self, id: TaskId) {
+        if let Some(running) = self.tasks.get_mut(id) {
+            running.task = None;
+            self.buffered_bytes -= mem::take(&mut running.orphaned_bytes);
+            self.tasks.wake(id);
+        }
+    }
+
+    /// Forgets a task. If it has not replied, its connection goes on with its next request, or is closed.
+    fn end_task(&mut self, engine: &mut Engine, id: TaskId) {
+        let client = self.release_connection(engine.now, id);
+        let Some(mut running) = self.tasks.remove(id) else { return };
+        running.end_wait(engine, WaitReason::Turn, None);
+        self.buffered_bytes -= running.orphaned_bytes;
+        if let Some(client) = client {
+            self.slab[client.slot].session.closing |= running.is_cancelled;
+            self.queue(client.slot);
+        }
+    }
+
+    /// Has the connection of a task wait for that no longer, and returns it.
+    fn release_connection(&mut self, now: Timestamp, id: TaskId) -> Option<ConnectionId> {
+        let client = self.tasks.get_mut(id)?.client.take()?;
+        let connection = self.slab.client_mut(client).expect("a closed connection has left its task");
+        let readiness = mem::take(&mut connection.session.readiness);
+        assert_eq!(readiness.task(), Some(id), "the client of a task waits for it");
+        connection.working_bytes = 0;
+        // A client that has waited was not idle.
+        connection.active_at = now;
+        Some(client)
+    }
+
+    pub(super) fn reply_for_task(
+        &mut self,
+        engine: &mut Engine,
+        id: TaskId,
+        write: impl FnOnce(&mut Engine, &mut Session, &mut Output),
+    ) {
+        let Some(client) = self.release_connection(engine.now, id) else { return };
+        let is_silent = self.tasks.get(id).is_some_and(Running::is_silent);
+        let mut output = self.take_output(client.slot);
+        let connection = &mut self.slab[client.slot];
+        engine.peer = connection.peer;
+        if is_silent {
+            write(engine, &mut connection.session, &mut Output::default());
+        } else {
+            write(engine, &mut connection.session, &mut output);
+        }
+        self.confirming.confirm_late(engine, &mut connection.session, client.slot);
+        self.send(engine, client.slot, output);
+        self.settle(engine, client.slot);
+    }
+
+    /// Takes a task away before its end, so that it can go on elsewhere. Its connection is ready again.
+    pub(crate) fn take_task(&mut self, now: Timestamp, id: TaskId) -> Option<Spawn> {
+        self.release_connection(now, id);
+        let running = self.tasks.get_mut(id)?;
+        let spawn = Spawn { task: running.task.take()?, is_silent: running.is_silent };
+        self.drop_task(id);
+        Some(spawn)
+    }
+
+    /// Separates a connection from its task, if it has one. The task gives no reply, and goes on only if it must.
+    pub(crate) fn leave_task(&mut self, now: Timestamp, slot: usize) {
+        let Some(id) = self.slab[slot].session.readiness.task() else { return };
+        self.on_connection_event(slot);
+        self.release_connection(now, id);
+        self.charge(slot);
+        self.charge_task(id);
+    }
+
+    /// Lets a task begin nothing more. Returns `false` if a helper has begun its commit.
+    pub(crate) fn cancel_task(&mut self, engine: &Engine, id: TaskId) -> bool {
+        seeded_bug!(ClosedClientKeepsTask => return true);
+        let Some(running) = self.tasks.get_mut(id) else { return true };
+        running.is_cancelled = true;
+        let Some(task) = &mut running.task else { return true };
+        let client = running.client;
+        match task.cancel(engine) {
+            Cancellation::Committing(commit) => {
+                running.commit = Some(commit);
+                return false;
+            }
+            Cancellation::Continues if running.watches_connection => self.tasks.wake(id),
+            Cancellation::Continues => {}
+            cancellation @ (Cancellation::Dropped | Cancellation::Disarmed) => {
+                if matches!(cancellation, Cancellation::Dropped) {
+                    self.drop_task(id);
+                }
+                if let Some(client) = client {
+                    self.leave_task(engine.now, client.slot);
+                    self.slab[client.slot].session.closing = true;
+                    self.queue(client.slot);
+                }
+            }
+        }
+        true
+    }
+
+    /// Cancels all tasks that `chosen` accepts.
+    pub(crate) fn cancel_tasks(&mut self, engine: &Engine, chosen: impl Fn(&Running) -> bool) {
+        let ids: Vec<TaskId> = self.tasks.iter().filter(|(_, it)| chosen(it)).map(|(id, _)| id).collect();
+        for id in ids {
+            self.cancel_task(engine, id);
+        }
+    }
+
+    /// Has a connection closed behind its replies, and cancels its task.
+    pub(crate) fn close_behind_replies(&mut self, engine: &Engine, slot: usize) {
+        self.slab[slot].session.closing = true;
+        if let Some(id) = self.slab[slot].session.readiness.task() {
+            self.cancel_task(engine, id);
+        }
+        self.queue(slot);
+    }
+
+    /// The commits that helpers were making when their tasks were cancelled, and that are still under way.
+    pub(crate) fn cancelled_commits(&self) -> impl Iterator<Item = &Arc<CommitState>> {
+        self.tasks.iter().filter_map(|(_, running)| running.commit.as_ref()).filter(|it| it.is_under_way())
+    }
+}
