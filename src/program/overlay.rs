@@ -139,7 +139,12 @@ impl Writes {
         (self.count, self.bytes, self.demand) = (0, 0, Demand::default());
     }
 
+    #[inline]
     fn place(&self, hash: KeyHash, key: &[u8]) -> Option<usize> {
+        if self.places.is_empty() { None } else { self.search(hash, key) }
+    }
+
+    fn search(&self, hash: KeyHash, key: &[u8]) -> Option<usize> {
         self.places.find(hash.0, |place| self.entries[*place].key == key).copied()
     }
 

@@ -622,9 +622,10 @@ fn charged(cell: &Cell) -> i64 {
     cell.charged_bytes() as i64
 }
 
-#[inline]
+#[inline(always)]
 fn live(cell: Option<CellRef<'_>>, now: WallTime) -> Option<LiveCell<'_>> {
-    cell.filter(|cell| is_live(cell, now)).map(LiveCell)
+    let cell = cell?;
+    is_live(&cell, now).then_some(LiveCell(cell))
 }
 
 /// Whether the cell has a value that has not expired.
