@@ -148,8 +148,23 @@ pub(crate) fn is_accidental(command: &[Vec<u8>]) -> bool {
         b"xautoclaim" => after("count").any(|count| (1 << 24..1 << 59).contains(&count)),
         // A negative offset gives nothing in a small sorted set, and counts from the end in a large one.
         name if name.starts_with(b"zr") => after("limit").any(|offset| offset < 0),
+        // The search begins at a tile that was never initialized.
+        b"geosearch" | b"geosearchstore" => has_center_beyond_grid(command),
         _ => false,
     }
+}
+
+/// Whether the command has a polygon whose vertices, added in space, point beyond the latitudes that have tiles.
+fn has_center_beyond_grid(command: &[Vec<u8>]) -> bool {
+    let polygon = command.iter().skip_while(|word| !is(word, "bypolygon")).skip(1);
+    let mut numbers = polygon.map_while(|word| String::from_utf8_lossy(word).parse::<f64>().ok());
+    let vertices = numbers.next().unwrap_or(0.0) as usize;
+    let angles: Vec<f64> = numbers.map(f64::to_radians).collect();
+    let [x, y, z] = angles.chunks_exact(2).take(vertices).fold([0.0; 3], |[x, y, z], vertex| {
+        let (longitude, latitude) = (vertex[0], vertex[1]);
+        [x + latitude.cos() * longitude.cos(), y + latitude.cos() * longitude.sin(), z + latitude.sin()]
+    });
+    f64::atan2(z, f64::hypot(x, y)).to_degrees().abs() > 85.051_128_78
 }
 
 /// Whether BITFIELD names an offset within the references' 512 MiB but beyond the 16 MiB of `value-max`, which Annulus

@@ -171,10 +171,16 @@ fn a_sketch_with_wrong_bytes_is_an_error() {
 }
 
 #[test]
-fn a_polygon_whose_center_is_beyond_the_grid_finds_nothing_as_in_valkey() {
+fn a_polygon_whose_center_is_beyond_the_grid_finds_its_members() {
     let node = Process::start(&[]);
     let search = "GEOSEARCH places BYPOLYGON 4 180 12.62 14.89 13.85 -152.51 14.27 12.03 14.5";
-    converse(&mut Client::connect(node.address), &[("GEOADD places 5 14.3 a", ":1"), (search, "[]")]);
+    let across = "GEOSEARCH places BYPOLYGON 4 180 12.72 13.73 12.76 13.6 13.91 -156.37 13";
+    let dialogue = [
+        ("GEOADD places 5 14.3 north 13 13 middle 5 20 outside", ":3"),
+        (search, r#"["north"]"#),
+        (across, r#"["middle"]"#),
+    ];
+    converse(&mut Client::connect(node.address), &dialogue);
 }
 
 #[test]

@@ -74,14 +74,18 @@ impl Area {
     /// The tiles that cover it, each once.
     pub(super) fn tiles(&self) -> impl Iterator<Item = Tile> + use<> {
         let ([low, high], reach_m) = self.extent();
-        let mut bits = bits_for(reach_m, self.center.latitude);
-        let corners = |east, north| self.center.tile(bits).moved(east, north).corners();
+        // A polygon around half the earth can have its center near a pole, where the grid has no tile.
+        let (center, mut bits) = match self.center.latitude.abs() <= LATITUDE_MAX {
+            true => (self.center, bits_for(reach_m, self.center.latitude)),
+            false => (Position { latitude: 0.0, ..self.center }, 1),
+        };
+        let corners = |east, north| center.tile(bits).moved(east, north).corners();
         let falls_short = corners(0, 1)[1].latitude < high.latitude
             || corners(0, -1)[0].latitude > low.latitude
             || corners(1, 0)[1].longitude < high.longitude
             || corners(-1, 0)[0].longitude > low.longitude;
         bits -= u32::from(falls_short && bits > 1);
-        let middle = self.center.tile(bits);
+        let middle = center.tile(bits);
         let [from, to] = middle.corners();
         let is_needless = move |(east, north): &(i32, i32)| {
             *north < 0 && from.latitude < low.latitude
@@ -89,9 +93,7 @@ impl Area {
                 || *east < 0 && from.longitude < low.longitude
                 || *east > 0 && to.longitude > high.longitude
         };
-        // A polygon around half the earth can have its center near a pole, where the grid has no tile.
-        let has_tile = self.center.latitude.abs() <= LATITUDE_MAX;
-        let needed = NEIGHBOURS.into_iter().filter(move |side| has_tile && (bits == 1 || !is_needless(side)));
+        let needed = NEIGHBOURS.into_iter().filter(move |side| bits == 1 || !is_needless(side));
         // In the coarsest grid, opposite neighbours are the same tile.
         let mut last = None;
         needed
