@@ -122,6 +122,7 @@ fn run_with_events(
     Ok(made)
 }
 
+#[inline(always)]
 fn change<const ANNOUNCES: bool>(
     local: &mut LocalContext<'_>,
     key: &[u8],

@@ -59,13 +59,13 @@ impl Cell {
         renewal: Renewal,
         save: impl FnOnce(&[AtomicU64]),
     ) -> &[AtomicU64] {
-        let words_of = |shape: Shape| (shape.value_offset() + shape.value_bytes).div_ceil(WORD_BYTES);
+        let value_offset = before.value_offset();
+        let saved = (value_offset + before.value_bytes).div_ceil(WORD_BYTES);
+        let written = (value_offset + after.value_bytes).div_ceil(WORD_BYTES);
         // SAFETY: both shapes lie within the size class. All words of a narrow cell were written when it was made, and
         // `&mut self` excludes plain reads.
-        let words = unsafe {
-            std::slice::from_raw_parts(self.base().cast().as_ptr(), words_of(before).max(words_of(after)))
-        };
-        save(&words[..words_of(before)]);
+        let words = unsafe { std::slice::from_raw_parts(self.base().cast().as_ptr(), saved.max(written)) };
+        save(&words[..saved]);
         self.write_header(before, renewal, after.value_bytes as u16);
         words
     }
