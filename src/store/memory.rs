@@ -203,7 +203,8 @@ impl Memory {
         }
     }
 
-    fn max_in_force(&self) -> i64 {
+    /// The lowest limit of this store and of the others.
+    pub(crate) fn max_in_force(&self) -> i64 {
         self.max_set.load(Ordering::Relaxed).min(self.max_of_others.load(Ordering::Relaxed))
     }
 

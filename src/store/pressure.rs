@@ -211,7 +211,7 @@ impl Store {
     /// # Errors
     /// [`ShardTaken`], unless it sleeps.
     pub fn evict_excess(&self, patience: Patience) -> Result<bool, ShardTaken> {
-        if !self.evictor.evicts() || self.memory.bytes_max().is_none_or(|max| self.used_bytes() <= max) {
+        if !self.evictor.evicts() || self.used_bytes() <= self.memory.max_in_force().cast_unsigned() {
             return Ok(false);
         }
         let evicted =

@@ -226,6 +226,20 @@ fn a_primary_keeps_to_the_lowest_memory_limit_of_the_members() {
         .finds(SeededBug::LimitsOfFollowersIgnored, "beyond its memory limit");
 }
 
+#[test]
+fn a_cache_shrinks_without_a_write_when_the_limit_of_a_follower_is_lowered() {
+    let lower = |cluster: &Rc<Cluster>| {
+        let [primary, follower, _] = roles(cluster)?;
+        cluster.served(primary, &["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"])?;
+        cluster.served(primary, &["SET", "key", "value"])?;
+        cluster.served(follower, &["CONFIG", "SET", "maxmemory", "1"])?;
+        cluster.sleep_ms(3_000);
+        ensure(cluster.call(primary, &["DBSIZE"]) == Some(Reply::Integer(0)), "no key was evicted")?;
+        stores_agree(cluster)
+    };
+    Scenario(mirror(Durability::None), lower).holds();
+}
+
 /// One member is dead, and a new node dies when it has got its seat. Two of four members open no term.
 fn lose_a_new_member(cluster: &Rc<Cluster>) -> Verdict {
     let ([primary, _, dead], stalls) = (roles(cluster)?, Stalls::new(cluster));
