@@ -30,7 +30,7 @@ use annulus_core::message::trace::{Culprit, WaitReason};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_program::{Outcome, Program};
 use annulus_store::accessor::{Precedence, WouldBlock};
-use annulus_store::key_locks::Ticket;
+use annulus_store::key_locks::{Label, Ticket};
 use annulus_value::budget::{Budget, Progress};
 
 /// The result of a try: the outcome of a program, or `None` if a continuation is not finished.
@@ -355,7 +355,7 @@ impl Attempt {
             // Pushes would otherwise wait for a whole evaluation, although that usually succeeds beside them.
             ticket.unlock_keyspace();
         }
-        let has_locked = ticket.lock_keys(self.command.as_ref(), waker);
+        let has_locked = ticket.lock_keys(self.command.clone().map(|it| it as Label), waker);
         // Others wait for its claim, and some of them are before it in the queues.
         work.is_woken_try() || claiming.is_some() || has_locked && !ticket.sleep_on_wake_locks(waker)
     }
@@ -388,7 +388,7 @@ impl Attempt {
         match reason {
             WaitReason::Helper => self.command.clone(),
             WaitReason::Shard => engine.shared.helpers.committing(),
-            WaitReason::Key => self.ticket.as_ref()?.culprit(cause),
+            WaitReason::Key => self.ticket.as_ref()?.culprit(cause)?.downcast().ok(),
             _ => None,
         }
     }

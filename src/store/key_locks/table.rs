@@ -1,5 +1,6 @@
 //! Which keys are locked and by whom, and the wakers of the requests that wait.
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,8 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use super::index::Index;
-use annulus_core::message::trace::Culprit;
 use annulus_core::types::KeyHash;
+
+/// What the owner of keys tells those who wait for them about itself.
+pub type Label = Arc<dyn Any + Send + Sync>;
 
 /// A key that is locked, or that a ticket names.
 #[derive(Default)]
@@ -34,7 +37,7 @@ pub(super) struct State {
     /// Those of them that wait for something else than one of their keys.
     pub(super) others: BTreeSet<u64>,
     /// The commands of the tickets that have locked their keys.
-    pub(super) owners: BTreeMap<u64, Option<Arc<Culprit>>>,
+    pub(super) owners: BTreeMap<u64, Option<Label>>,
     /// The tickets that stop wake-ups.
     pub(super) keyspace_owners: BTreeSet<u64>,
     /// The wakers that are called when the mutex is free.

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
 
-use super::table::{KeyLocks, State};
+use super::table::{KeyLocks, Label, State};
 use crate::Store;
 use crate::accessor::WouldBlock;
-use annulus_core::message::trace::Culprit;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::KeyHash;
 
@@ -56,7 +55,7 @@ impl Ticket {
 
     /// Locks its keys against writers if it is first in all their queues. Otherwise returns `false`, and calls the
     /// waker when that may have changed. The `command` is what others then wait for.
-    pub fn lock_keys(&mut self, command: Option<&Arc<Culprit>>, waker: &Waker) -> bool {
+    pub fn lock_keys(&mut self, command: Option<Label>, waker: &Waker) -> bool {
         if self.owns_keys {
             return true;
         }
@@ -73,7 +72,7 @@ impl Ticket {
             state.keys.get_mut(&hash.0).expect("the ticket names it").owner = Some(self.number);
             self.locks.owned.insert(*hash);
         }
-        state.owners.insert(self.number, command.cloned());
+        state.owners.insert(self.number, command);
         self.owns_keys = true;
         true
     }
@@ -136,7 +135,7 @@ impl Ticket {
     }
 
     /// The large command for which it waits: one that has locked a key of it, or else the only one that runs.
-    pub fn culprit(&self, cause: Option<WouldBlock>) -> Option<Arc<Culprit>> {
+    pub fn culprit(&self, cause: Option<WouldBlock>) -> Option<Label> {
         let state = self.locks.state();
         let mut owners = self.hashes.iter().filter_map(|hash| state.keys[&hash.0].owner);
         let is_claim = matches!(cause, Some(WouldBlock::Claim(_))) && state.owners.len() == 1;
