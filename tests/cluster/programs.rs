@@ -264,9 +264,16 @@ fn a_function_that_is_killed_in_a_pipeline_does_not_begin_again() {
     assert_eq!(client.call(&["FUNCTION", "LOAD", library]), Reply::bulk("it"));
     let call = |turns| request(&["FCALL", "f", "2", "first", "second", turns]);
     client.send(&[call("1").repeat(30), call("1e15")].concat());
-    wait_until("the function is killed", || other.call(&["FUNCTION", "KILL"]) == Reply::ok());
+    // An earlier kill could meet one of the short calls.
+    wait_until("the long call has run for 100 ms", || {
+        let stats = format!("{:?}", other.call(&["FUNCTION", "STATS"]));
+        let behind = stats.split_once(r#""1e15"], "duration_ms", :"#);
+        behind.is_some_and(|(_, rest)| rest.find(']').is_some_and(|digits| digits > 2))
+    });
+    assert_eq!(other.call(&["FUNCTION", "KILL"]), Reply::ok());
     (0..30).for_each(|_| assert_eq!(client.reply(), Reply::Integer(1)));
-    assert!(client.reply().error().starts_with("ERR Script killed"));
+    let error = client.reply().error();
+    assert!(error.starts_with("ERR Script killed"), "{error}");
 }
 
 #[test]
