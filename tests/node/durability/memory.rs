@@ -91,7 +91,13 @@ fn the_holes_that_removed_keys_leave_between_others_do_not_add_up() {
     for round in 0..16 {
         let (value, key) = ("v".repeat(1500 + 400 * round), |key| format!("{round}:{key}"));
         let count = 5_000_000 / value.len();
-        client.set_all((0..count).map(key), &[&value], 100);
+        for name in (0..count).map(key) {
+            // The node lowers its limit while the allocator holds much unused memory.
+            wait_until("the value is stored", || match client.call(&["SET", &name, &value]) {
+                Reply::Error(error) if error.starts_with("OOM") => false,
+                reply => reply == Reply::ok(),
+            });
+        }
         let removed = (0..count).filter(|key| key % (60_000 / value.len()) != 0).map(key);
         client.call(&Vec::from_iter(["DEL".to_owned()].into_iter().chain(removed))).number();
         wait_until("the slabs are emptied", || {
