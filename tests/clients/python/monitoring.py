@@ -122,8 +122,8 @@ class Node:
 def check_metrics(nodes):
     """All metrics of the reference are there, and a strict parser takes them."""
     names = re.findall(r"^\| `(annulus_\w+)` \| (\w+) \|", (ROOT / "docs/reference/metrics.md").read_text(), re.M)
-    # These have series only with TLS, while a comparison waits, and in a mirror.
-    at_times = re.compile("certificate|replica_set_waiting|^annulus_mirror_")
+    # These have series only with TLS, while a comparison waits, after a long wait for a replica, and in a mirror.
+    at_times = re.compile("certificate|replica_set_waiting|node_wait_duration|^annulus_mirror_")
     expected = {(name.removesuffix("_total"), kind) for name, kind in names if not at_times.search(name)}
     text = eventually("replicas were compared", lambda: get(nodes[0].http, "/metrics"),
                       lambda text: "agreed_age_seconds{" in text and "behind_cells{" in text)
