@@ -26,8 +26,8 @@ mod mirror;
 mod monitor;
 mod net;
 mod preflight;
+mod reactor;
 mod ring;
-mod scheduler;
 mod sentinel;
 mod session;
 mod shared;
@@ -90,6 +90,8 @@ pub use net::mailbox::Mailbox;
 pub use net::sync as mailbox_parts;
 pub use net::unix::try_path;
 pub use preflight::check_directory;
+use reactor::acceptor::Listener;
+use reactor::event_loop::WAKER;
 use ring::RingWorker;
 use sentinel::SentinelPort;
 use session::passed::first_id;
@@ -106,7 +108,7 @@ use users::file::UserFile;
 pub use users::file::{UserFileError, read_users};
 use users::shared::UserRegistry;
 use users::thread::UserThread;
-use worker::{Listener, WAKER, Worker};
+use worker::Worker;
 
 /// A running node.
 pub struct RunningNode {
@@ -243,7 +245,7 @@ impl RunningNode {
         let engine = Engine::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
         let spin = config.spin;
         self.spawn(&format!("worker-{index}"), move || {
-            Worker::new(index, poll, ports, engine, layout, spin).run()
+            Worker::new(index, engine, layout).run(poll, ports, spin)
         })
     }
 

@@ -9,8 +9,8 @@ use super::net::listener;
 use super::net::unix::UnixListener;
 use super::sentinel::SentinelPort;
 use super::start_error::StartError;
-use super::worker::Listener;
 use crate::machine::sockets::TcpListener;
+use crate::reactor::acceptor::Listener;
 use annulus_core::config::{ClientTls, Config, UnixConfig};
 
 /// Opens `count` listeners on the address of an option; returns them with their actual address.

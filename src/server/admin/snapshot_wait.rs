@@ -5,9 +5,11 @@
 use std::time::Duration;
 
 use crate::execute::engine::Engine;
+use crate::reactor::task::{Cancellation, Poll, Task};
 use crate::shared::Shared;
 use crate::shared::description::survey::durability_in_effect;
-use crate::worker::task::{Cancellation, Poll, Task, TaskContext};
+use crate::worker::service::{Features, TaskContext};
+use crate::worker::task_context::reply_plainly;
 use annulus_command::saving_error::SavingError;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::Durability;
@@ -19,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// It has the number of its request for a snapshot.
 pub(super) struct SnapshotWait(pub(super) u64);
 
-impl Task for SnapshotWait {
+impl Task<Features> for SnapshotWait {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         let Some(outcome) = outcome(&context.engine.shared, self.0) else {
             return context.sleep_until(context.engine.now.after(CHECK_INTERVAL), WaitReason::Log);
@@ -28,7 +30,7 @@ impl Task for SnapshotWait {
         if let Err(error) = &outcome {
             context.engine.recorder.error(CommandError::kind(error), None);
         }
-        context.answer(Dialect::Resp(RespVersion::Two), &outcome)
+        reply_plainly(context, Dialect::Resp(RespVersion::Two), &outcome)
     }
 
     fn cancel(&mut self, _: &Engine) -> Cancellation {

@@ -6,11 +6,11 @@
 use std::mem;
 
 use crate::blocking::shared::notices::Notice;
-use crate::blocking::task::BlockedCommand;
+use crate::blocking::task::{BlockedCommand, blocked_command};
 use crate::execute::engine::Engine;
 use crate::layout::{Layout, Tried};
 use crate::shared::messages::ToWorker;
-use crate::worker::connections::Connections;
+use crate::worker::service::Connections;
 use annulus_core::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Stamp, Version};
@@ -18,130 +18,136 @@ use annulus_program::transaction::step::Blob;
 use annulus_program::wait::{Unblocking, WaitedKey};
 use annulus_program::waiter::Waiter;
 
-impl Connections {
-    /// Whether the command of this connection is a blocking one that only waits.
-    pub(crate) fn is_blocked_at_rest(&self, slot: usize) -> bool {
-        let command = self.slab[slot].session.readiness.task().and_then(|id| self.task::<BlockedCommand>(id));
-        command.is_some_and(|command| command.wait.is_at_rest())
-    }
+/// Whether the command of this connection is a blocking one that only waits.
+pub(crate) fn is_blocked_at_rest(connections: &Connections, slot: usize) -> bool {
+    let command =
+        connections.slab[slot].session.readiness.task().and_then(|id| connections.task::<BlockedCommand>(id));
+    command.is_some_and(|command| command.wait.is_at_rest())
+}
 
-    /// Wakes the blocking command of the session with this id.
-    pub(super) fn wake_blocked(&mut self, session: u64) {
-        if let Some(id) = self.blocked.tasks.get(&session) {
-            self.tasks.wake(*id);
+/// Wakes the blocking command of the session with this id.
+pub(super) fn wake_blocked(connections: &mut Connections, session: u64) {
+    if let Some(id) = connections.service.blocked.tasks.get(&session) {
+        connections.tasks.wake(*id);
+    }
+}
+
+pub(crate) fn wake_all_blocked(connections: &mut Connections) {
+    for id in connections.service.blocked.tasks.values() {
+        connections.tasks.wake(*id);
+    }
+}
+
+/// Carries out CLIENT UNBLOCK; returns whether the client is blocked on this worker.
+pub(crate) fn unblock(connections: &mut Connections, session: u64, unblocking: Unblocking) -> bool {
+    let Some(command) = blocked_command(connections, session).filter(|it| it.is_counted) else {
+        return false;
+    };
+    command.wait.unblock(unblocking);
+    wake_blocked(connections, session);
+    true
+}
+
+/// Passes the tries that have ended in a cluster to their commands.
+pub(super) fn conclude_tries(connections: &mut Connections, engine: &mut Engine, layout: &mut Layout) {
+    for Tried { session, since, looked_at, result } in layout.take_tried(engine) {
+        if let Some(command) =
+            blocked_command(connections, session).filter(|it| it.wait.waiter.since == since)
+        {
+            command.note(engine, looked_at, result);
+            wake_blocked(connections, session);
         }
     }
+}
 
-    pub(crate) fn wake_all_blocked(&mut self) {
-        for id in self.blocked.tasks.values() {
-            self.tasks.wake(*id);
-        }
+/// Handles the results of tries and the notices for this worker, and passes on those for others.
+#[cold]
+pub(crate) fn exchange_notices(connections: &mut Connections, engine: &mut Engine, layout: &mut Layout) {
+    conclude_tries(connections, engine, layout);
+    for (key, waiter) in mem::take(&mut connections.service.blocked.left) {
+        leave(engine, layout, &key, waiter);
     }
-
-    /// Carries out CLIENT UNBLOCK; returns whether the client is blocked on this worker.
-    pub(crate) fn unblock(&mut self, session: u64, unblocking: Unblocking) -> bool {
-        let Some(command) = self.blocked_command(session).filter(|it| it.is_counted) else { return false };
-        command.wait.unblock(unblocking);
-        self.wake_blocked(session);
-        true
-    }
-
-    /// Passes the tries that have ended in a cluster to their commands.
-    pub(super) fn conclude_tries(&mut self, engine: &mut Engine, layout: &mut Layout) {
-        for Tried { session, since, looked_at, result } in layout.take_tried(engine) {
-            if let Some(command) = self.blocked_command(session).filter(|it| it.wait.waiter.since == since) {
-                command.note(engine, looked_at, result);
-                self.wake_blocked(session);
+    let own = engine.own_destination();
+    while !engine.notices.is_empty() {
+        for (to @ (node, worker), batch) in engine.notices.take() {
+            if to == own {
+                Notice::all_in(&batch)
+                    .for_each(|notice| receive_notice(connections, engine, layout, &notice));
+            } else if node == own.0 {
+                let mailbox = engine.shared.mailboxes.get(usize::from(worker));
+                drop(mailbox.map(|mailbox| mailbox.send(ToWorker::Notices(batch))));
+            } else if let Some(stream) = engine.publishing.streams.get_mut(&node) {
+                stream.notify(batch);
             }
         }
     }
+    if engine.keys().may_block() {
+        engine.shared.store.key_locks().wake_due();
+    }
+}
 
-    /// Handles the results of tries and the notices for this worker, and passes on those for others.
-    #[cold]
-    pub(crate) fn exchange_notices(&mut self, engine: &mut Engine, layout: &mut Layout) {
-        self.conclude_tries(engine, layout);
-        for (key, waiter) in mem::take(&mut self.blocked.left) {
-            leave(engine, layout, &key, waiter);
+fn receive_notice(connections: &mut Connections, engine: &mut Engine, layout: &Layout, notice: &Notice<'_>) {
+    let (own, shared) = (engine.own_destination(), &engine.shared);
+    let store = (&shared.store, engine.now, engine.clock.wall());
+    match *notice {
+        // Any worker of a node may get the wake-ups for all of them.
+        Notice::Wake { waiter, .. } if waiter.worker != own.1 => {
+            engine.notices.add((own.0, waiter.worker), notice);
         }
-        let own = engine.own_destination();
-        while !engine.notices.is_empty() {
-            for (to @ (node, worker), batch) in engine.notices.take() {
-                if to == own {
-                    Notice::all_in(&batch).for_each(|notice| self.receive_notice(engine, layout, &notice));
-                } else if node == own.0 {
-                    let mailbox = engine.shared.mailboxes.get(usize::from(worker));
-                    drop(mailbox.map(|mailbox| mailbox.send(ToWorker::Notices(batch))));
-                } else if let Some(stream) = engine.publishing.streams.get_mut(&node) {
-                    stream.notify(batch);
-                }
-            }
+        Notice::Wake { key: Blob(key), waiter, version } => {
+            let Some(command) =
+                blocked_command(connections, waiter.session).filter(|it| it.wait.waiter == waiter)
+            else {
+                return leave(engine, layout, key, waiter);
+            };
+            command.wait.wake(key, version);
+            wake_blocked(connections, waiter.session);
         }
-        if engine.keys().may_block() {
-            engine.shared.store.key_locks().wake_due();
+        Notice::Leave { key: Blob(key), waiter } => {
+            shared.waiters.leave((shared.store.hash(key), key), waiter, store, &mut engine.notices);
+        }
+        Notice::Renew { key: Blob(key), ref waiters } => {
+            shared.waiters.look((shared.store.hash(key), key), waiters, store, &mut engine.notices);
         }
     }
+}
 
-    fn receive_notice(&mut self, engine: &mut Engine, layout: &Layout, notice: &Notice<'_>) {
-        let (own, shared) = (engine.own_destination(), &engine.shared);
-        let store = (&shared.store, engine.now, engine.clock.wall());
-        match *notice {
-            // Any worker of a node may get the wake-ups for all of them.
-            Notice::Wake { waiter, .. } if waiter.worker != own.1 => {
-                engine.notices.add((own.0, waiter.worker), notice);
-            }
-            Notice::Wake { key: Blob(key), waiter, version } => {
-                let Some(command) =
-                    self.blocked_command(waiter.session).filter(|it| it.wait.waiter == waiter)
-                else {
-                    return leave(engine, layout, key, waiter);
-                };
-                command.wait.wake(key, version);
-                self.wake_blocked(waiter.session);
-            }
-            Notice::Leave { key: Blob(key), waiter } => {
-                shared.waiters.leave((shared.store.hash(key), key), waiter, store, &mut engine.notices);
-            }
-            Notice::Renew { key: Blob(key), ref waiters } => {
-                shared.waiters.look((shared.store.hash(key), key), waiters, store, &mut engine.notices);
-            }
-        }
+/// Renews the waiters of this worker when that is due. The first worker also removes those of the node's keys that
+/// were not renewed.
+pub(crate) fn renew_waiters(connections: &mut Connections, engine: &mut Engine, layout: &Layout) {
+    let (blocked, (own, worker)) = (&mut connections.service.blocked, engine.own_destination());
+    if worker == 0 && engine.now >= blocked.expiry_at {
+        blocked.expiry_at = engine.now.after(EXPIRY_INTERVAL);
+        engine.shared.waiters.expire(engine.now, &mut engine.notices);
     }
-
-    /// Renews the waiters of this worker when that is due. The first worker also removes those of the node's keys that
-    /// were not renewed.
-    pub(crate) fn renew_waiters(&mut self, engine: &mut Engine, layout: &Layout) {
-        let (blocked, (own, worker)) = (&mut self.blocked, engine.own_destination());
-        if worker == 0 && engine.now >= blocked.expiry_at {
-            blocked.expiry_at = engine.now.after(EXPIRY_INTERVAL);
-            engine.shared.waiters.expire(engine.now, &mut engine.notices);
-        }
-        if engine.now < blocked.renewal_at {
-            return;
-        }
-        seeded_bug!(WaitersNotRenewed => return);
-        blocked.renewal_at = engine.now.after(RENEWAL_INTERVAL);
-        // A waiter whose tries are refused must not keep the first place from those who can be served.
-        let commands = self.blocked.tasks.values().filter_map(|id| self.task::<BlockedCommand>(*id));
-        let waits = commands.filter(|it| !it.is_passed_over).map(|it| &it.wait).filter(|wait| wait.can_try());
-        let mut all: Vec<(u64, &WaitedKey, &Waiter)> = Vec::with_capacity(self.blocked.tasks.len());
-        waits.for_each(|wait| all.extend(wait.registered().iter().map(|it| (it.hash.0, it, &wait.waiter))));
-        all.sort_unstable_by_key(|(hash, ..)| *hash);
-        let young_since = (engine.clock.wall().0 * 1000).saturating_sub(RENEWAL_INTERVAL.as_micros() as u64);
-        let latest = Version { stamp: Stamp(u64::MAX), ..Version::default() };
-        let keys = all.chunk_by(|one, next| one.0 == next.0 && one.1.key == next.1.key);
-        for alike in keys.flat_map(|alike| alike.chunks(RENEWED_MAX)) {
-            let WaitedKey { key, hash, .. } = alike[0].1;
-            let has_young = alike.iter().any(|(_, _, waiter)| waiter.since > young_since);
-            let proposer = if has_young { layout.proposer_of(*hash, own) } else { None };
-            for node in layout.keepers_of(*hash, &own) {
-                // Another replica may not know the waiters ahead of a young one yet, and would wake it out of turn.
-                let is_other = proposer.is_some_and(|proposer| proposer != *node);
-                let waiters = alike.iter().map(|(_, waited, waiter)| {
-                    (**waiter, if is_other && waiter.since > young_since { latest } else { waited.seen })
-                });
-                let notice = Notice::Renew { key: Blob(key), waiters: waiters.collect() };
-                engine.notices.add((*node, worker), &notice);
-            }
+    if engine.now < blocked.renewal_at {
+        return;
+    }
+    seeded_bug!(WaitersNotRenewed => return);
+    blocked.renewal_at = engine.now.after(RENEWAL_INTERVAL);
+    // A waiter whose tries are refused must not keep the first place from those who can be served.
+    let commands =
+        connections.service.blocked.tasks.values().filter_map(|id| connections.task::<BlockedCommand>(*id));
+    let waits = commands.filter(|it| !it.is_passed_over).map(|it| &it.wait).filter(|wait| wait.can_try());
+    let mut all: Vec<(u64, &WaitedKey, &Waiter)> =
+        Vec::with_capacity(connections.service.blocked.tasks.len());
+    waits.for_each(|wait| all.extend(wait.registered().iter().map(|it| (it.hash.0, it, &wait.waiter))));
+    all.sort_unstable_by_key(|(hash, ..)| *hash);
+    let young_since = (engine.clock.wall().0 * 1000).saturating_sub(RENEWAL_INTERVAL.as_micros() as u64);
+    let latest = Version { stamp: Stamp(u64::MAX), ..Version::default() };
+    let keys = all.chunk_by(|one, next| one.0 == next.0 && one.1.key == next.1.key);
+    for alike in keys.flat_map(|alike| alike.chunks(RENEWED_MAX)) {
+        let WaitedKey { key, hash, .. } = alike[0].1;
+        let has_young = alike.iter().any(|(_, _, waiter)| waiter.since > young_since);
+        let proposer = if has_young { layout.proposer_of(*hash, own) } else { None };
+        for node in layout.keepers_of(*hash, &own) {
+            // Another replica may not know the waiters ahead of a young one yet, and would wake it out of turn.
+            let is_other = proposer.is_some_and(|proposer| proposer != *node);
+            let waiters = alike.iter().map(|(_, waited, waiter)| {
+                (**waiter, if is_other && waiter.since > young_since { latest } else { waited.seen })
+            });
+            let notice = Notice::Renew { key: Blob(key), waiters: waiters.collect() };
+            engine.notices.add((*node, worker), &notice);
         }
     }
 }

@@ -3,9 +3,9 @@
 //! `shared` has the waiters of each key, and `worker` the blocked clients. `execute` begins a command, `task` makes
 //! its later tries and replies, and `delivery` carries wake-ups between workers and nodes.
 
-mod delivery;
+pub(crate) mod delivery;
 pub(crate) mod execute;
-mod moving;
+pub(crate) mod moving;
 pub(crate) mod shared;
 pub(crate) mod task;
 pub(crate) mod worker;

@@ -17,15 +17,16 @@ use crate::blocking::delivery::leave;
 use crate::blocking::execute::Tried;
 use crate::execute::attempt::Attempt;
 use crate::execute::engine::Engine;
-use crate::execute::replies::fail;
-use crate::execute::replies::log_if_slow;
-use crate::net::transport::Transport;
-use crate::session::{Presence, Session};
+use crate::execute::replies::{fail, log_if_slow};
+use crate::net::trunk::Transport;
+use crate::reactor::connection::{BySession, Presence};
+use crate::reactor::task::{Cancellation, Poll, Task};
+use crate::session::Session;
 use crate::shared::slow_log::excerpt;
 use crate::users::shared::refused;
-use crate::worker::connection::BySession;
-use crate::worker::connections::Connections;
-use crate::worker::task::{Cancellation, Poll, Task, TaskContext};
+use crate::worker::client::note_refusal;
+use crate::worker::command_task::poll_attempt;
+use crate::worker::service::{Connections, Features, TaskContext};
 use annulus_command::spec::entry;
 use annulus_command::users::error::{Forbidden, UserError};
 use annulus_command::users::forbidden_of_command;
@@ -101,7 +102,7 @@ impl BlockedCommand {
         if self.has_left(context) {
             attempt.cancel(context.engine);
         }
-        match context.poll_attempt(&mut attempt, || self.request()) {
+        match poll_attempt(context, &mut attempt, || self.request()) {
             Ok(Some((result, _))) => self.note(context.engine, 0, result),
             Ok(None) => self.wait.take_back_try(),
             Err(waits) => {
@@ -117,7 +118,7 @@ impl BlockedCommand {
         let client = context.client().expect("a client that has left makes no try");
         let connection = context.connections.slab.client(client).expect("it waits for this task");
         let session = &connection.session;
-        if self.wait.is_blocked() && context.connections.passing.holds_tries() {
+        if self.wait.is_blocked() && context.connections.service.passing.holds_tries() {
             // Commands that have begun must end, and the worker wakes all its blocked clients when it serves again.
             context.engine.shared.waiters.release_locks(&self.wait);
             return Some(self.sleep(context, None));
@@ -130,7 +131,7 @@ impl BlockedCommand {
             return Some(self.end(context, Some(Err(error))));
         }
         if let Some(forbidden) = forbidden(session, &self.wait) {
-            connection.note_refusal(context.engine, session.user_name(), refused(&forbidden));
+            note_refusal(connection, context.engine, session.user_name(), refused(&forbidden));
             return Some(self.end(context, Some(Err(UserError::Forbidden(forbidden).into()))));
         }
         if context.engine.has_all_keys && context.engine.budget.is_spent() && !self.wait.is_blocked() {
@@ -171,7 +172,7 @@ impl BlockedCommand {
     /// Ends the command with a reply, or else closes its connection.
     fn end(&mut self, context: &mut TaskContext<'_>, reply: Option<Reply>) -> Poll {
         self.unregister(context.engine);
-        context.connections.blocked.remove(&self.wait);
+        context.connections.service.blocked.remove(&self.wait);
         let (wait, operation) = (&self.wait, self.wait.id.0);
         let level = (!context.engine.has_all_keys).then_some(Level::Linearizable);
         let timing = Timing { queue_ns: 0, local_ns: 0, replicas_ns: self.tried_ns, disk_ns: 0, flush_ns: 0 };
@@ -198,13 +199,13 @@ impl BlockedCommand {
     }
 }
 
-impl Task for BlockedCommand {
+impl Task<Features> for BlockedCommand {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         // The worker then sends the notices of this poll.
         context.engine.publishing.set_due(true);
         if !mem::replace(&mut self.is_registered, true) {
             context.engine.shared.waiters.waited_keys.fetch_add(self.wait.key_count(), Ordering::Relaxed);
-            context.connections.blocked.tasks.insert(self.wait.waiter.session, context.id);
+            context.connections.service.blocked.tasks.insert(self.wait.waiter.session, context.id);
             context.watch_connection();
         }
         loop {
@@ -253,11 +254,9 @@ impl Task for BlockedCommand {
     }
 }
 
-impl Connections {
-    /// The blocking command of the session with this id.
-    pub(super) fn blocked_command(&mut self, session: u64) -> Option<&mut BlockedCommand> {
-        self.task_mut(*self.blocked.tasks.get(&session)?)
-    }
+/// The blocking command of the session with this id.
+pub(super) fn blocked_command(connections: &mut Connections, session: u64) -> Option<&mut BlockedCommand> {
+    connections.task_mut(*connections.service.blocked.tasks.get(&session)?)
 }
 
 fn level_of(session: &Session, wait: &Wait) -> Level {

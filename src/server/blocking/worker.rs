@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::scheduler::TaskId;
+use crate::reactor::scheduler::TaskId;
 use annulus_core::types::Timestamp;
 use annulus_program::wait::Wait;
 use annulus_program::waiter::Waiter;

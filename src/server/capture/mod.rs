@@ -3,7 +3,7 @@
 //! `commands` is CAPTURE and SYNC, and `session` keeps a capture between requests. `execute` encodes the RDB file of a
 //! SYNC, and `worker` sends it. `write_count`, with its state in `shared`, serves the target of a move.
 
-mod beginning;
+pub(crate) mod beginning;
 pub(crate) mod commands;
 pub(crate) mod execute;
 pub(crate) mod session;

@@ -4,8 +4,9 @@
 //! little memory, and a large collection delays no other client.
 
 use crate::capture::execute::RdbCopy;
+use crate::reactor::task::{Poll, Task, WhenSilent};
 use crate::shared::aside::{Aside, Lane};
-use crate::worker::task::{Poll, Task, TaskContext, WhenSilent};
+use crate::worker::service::{Features, TaskContext};
 use annulus_core::config::capture::REPLY_BYTES_MAX;
 use annulus_core::message::trace::WaitReason;
 
@@ -24,7 +25,7 @@ impl RdbTransfer {
     }
 }
 
-impl Task for RdbTransfer {
+impl Task<Features> for RdbTransfer {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         context.watch_connection();
         let waker = context.waker();

@@ -1,15 +1,17 @@
 //! The end of a worker's turn for channels: its inbox, changes of subscriptions, and the replies that have waited.
 
+use crate::channels::delivery::deliver_message;
 use crate::channels::execute::ChannelQuery;
 use crate::channels::task::ChannelTask;
 use crate::channels::worker::subscribers::Confirmations;
 use crate::channels::worker::{Awaited, WorkerChannels};
 use crate::execute::engine::Engine;
 use crate::net::output::Output;
-use crate::session::{ConnectionId, Presence};
+use crate::reactor::connection::{ConnectionId, Presence};
+use crate::tracking::attend::begin_tracking;
 use crate::users::shared::refused;
-use crate::worker::connections::Connections;
-use crate::worker::task::{Host, Spawn};
+use crate::worker::client::{is_within_reply, note_refusal};
+use crate::worker::service::{Connections, Host, Spawn};
 use annulus_command::users::error::UserError;
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::config::channels::STEPS_PER_SUBSCRIPTION;
@@ -18,161 +20,162 @@ use annulus_core::metrics::ErrorKind;
 use annulus_core::protocol::resp::reply;
 use annulus_value::budget::Budget;
 
-impl Connections {
-    /// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
-    pub(crate) fn attend_channels(&mut self, host: &mut Host<'_>) -> bool {
-        let Host { engine, layout, .. } = host;
-        if engine.shared.store.announcements().are_waiting() {
-            engine.publish_announced();
-        }
-        self.channels.subscribers.tell(engine);
-        layout.receive_relayed(engine, |stream| self.channels.subscribers.introduce(stream));
-        let is_unfinished = self.empty_inbox(host);
-        self.channels.subscribers.tell(host.engine);
-        is_unfinished
+/// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
+pub(crate) fn attend_channels(connections: &mut Connections, host: &mut Host<'_>) -> bool {
+    let Host { engine, layout, .. } = host;
+    if engine.shared.store.announcements().are_waiting() {
+        engine.publish_announced();
     }
+    connections.service.channels.subscribers.tell(engine);
+    layout.receive_relayed(engine, |stream| connections.service.channels.subscribers.introduce(stream));
+    let is_unfinished = empty_inbox(connections, host);
+    connections.service.channels.subscribers.tell(host.engine);
+    is_unfinished
+}
 
-    /// Answers the queries that need not wait longer.
-    pub(crate) fn answer_delayed(&mut self, host: &mut Host<'_>) {
-        for id in self.channels.delayed.take() {
-            self.poll_task(host, id);
-        }
+/// Answers the queries that need not wait longer.
+pub(crate) fn answer_delayed(connections: &mut Connections, host: &mut Host<'_>) {
+    for id in connections.service.channels.delayed.take() {
+        connections.poll_task(host, id);
     }
+}
 
-    /// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
-    fn empty_inbox(&mut self, host: &mut Host<'_>) -> bool {
-        let (mut budget, mut has_made_room) = (Budget::new(work::STEPS), false);
-        while !budget.is_spent() {
-            let taken = self.channels.taken;
-            if let Some((_, id)) = self.channels.asked.pop_front_if(|(behind, _)| *behind <= taken) {
-                self.channels.next = Some(id);
-                std::mem::swap(&mut host.engine.budget, &mut budget);
-                self.poll_task(host, id);
-                std::mem::swap(&mut host.engine.budget, &mut budget);
-                continue;
-            }
-            let engine = &mut *host.engine;
-            let mut inbox = engine.shared.channels.inbox(self.index);
-            let mut holds_back =
-                || inbox.holds_back(self.channels.taken, engine.shared.store.journal().saved());
-            // The group may be saved just before the worker asks to be woken.
-            self.channels.awaits_saving = holds_back() && {
-                engine.shared.saving.ask(self.index);
-                holds_back()
-            };
-            if self.channels.awaits_saving {
-                break;
-            }
-            let was_congested = inbox.backlog.is_congested();
-            let Some(publication) = inbox.backlog.pop() else { break };
-            has_made_room |= was_congested && !inbox.backlog.is_congested();
-            drop(inbox);
-            self.channels.taken += 1;
-            self.deliver_message(engine, &publication, &mut budget);
+/// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
+fn empty_inbox(connections: &mut Connections, host: &mut Host<'_>) -> bool {
+    let (mut budget, mut has_made_room) = (Budget::new(work::STEPS), false);
+    while !budget.is_spent() {
+        let taken = connections.service.channels.taken;
+        if let Some((_, id)) = connections.service.channels.asked.pop_front_if(|(behind, _)| *behind <= taken)
+        {
+            connections.service.channels.next = Some(id);
+            std::mem::swap(&mut host.engine.budget, &mut budget);
+            connections.poll_task(host, id);
+            std::mem::swap(&mut host.engine.budget, &mut budget);
+            continue;
         }
-        if has_made_room {
-            host.engine.wake_for_messages(0..host.engine.shared.mailboxes.len() as u16);
-        }
-        budget.is_spent()
-    }
-
-    /// Changes subscriptions between two requests, and writes the reply, if no message comes before it and no other
-    /// node must know. Otherwise returns the task.
-    #[cold]
-    pub(crate) fn subscribe_at_once(
-        &mut self,
-        engine: &mut Engine,
-        slot: usize,
-        mut spawn: Box<Spawn>,
-        output: &mut Output,
-    ) -> Option<Box<Spawn>> {
-        let (connection, WorkerChannels { asked, taken, .. }) = (&self.slab[slot], &self.channels);
-        let (client, holds_messages) = (connection.id(slot), connection.session.channels.holds_messages);
-        let is_next = |task: &&mut ChannelTask| {
-            task.changes_subscriptions()
-                && engine.has_all_keys
-                && !(holds_messages || connection.is_within_reply() || engine.budget.is_spent())
-                && asked.is_empty()
-                && engine.shared.channels.inbox(self.index).added == *taken
+        let engine = &mut *host.engine;
+        let mut inbox = engine.shared.channels.inbox(connections.index);
+        let mut holds_back =
+            || inbox.holds_back(connections.service.channels.taken, engine.shared.store.journal().saved());
+        // The group may be saved just before the worker asks to be woken.
+        connections.service.channels.awaits_saving = holds_back() && {
+            engine.shared.saving.ask(connections.index);
+            holds_back()
         };
-        let Some(query) = spawn.task_mut().filter(is_next).and_then(|task| task.query.take()) else {
-            return Some(spawn);
-        };
-        self.confirm(engine, client, query, output.bytes());
-        None
-    }
-
-    /// Carries out a query, and appends its reply or its error to `out`; returns what that waits for.
-    pub(super) fn confirm(
-        &mut self,
-        engine: &mut Engine,
-        client @ ConnectionId { slot, .. }: ConnectionId,
-        query: ChannelQuery,
-        out: &mut Vec<u8>,
-    ) -> Awaited {
-        let (version, start) = (self.slab[slot].session.resp, out.len());
-        let mut replies = Confirmations { version, bytes: out };
-        let before: u32 = self.channels.subscribers.counts(slot).iter().sum();
-        let awaited = self.change(engine, client, query, &mut replies).unwrap_or_else(|error| {
-            engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
-            refuse(Dialect::Resp(version), "", &error, replies.bytes);
-            Awaited::Nothing
-        });
-        let changed = before.abs_diff(self.channels.subscribers.counts(slot).iter().sum());
-        engine.budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len() - start);
-        awaited
-    }
-
-    /// Does what a query asks for, and writes its reply; returns what the reply waits for.
-    fn change(
-        &mut self,
-        engine: &mut Engine,
-        client @ ConnectionId { slot, .. }: ConnectionId,
-        query: ChannelQuery,
-        replies: &mut Confirmations<'_>,
-    ) -> Result<Awaited, CommandError> {
-        let is_gone = self.presence(client) == Presence::Gone;
-        let (connection, subscribers) = (&mut self.slab[slot], &mut self.channels.subscribers);
-        match query {
-            ChannelQuery::Published(route) => {
-                reply::integer(replies.bytes, route.receivers as i64);
-                return Ok(Awaited::Room(route));
-            }
-            ChannelQuery::Room(route) => return Ok(Awaited::Room(route)),
-            ChannelQuery::Forbidden(forbidden) => {
-                connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
-                return Err(CommandError::User(UserError::Forbidden(forbidden)));
-            }
-            ChannelQuery::Subscribe(..) | ChannelQuery::Track(..) | ChannelQuery::Monitor(_) if is_gone => {
-                return Ok(Awaited::Nothing);
-            }
-            ChannelQuery::Monitor(sample) => {
-                self.monitors.begin(engine, (slot, &mut connection.session), sample)?;
-                reply::ok(replies.bytes);
-                return Ok(Awaited::Nothing);
-            }
-            ChannelQuery::Track(tracking, search) => {
-                self.begin_tracking(engine, slot, tracking, search.as_deref())?;
-                reply::ok(replies.bytes);
-                return Ok(Awaited::all_nodes(engine));
-            }
-            ChannelQuery::Subscribe(kind, names) => {
-                subscribers.subscribe(engine, slot, kind, &names, replies)?;
-                // The rules of the user may have changed since the command was checked.
-                let user = connection.session.restricted_user();
-                let is_allowed = user.is_none_or(|user| names.iter().all(|name| user.may_keep(kind, name)));
-                connection.session.closing |= !is_allowed;
-            }
-            ChannelQuery::Unsubscribe(kind, names) => {
-                subscribers.unsubscribe(engine, slot, kind, names, Some(replies));
-            }
-            ChannelQuery::Reset => {
-                subscribers.remove(engine, slot);
-                reply::simple(replies.bytes, "RESET");
-            }
+        if connections.service.channels.awaits_saving {
+            break;
         }
-        connection.session.set_subscriptions(subscribers.counts(slot));
-        subscribers.tell(engine);
-        Ok(Awaited::all_nodes(engine))
+        let was_congested = inbox.backlog.is_congested();
+        let Some(publication) = inbox.backlog.pop() else { break };
+        has_made_room |= was_congested && !inbox.backlog.is_congested();
+        drop(inbox);
+        connections.service.channels.taken += 1;
+        deliver_message(connections, engine, &publication, &mut budget);
     }
+    if has_made_room {
+        host.engine.wake_for_messages(0..host.engine.shared.mailboxes.len() as u16);
+    }
+    budget.is_spent()
+}
+
+/// Changes subscriptions between two requests, and writes the reply, if no message comes before it and no other
+/// node must know. Otherwise returns the task.
+#[cold]
+pub(crate) fn subscribe_at_once(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    mut spawn: Box<Spawn>,
+    output: &mut Output,
+) -> Option<Box<Spawn>> {
+    let (connection, WorkerChannels { asked, taken, .. }) =
+        (&connections.slab[slot], &connections.service.channels);
+    let (client, holds_messages) = (connection.id(slot), connection.session.channels.holds_messages);
+    let is_next = |task: &&mut ChannelTask| {
+        task.changes_subscriptions()
+            && engine.has_all_keys
+            && !(holds_messages || is_within_reply(connection) || engine.budget.is_spent())
+            && asked.is_empty()
+            && engine.shared.channels.inbox(connections.index).added == *taken
+    };
+    let Some(query) = spawn.task_mut().filter(is_next).and_then(|task| task.query.take()) else {
+        return Some(spawn);
+    };
+    confirm_query(connections, engine, client, query, output.bytes());
+    None
+}
+
+/// Carries out a query, and appends its reply or its error to `out`; returns what that waits for.
+pub(super) fn confirm_query(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client @ ConnectionId { slot, .. }: ConnectionId,
+    query: ChannelQuery,
+    out: &mut Vec<u8>,
+) -> Awaited {
+    let (version, start) = (connections.slab[slot].session.resp, out.len());
+    let mut replies = Confirmations { version, bytes: out };
+    let before: u32 = connections.service.channels.subscribers.counts(slot).iter().sum();
+    let awaited = apply_query(connections, engine, client, query, &mut replies).unwrap_or_else(|error| {
+        engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
+        refuse(Dialect::Resp(version), "", &error, replies.bytes);
+        Awaited::Nothing
+    });
+    let changed = before.abs_diff(connections.service.channels.subscribers.counts(slot).iter().sum());
+    engine.budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len() - start);
+    awaited
+}
+
+/// Does what a query asks for, and writes its reply; returns what the reply waits for.
+fn apply_query(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client @ ConnectionId { slot, .. }: ConnectionId,
+    query: ChannelQuery,
+    replies: &mut Confirmations<'_>,
+) -> Result<Awaited, CommandError> {
+    let is_gone = connections.presence(client) == Presence::Gone;
+    let (connection, subscribers) =
+        (&mut connections.slab[slot], &mut connections.service.channels.subscribers);
+    match query {
+        ChannelQuery::Published(route) => {
+            reply::integer(replies.bytes, route.receivers as i64);
+            return Ok(Awaited::Room(route));
+        }
+        ChannelQuery::Room(route) => return Ok(Awaited::Room(route)),
+        ChannelQuery::Forbidden(forbidden) => {
+            note_refusal(connection, engine, connection.session.user_name(), refused(&forbidden));
+            return Err(CommandError::User(UserError::Forbidden(forbidden)));
+        }
+        ChannelQuery::Subscribe(..) | ChannelQuery::Track(..) | ChannelQuery::Monitor(_) if is_gone => {
+            return Ok(Awaited::Nothing);
+        }
+        ChannelQuery::Monitor(sample) => {
+            connections.service.monitors.begin(engine, (slot, &mut connection.session), sample)?;
+            reply::ok(replies.bytes);
+            return Ok(Awaited::Nothing);
+        }
+        ChannelQuery::Track(tracking, search) => {
+            begin_tracking(connections, engine, slot, tracking, search.as_deref())?;
+            reply::ok(replies.bytes);
+            return Ok(Awaited::all_nodes(engine));
+        }
+        ChannelQuery::Subscribe(kind, names) => {
+            subscribers.subscribe(engine, slot, kind, &names, replies)?;
+            // The rules of the user may have changed since the command was checked.
+            let user = connection.session.restricted_user();
+            let is_allowed = user.is_none_or(|user| names.iter().all(|name| user.may_keep(kind, name)));
+            connection.session.closing |= !is_allowed;
+        }
+        ChannelQuery::Unsubscribe(kind, names) => {
+            subscribers.unsubscribe(engine, slot, kind, names, Some(replies));
+        }
+        ChannelQuery::Reset => {
+            subscribers.remove(engine, slot);
+            reply::simple(replies.bytes, "RESET");
+        }
+    }
+    connection.session.set_subscriptions(subscribers.counts(slot));
+    subscribers.tell(engine);
+    Ok(Awaited::all_nodes(engine))
 }

@@ -10,113 +10,119 @@ use bytes::Bytes;
 
 use crate::execute::engine::Engine;
 use crate::net::output::Output;
-use crate::worker::connections::Connections;
+use crate::users::attend::adopt_users;
+use crate::worker::client::delays_messages;
+use crate::worker::saving::hold_replies;
+use crate::worker::service::Connections;
 use annulus_core::config::channels::{DELIVERED_BYTES_PER_STEP, MESSAGE_BYTES, STEPS_PER_DELIVERY};
 use annulus_core::message::peer::Publication;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_store::is_long;
 use annulus_value::budget::Budget;
 
-impl Connections {
-    /// Hands a message to all its subscribers on this worker.
-    pub(super) fn deliver_message(
-        &mut self,
-        engine: &mut Engine,
-        publication: &Publication,
-        budget: &mut Budget,
-    ) {
-        // The message may be newer than the rules that this turn has adopted.
-        self.adopt_users(engine);
-        let mut receivers = Vec::new();
-        self.channels.subscribers.audience.find(
-            publication.channel(),
-            publication.sharded,
-            budget,
-            |pattern, slots| {
-                receivers.extend(slots.keys().map(|slot| (*slot, pattern.cloned())));
-            },
+/// Hands a message to all its subscribers on this worker.
+pub(super) fn deliver_message(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    publication: &Publication,
+    budget: &mut Budget,
+) {
+    // The message may be newer than the rules that this turn has adopted.
+    adopt_users(connections, engine);
+    let mut receivers = Vec::new();
+    connections.service.channels.subscribers.audience.find(
+        publication.channel(),
+        publication.sharded,
+        budget,
+        |pattern, slots| {
+            receivers.extend(slots.keys().map(|slot| (*slot, pattern.cloned())));
+        },
+    );
+    let steps = STEPS_PER_DELIVERY + publication.bytes.len() / DELIVERED_BYTES_PER_STEP;
+    budget.charge(steps * receivers.len().max(1));
+    for (slot, pattern) in receivers {
+        hand_over(connections, engine, slot, pattern, publication);
+    }
+}
+
+/// Writes a message to one subscriber, holds it, or closes the connection.
+fn hand_over(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    pattern: Option<Bytes>,
+    publication: &Publication,
+) {
+    let Some(connection) = connections.slab.get_mut(slot) else { return };
+    let deliveries = &mut connections.service.channels.deliveries;
+    let bytes = MESSAGE_BYTES + publication.bytes.len();
+    let unread_bytes = connection.waiting_bytes() + deliveries.held.get(&slot).map_or(0, |held| held.bytes);
+    let waits = connection.session.channels.holds_messages || delays_messages(connection);
+    let holds_too_much = waits && deliveries.held_bytes > engine.shared.clients.buffers.bytes_max();
+    if unread_bytes + bytes > engine.limits.output_bytes_max || holds_too_much {
+        engine.shared.channels.note_dropped(1);
+        connections.note_cut(
+            engine,
+            slot,
+            &format!("it has subscribed, and {unread_bytes} bytes for it are unread"),
         );
-        let steps = STEPS_PER_DELIVERY + publication.bytes.len() / DELIVERED_BYTES_PER_STEP;
-        budget.charge(steps * receivers.len().max(1));
-        for (slot, pattern) in receivers {
-            self.hand_over(engine, slot, pattern, publication);
-        }
+        connections.close(engine, slot);
+    } else if waits {
+        connection.session.channels.holds_messages = true;
+        let held = deliveries.held.entry(slot).or_default();
+        held.messages.push((pattern, publication.clone()));
+        held.bytes += bytes;
+        deliveries.held_bytes += bytes;
+    } else {
+        write_message(connections, slot, pattern.as_deref(), publication);
     }
+}
 
-    /// Writes a message to one subscriber, holds it, or closes the connection.
-    fn hand_over(
-        &mut self,
-        engine: &mut Engine,
-        slot: usize,
-        pattern: Option<Bytes>,
-        publication: &Publication,
-    ) {
-        let Some(connection) = self.slab.get_mut(slot) else { return };
-        let deliveries = &mut self.channels.deliveries;
-        let bytes = MESSAGE_BYTES + publication.bytes.len();
-        let unread_bytes =
-            connection.waiting_bytes() + deliveries.held.get(&slot).map_or(0, |held| held.bytes);
-        let waits = connection.session.channels.holds_messages || connection.delays_messages();
-        let holds_too_much = waits && deliveries.held_bytes > engine.shared.clients.buffers.bytes_max();
-        if unread_bytes + bytes > engine.limits.output_bytes_max || holds_too_much {
-            engine.shared.channels.note_dropped(1);
-            self.note_cut(
-                engine,
-                slot,
-                &format!("it has subscribed, and {unread_bytes} bytes for it are unread"),
-            );
-            self.close(engine, slot);
-        } else if waits {
-            connection.session.channels.holds_messages = true;
-            let held = deliveries.held.entry(slot).or_default();
-            held.messages.push((pattern, publication.clone()));
-            held.bytes += bytes;
-            deliveries.held_bytes += bytes;
-        } else {
-            self.write_message(slot, pattern.as_deref(), publication);
-        }
+fn write_message(
+    connections: &mut Connections,
+    slot: usize,
+    pattern: Option<&[u8]>,
+    publication: &Publication,
+) {
+    let session = &connections.slab[slot].session;
+    // After its last subscription has ended, a client of RESP2 would take a message for a reply.
+    if session.closing || session.resp == RespVersion::Two && !session.is_subscriber() {
+        return;
     }
+    let (version, mut output) = (session.resp, connections.take_output(slot));
+    encode(&mut output, version, pattern, publication);
+    connections.slab[slot].output = Some(output);
+    connections.service.channels.deliveries.written.insert(slot);
+    connections.service.channels.deliveries.count += 1;
+}
 
-    fn write_message(&mut self, slot: usize, pattern: Option<&[u8]>, publication: &Publication) {
-        let session = &self.slab[slot].session;
-        // After its last subscription has ended, a client of RESP2 would take a message for a reply.
-        if session.closing || session.resp == RespVersion::Two && !session.is_subscriber() {
-            return;
-        }
-        let (version, mut output) = (session.resp, self.take_output(slot));
-        encode(&mut output, version, pattern, publication);
-        self.slab[slot].output = Some(output);
-        self.channels.deliveries.written.insert(slot);
-        self.channels.deliveries.count += 1;
+/// Writes the held messages of a connection whose output ends with a complete reply.
+pub(crate) fn release_messages(connections: &mut Connections, slot: usize) {
+    connections.slab[slot].session.channels.holds_messages = false;
+    for (pattern, publication) in connections.service.channels.deliveries.take_held(slot) {
+        write_message(connections, slot, pattern.as_deref(), &publication);
     }
+}
 
-    /// Writes the held messages of a connection whose output ends with a complete reply.
-    pub(crate) fn release_messages(&mut self, slot: usize) {
-        self.slab[slot].session.channels.holds_messages = false;
-        for (pattern, publication) in self.channels.deliveries.take_held(slot) {
-            self.write_message(slot, pattern.as_deref(), &publication);
-        }
+/// Writes the held messages of the connections that have got their replies, and sends all messages of this turn.
+pub(crate) fn send_messages(connections: &mut Connections, engine: &mut Engine) {
+    let is_free = |slot: &usize| !delays_messages(&connections.slab[*slot]);
+    let free: Vec<usize> =
+        connections.service.channels.deliveries.held.keys().copied().filter(is_free).collect();
+    free.into_iter().for_each(|slot| release_messages(connections, slot));
+    let count = mem::take(&mut connections.service.channels.deliveries.count);
+    if count > 0 {
+        engine.shared.channels.counts.delivered.fetch_add(count, Ordering::Relaxed);
     }
-
-    /// Writes the held messages of the connections that have got their replies, and sends all messages of this turn.
-    pub(crate) fn send_messages(&mut self, engine: &mut Engine) {
-        let is_free = |slot: &usize| !self.slab[*slot].delays_messages();
-        let free: Vec<usize> = self.channels.deliveries.held.keys().copied().filter(is_free).collect();
-        free.into_iter().for_each(|slot| self.release_messages(slot));
-        let count = mem::take(&mut self.channels.deliveries.count);
-        if count > 0 {
-            engine.shared.channels.counts.delivered.fetch_add(count, Ordering::Relaxed);
-        }
-        for slot in mem::take(&mut self.channels.deliveries.written) {
-            if let Some(output) = self.slab.get_mut(slot).and_then(|connection| connection.output.take()) {
-                let is_tracking = self.slab[slot].session.tracking().is_some();
-                if is_tracking || self.tracking.is_recipient(slot) {
-                    engine.await_commit_of_changes();
-                    self.hold(engine, slot);
-                }
-                self.send_unless_held(engine, slot, output);
-                self.settle(engine, slot);
+    for slot in mem::take(&mut connections.service.channels.deliveries.written) {
+        if let Some(output) = connections.slab.get_mut(slot).and_then(|connection| connection.output.take()) {
+            let is_tracking = connections.slab[slot].session.tracking().is_some();
+            if is_tracking || connections.service.tracking.is_recipient(slot) {
+                engine.await_commit_of_changes();
+                hold_replies(connections, engine, slot);
             }
+            connections.send_unless_held(engine, slot, output);
+            connections.settle(engine, slot);
         }
     }
 }

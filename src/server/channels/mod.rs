@@ -3,9 +3,9 @@
 //! `shared` has the routes and the inboxes, `worker` the subscribers, and `session` their counts. `commands` checks
 //! requests, and `execute` queues messages. `attend` empties the inbox, and `delivery` writes to subscribers.
 
-mod attend;
+pub(crate) mod attend;
 pub(crate) mod commands;
-mod delivery;
+pub(crate) mod delivery;
 pub(crate) mod execute;
 pub(crate) mod session;
 pub(crate) mod shared;

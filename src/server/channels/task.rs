@@ -5,10 +5,14 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::channels::attend::confirm_query;
+use crate::channels::delivery::release_messages;
 use crate::channels::execute::ChannelQuery;
 use crate::channels::worker::Awaited;
 use crate::execute::engine::Engine;
-use crate::worker::task::{Cancellation, Poll, Task, TaskContext, WhenSilent};
+use crate::reactor::task::{Cancellation, Poll, Task, WhenSilent};
+use crate::worker::client::is_within_reply;
+use crate::worker::service::{Features, TaskContext};
 use annulus_core::config::channels::WAIT_MAX;
 use annulus_core::message::trace::WaitReason;
 use annulus_core::types::Timestamp;
@@ -52,7 +56,7 @@ impl ChannelTask {
             return Poll::Wait(WaitReason::Workers);
         }
         self.state = State::Queued;
-        context.connections.channels.asked.push_back((behind, context.id));
+        context.connections.service.channels.asked.push_back((behind, context.id));
         context.engine.publishing.set_due(true);
         Poll::Wait(WaitReason::Turn)
     }
@@ -61,35 +65,40 @@ impl ChannelTask {
     fn carry_out(&mut self, context: &mut TaskContext<'_>) -> Poll {
         let (Some(client), Some(query)) = (context.client(), self.query.take()) else { return Poll::Done };
         let connections = &mut *context.connections;
-        if !connections.slab[client.slot].is_within_reply() {
-            connections.release_messages(client.slot);
+        if !is_within_reply(&connections.slab[client.slot]) {
+            release_messages(connections, client.slot);
         }
         let mut reply = Vec::new();
-        let awaited = connections.confirm(context.engine, client, query, &mut reply);
-        connections.channels.delayed.add(context.id);
+        let awaited = confirm_query(connections, context.engine, client, query, &mut reply);
+        connections.service.channels.delayed.add(context.id);
         self.state = State::Delayed { reply, awaited, until: context.engine.now.after(WAIT_MAX) };
         Poll::Wait(WaitReason::Turn)
     }
 }
 
-impl Task for ChannelTask {
+impl Task<Features> for ChannelTask {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         match &mut self.state {
             State::New => {
                 let behind = context.engine.shared.channels.inbox(context.connections.index).added;
                 if let Some(ChannelQuery::Track(tracking, search)) = &mut self.query {
-                    *search =
-                        context.connections.tracking.search(context.engine, tracking.redirection, context.id);
+                    *search = context.connections.service.tracking.search(
+                        context.engine,
+                        tracking.redirection,
+                        context.id,
+                    );
                 }
                 self.queue(context, behind)
             }
             &mut State::Searching(behind) => self.queue(context, behind),
-            State::Queued if context.connections.channels.next == Some(context.id) => self.carry_out(context),
+            State::Queued if context.connections.service.channels.next == Some(context.id) => {
+                self.carry_out(context)
+            }
             State::Queued => Poll::Wait(WaitReason::Turn),
             State::Delayed { awaited, until, .. }
                 if context.engine.now < *until && !awaited.is_over(context.engine) =>
             {
-                context.connections.channels.delayed.add(context.id);
+                context.connections.service.channels.delayed.add(context.id);
                 Poll::Wait(if let Awaited::Room(_) = awaited {
                     WaitReason::Receivers
                 } else {
@@ -98,7 +107,7 @@ impl Task for ChannelTask {
             }
             State::Delayed { reply, awaited, .. } => {
                 if let Awaited::Nodes(marks) = awaited {
-                    context.connections.tracking.coverage.doubt(context.engine, marks);
+                    context.connections.service.tracking.coverage.doubt(context.engine, marks);
                 }
                 context.reply(|_, _, output| output.give(std::mem::take(reply)))
             }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use crate::channels::shared::Route;
 use crate::execute::engine::Engine;
-use crate::scheduler::{TaskId, WaitList};
+use crate::reactor::scheduler::{TaskId, WaitList};
 use annulus_cluster::link::{Backlog, StreamMark};
 use annulus_core::message::peer::Publication;
 use annulus_core::seeded_bug::seeded_bug;

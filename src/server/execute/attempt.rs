@@ -16,11 +16,11 @@ use crate::execute::delegation::Delegated;
 use crate::execute::engine::Engine;
 use crate::execute::snapshot::{Claiming, Evaluated};
 use crate::execute::stop::{Obstacle, Stop};
-use crate::scheduler::commit::CommitState;
+use crate::reactor::scheduler::commit::CommitState;
+use crate::reactor::task::Cancellation;
 use crate::session::transaction::Watches;
 use crate::shared::aside::Lane;
 use crate::shared::found_store::FoundStore;
-use crate::worker::task::Cancellation;
 use annulus_command::CommandError;
 use annulus_core::config::program::{
     EVALUATIONS_ASIDE_MAX, HELD_KEYS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX,

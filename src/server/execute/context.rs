@@ -2,9 +2,10 @@
 
 use crate::execute::engine::Engine;
 use crate::net::output::Output;
+use crate::reactor::task::Task;
 use crate::session::Session;
 use crate::shared::client_pause::Paused;
-use crate::worker::task::{Spawn, Task};
+use crate::worker::service::{Features, Spawn};
 use annulus_command::spec::CommandId;
 use annulus_command::{Dialect, Reply, write_resp};
 use annulus_core::message::trace::{Culprit, Work};
@@ -33,7 +34,7 @@ impl Context<'_> {
     }
 
     /// Has the command go on as a task, which then replies.
-    pub(crate) fn spawn(&mut self, task: impl Task) {
+    pub(crate) fn spawn(&mut self, task: impl Task<Features>) {
         self.task = Some(Spawn::new(task));
     }
 

@@ -3,6 +3,7 @@
 //! Invariant: an engine belongs to one thread.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -14,6 +15,8 @@ use crate::execute::client_waits::ClientWaits;
 use crate::execute::stop::Stop;
 use crate::execute::workbench::Workbench;
 use crate::machine::clock::Clock;
+use crate::net::link::LinkBuffers;
+use crate::reactor::service::LoopContext;
 use crate::session::transaction::QueueLimit;
 use crate::shared::Shared;
 use crate::shared::key_samples::KeySamples;
@@ -31,6 +34,7 @@ use annulus_core::config::turn::TIMES_ALL_BELOW_US;
 use annulus_core::config::{Durability, Limits, work};
 use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::message::failure::{Cause, Failure};
+use annulus_core::message::trace::{Culprit, WaitReason, Work};
 use annulus_core::metrics::Recorder;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
@@ -305,5 +309,57 @@ impl Engine {
         self.shared.channels.forget_counts();
         self.shared.monitors.forget_counts();
         self.shared.users.forget_counts();
+    }
+}
+
+impl LoopContext for Engine {
+    #[inline]
+    fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    #[inline]
+    fn clock(&self) -> Clock {
+        self.time
+    }
+
+    #[inline]
+    fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    #[inline]
+    fn buffers(&self) -> &LinkBuffers {
+        &self.shared.clients.buffers
+    }
+
+    #[inline]
+    fn budget(&mut self) -> &mut Budget {
+        &mut self.budget
+    }
+
+    #[inline]
+    fn recorder(&mut self) -> &mut Recorder {
+        &mut self.recorder
+    }
+
+    #[inline]
+    fn set_peer(&mut self, peer: Option<SocketAddr>) {
+        self.peer = peer;
+    }
+
+    #[inline]
+    fn end_lap(&mut self, work: Work) {
+        self.lap(work);
+    }
+
+    fn record_wait(
+        &mut self,
+        session: u64,
+        reason: WaitReason,
+        time: Range<Timestamp>,
+        culprit: Option<&Culprit>,
+    ) {
+        Self::record_wait(self, session, reason, time, culprit);
     }
 }

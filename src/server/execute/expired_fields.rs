@@ -9,8 +9,10 @@ use crate::execute::attempt::Attempt;
 use crate::execute::commit::{Manner, carry_out};
 use crate::execute::engine::Engine;
 use crate::execute::stop::Stop;
+use crate::reactor::task::{Cancellation, Poll, Task};
 use crate::session::transaction::Watches;
-use crate::worker::task::{Cancellation, Poll, Task, TaskContext};
+use crate::worker::command_task::poll_attempt;
+use crate::worker::service::{Features, TaskContext};
 use annulus_core::config::turn::SWEEP_SLOTS;
 use annulus_core::types::KeyHash;
 use annulus_program::{Outcome, Program};
@@ -27,11 +29,11 @@ pub(crate) struct Removal {
     _lasts: Arc<()>,
 }
 
-impl Task for Removal {
+impl Task<Features> for Removal {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         // Background work does not spin on a shard.
         let patience = std::mem::replace(&mut context.engine.patience, Patience::Skips);
-        let polled = context.poll_attempt(&mut self.attempt, || None);
+        let polled = poll_attempt(context, &mut self.attempt, || None);
         context.engine.patience = patience;
         polled.err().unwrap_or(Poll::Done)
     }

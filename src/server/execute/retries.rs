@@ -6,7 +6,7 @@ use crate::execute::continuation::{Continuation, Retry};
 use crate::execute::stop::{Obstacle, Stop};
 use crate::shared::slow_log::excerpt;
 use crate::worker::command_task::CommandTask;
-use crate::worker::task::Spawn;
+use crate::worker::service::Spawn;
 use annulus_command::CommandError;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_value::budget::Progress;

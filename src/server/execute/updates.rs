@@ -13,7 +13,7 @@ use crate::execute::engine::Engine;
 use crate::execute::reads;
 use crate::execute::stop::Stop;
 use crate::net::output::Output;
-use crate::worker::task::Spawn;
+use crate::worker::service::Spawn;
 use annulus_command::string::versions;
 use annulus_command::{CommandError, Computed, Dialect, Reply, Update};
 use annulus_core::config::program::STEPS_ON_WORKER_MAX;

@@ -9,13 +9,15 @@ use crate::execute::context::Context;
 use crate::execute::engine::Engine;
 use crate::execute::flushes::actor;
 use crate::execute::query::Query;
+use crate::reactor::task::{Cancellation, Poll, Task, WhenSilent};
 use crate::shared::cluster::ClusterSnapshot;
 use crate::shared::description::survey::Surveying;
 use crate::shared::events::audit::AuditedChange;
 use crate::shared::messages::{Requester, ToControl};
 use crate::users::shared::{Actor, UserCommand, UserTask};
 use crate::worker::queries::QueryTask;
-use crate::worker::task::{Cancellation, Poll, Task, TaskContext, WhenSilent};
+use crate::worker::service::{Features, TaskContext};
+use crate::worker::task_context::{reply_plainly, requester_of};
 use annulus_cluster::membership::Liveness;
 use annulus_command::users::User;
 use annulus_command::{CommandError, Dialect};
@@ -126,7 +128,7 @@ impl Change {
 
     /// Asks the control thread for a change, and for its outcome.
     fn send(&mut self, context: &mut TaskContext<'_>, command: TopologyChange) -> Poll {
-        let request = ToControl::Ask(command, context.requester(self.is_provisional));
+        let request = ToControl::Ask(command, requester_of(context, self.is_provisional));
         if context.engine.shared.cluster.as_ref().is_none_or(|cluster| cluster.control.send(request).is_err())
         {
             return self.finish(context, Err(CommandError::ControlOverloaded));
@@ -139,7 +141,7 @@ impl Change {
             UserCommand::Set { name, .. } => ("setuser", name.clone()),
             UserCommand::Delete { names } => ("deluser", names.join(" ")),
         };
-        let task = UserTask::Change(command, context.requester(self.is_provisional), self.actor.clone());
+        let task = UserTask::Change(command, requester_of(context, self.is_provisional), self.actor.clone());
         if !context.engine.shared.users.send(task) {
             return self.finish(context, Err(CommandError::ControlOverloaded));
         }
@@ -168,11 +170,11 @@ impl Change {
         {
             change.ended(outcome.as_ref().copied());
         }
-        answer(context, &outcome.map(|()| self.count))
+        reply_with_outcome(context, &outcome.map(|()| self.count))
     }
 }
 
-impl Task for Change {
+impl Task<Features> for Change {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         let now = context.engine.now;
         match &mut self.step {
@@ -223,22 +225,22 @@ fn begin_survey(context: &TaskContext<'_>) -> Option<Surveying> {
     Surveying::begin(shared.cluster.as_ref()?, *now, Some(context.connections.index))
 }
 
-fn answer(context: &mut TaskContext<'_>, outcome: &Result<Option<u32>, CommandError>) -> Poll {
+fn reply_with_outcome(context: &mut TaskContext<'_>, outcome: &Result<Option<u32>, CommandError>) -> Poll {
     if let Err(error) = outcome {
         context.engine.recorder.error(error.kind(), None);
     }
     // Only RESP has these commands, and their replies are the same in RESP 2 and 3.
-    context.answer(Dialect::Resp(RespVersion::Two), outcome)
+    reply_plainly(context, Dialect::Resp(RespVersion::Two), outcome)
 }
 
 /// The task of CLUSTER STATUS.
 struct StatusSurvey(Option<Surveying>);
 
-impl Task for StatusSurvey {
+impl Task<Features> for StatusSurvey {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         let now = context.engine.now;
         let Some(surveying) = self.0.take().or_else(|| begin_survey(context)) else {
-            return answer(context, &Err(CommandError::ControlOverloaded));
+            return reply_with_outcome(context, &Err(CommandError::ControlOverloaded));
         };
         if !surveying.is_over(now) {
             self.0 = Some(surveying);

@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use crate::execute::engine::Engine;
-use crate::session::{ConnectionId, Session};
+use crate::reactor::connection::ConnectionId;
+use crate::session::Session;
 use annulus_core::config::passing::WAIT_MIN;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};

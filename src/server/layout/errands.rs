@@ -13,12 +13,14 @@ use crate::execute::engine::Engine;
 use crate::execute::errand::{Errand, ErrandStep};
 use crate::execute::flushes::actor;
 use crate::layout::changes::Outcome;
+use crate::reactor::task::{Cancellation, Poll, Task};
 use crate::shared::census::{ClusterSearch, Sought};
 use crate::shared::events::audit::AuditedChange;
 use crate::shared::messages::ToControl;
 use crate::users::commands::describe_refusals;
 use crate::users::shared::Actor;
-use crate::worker::task::{Cancellation, Poll, Task, TaskContext};
+use crate::worker::service::{Features, TaskContext};
+use crate::worker::task_context::{reply_plainly, requester_of};
 use annulus_command::admin_error::AdminError;
 use annulus_command::{CommandError, Dialect, write_resp};
 use annulus_core::config::metrics::COLLECTION_TIMEOUT;
@@ -61,7 +63,7 @@ struct Asking {
     until: Timestamp,
 }
 
-impl Task for ErrandTask {
+impl Task<Features> for ErrandTask {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         match std::mem::replace(&mut self.step, Step::Shares) {
             Step::New => self.take_step(context),
@@ -97,8 +99,10 @@ impl ErrandTask {
             }
             Some(ErrandStep::Share(settings)) => {
                 self.audited(true).iter().for_each(AuditedChange::requested);
-                let request =
-                    ToControl::Ask(TopologyChange::Share(settings), context.requester(self.is_provisional));
+                let request = ToControl::Ask(
+                    TopologyChange::Share(settings),
+                    requester_of(context, self.is_provisional),
+                );
                 if context.engine.shared.cluster.as_ref().is_none_or(|it| it.control.send(request).is_err()) {
                     return self.end(context, Err(CommandError::ControlOverloaded));
                 }
@@ -208,7 +212,7 @@ impl ErrandTask {
         }
         match (&outcome, self.errand.number) {
             (Ok(()), Some(number)) => context.reply(|_, _, output| reply::integer(output.bytes(), number)),
-            _ => context.answer(Dialect::Resp(RespVersion::Two), &outcome.map(|()| None)),
+            _ => reply_plainly(context, Dialect::Resp(RespVersion::Two), &outcome.map(|()| None)),
         }
     }
 }

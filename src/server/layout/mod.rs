@@ -6,14 +6,14 @@
 
 pub(crate) mod changes;
 pub(crate) mod confirming;
-mod errands;
-mod features;
+pub(crate) mod errands;
+pub(crate) mod features;
 pub(crate) mod field_sweep;
-mod mirror;
+pub(crate) mod mirror;
 pub(crate) mod passage;
-mod requests;
+pub(crate) mod requests;
 pub(crate) mod ring;
-mod turn;
+pub(crate) mod turn;
 
 use std::sync::Arc;
 

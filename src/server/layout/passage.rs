@@ -8,10 +8,9 @@ use std::sync::atomic::Ordering;
 use slab::Slab;
 
 use crate::net::link::Wire;
-use crate::net::transport::Transport;
-use crate::net::trunk::TrunkEnd;
-use crate::scheduler::WaitList;
-use crate::session::ConnectionId;
+use crate::net::trunk::{Transport, TrunkEnd};
+use crate::reactor::connection::ConnectionId;
+use crate::reactor::scheduler::WaitList;
 use crate::session::moved::MovedSession;
 use crate::session::passed::Credentials;
 use crate::shared::Shared;

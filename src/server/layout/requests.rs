@@ -13,7 +13,7 @@ use crate::session::binding::Binding;
 use crate::session::{Replies, Session};
 use crate::shared::mirror::WorkerRole;
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::connection::Connection;
+use crate::worker::service::{Attachment, Connection};
 use annulus_core::types::KeyHash;
 
 impl Engine {
@@ -74,7 +74,8 @@ impl Layout {
         let silent = connection.session.replies() != Replies::All;
         let hash = request.hash.unwrap_or(KeyHash(0));
         let input = &ran.input[request.start..];
-        let Connection { session, pending_replies, received_at, .. } = connection;
+        let Connection { session, attachment: Attachment { pending_replies, .. }, received_at, .. } =
+            connection;
         let received = *received_at;
         let outlook = &|| {
             let requests = &ran.batch.requests[ran.requests.clone()];

@@ -4,6 +4,14 @@ use std::io;
 use std::time::Duration;
 
 use crate::execute::engine::Engine;
+use crate::layout::mirror::arriving::{serve_passed, serve_trunk};
+use crate::layout::mirror::committing::ask_to_commit;
+use crate::layout::mirror::forwarding::{attend_ending, end_passages};
+use crate::layout::mirror::handle_passage_event;
+use crate::layout::mirror::idle_timeout::send_idle_timeout;
+use crate::layout::mirror::listing::ask_for_lines;
+use crate::layout::mirror::roles::{follow_role, is_role_due};
+use crate::layout::mirror::trunks::{end_turn_of_trunks, has_finished_trunks, receive_trunks};
 use crate::layout::ring::replies;
 use crate::layout::{Frees, Layout};
 use crate::machine::sockets::{Event, Registry};
@@ -11,8 +19,8 @@ use crate::mirror::{Reader, follower_of};
 use crate::net::link::LINKS;
 use crate::shared::messages::ToLayout;
 use crate::shared::published_view::PublishedView;
-use crate::worker::connections::Connections;
-use crate::worker::task::Host;
+use crate::worker::saving::release_saved;
+use crate::worker::service::{Connections, Host};
 use annulus_core::types::Timestamp;
 
 impl Layout {
@@ -24,14 +32,14 @@ impl Layout {
     /// Sends the bytes of the clients that are passed on. Returns whether more can be read without an event.
     #[inline]
     pub(crate) fn flush_passed(&self, engine: &mut Engine, connections: &mut Connections) -> bool {
-        matches!(self, Self::Mirror(_)) && connections.end_turn_of_trunks(engine)
+        matches!(self, Self::Mirror(_)) && end_turn_of_trunks(connections, engine)
     }
 
     /// How long a worker may sleep whose own work is due at this time.
     #[inline]
     pub(crate) fn idle_for(&self, connections: &Connections, now: Timestamp, due_at: Timestamp) -> Duration {
-        let due_at = connections.confirming.late_at.map_or(due_at, |late_at| late_at.min(due_at));
-        let idle = Duration::from_nanos(due_at.min(connections.passing.next_at).nanos_since(now));
+        let due_at = connections.service.confirming.late_at.map_or(due_at, |late_at| late_at.min(due_at));
+        let idle = Duration::from_nanos(due_at.min(connections.service.passing.next_at).nanos_since(now));
         self.ring().map_or(idle, |ring| idle.min(ring.idle_for(now)))
     }
 
@@ -52,10 +60,10 @@ impl Layout {
         registry: &Registry,
     ) {
         if let Self::Mirror(mirror) = self
-            && connections.is_role_due(engine, mirror.handle())
+            && is_role_due(connections, engine, mirror.handle())
         {
             let role = mirror.handle().role();
-            connections.follow_role(&mut Host { engine, layout: self, registry }, role);
+            follow_role(connections, &mut Host { engine, layout: self, registry }, role);
         }
     }
 
@@ -71,10 +79,10 @@ impl Layout {
         match self {
             Self::Mirror(mirror) if let Some(node) = follower_of(event.token()) => {
                 mirror.take_answer(Reader { worker: connections.index, registry }, node);
-                connections.release_saved(engine);
+                release_saved(connections, engine);
             }
             Self::Ring(ring) if event.token().0 >= LINKS => ring.handle_event(event),
-            _ => connections.handle_passage_event(event.token().0, event),
+            _ => handle_passage_event(connections, event.token().0, event),
         }
     }
 
@@ -82,7 +90,7 @@ impl Layout {
     #[inline]
     pub(crate) fn receive_passed(&self, engine: &mut Engine, connections: &mut Connections) {
         if let Self::Mirror(_) = self {
-            connections.receive_trunks(engine);
+            receive_trunks(connections, engine);
         }
     }
 
@@ -107,9 +115,9 @@ impl Layout {
         message: ToLayout,
     ) {
         match (message, self) {
-            (ToLayout::ServePassed(stream), _) => connections.serve_passed(engine, registry, *stream),
-            (ToLayout::ServeTrunk(trunk, place), _) => connections.serve_trunk(registry, *trunk, place),
-            (ToLayout::List(listing), _) => connections.ask_for_lines(engine, listing),
+            (ToLayout::ServePassed(stream), _) => serve_passed(connections, engine, registry, *stream),
+            (ToLayout::ServeTrunk(trunk, place), _) => serve_trunk(connections, registry, *trunk, place),
+            (ToLayout::List(listing), _) => ask_for_lines(connections, engine, listing),
             (ToLayout::Forwarded(forwarded), Self::Ring(ring)) => {
                 ring.handle_forwarded(engine.now, &forwarded, &engine.shared.store);
             }
@@ -145,8 +153,8 @@ impl Layout {
         registry: &Registry,
     ) {
         if let Self::Mirror(mirror) = self {
-            connections.ask_to_commit(engine, mirror, registry);
-        } else if connections.held.first_group().is_some()
+            ask_to_commit(connections, engine, mirror, registry);
+        } else if connections.service.held.first_group().is_some()
             || matches!(self, Self::Ring(ring) if ring.awaits_saving())
         {
             engine.shared.saving.ask(connections.index);
@@ -156,7 +164,7 @@ impl Layout {
     /// What the worker may free of expired cells.
     pub(crate) fn frees(&self, engine: &Engine, connections: &Connections) -> Frees {
         match self {
-            Self::Mirror(_) if !connections.passing.serves() => Frees::Nothing,
+            Self::Mirror(_) if !connections.service.passing.serves() => Frees::Nothing,
             Self::Standalone | Self::Mirror(_) => Frees::Cells,
             Self::Ring(ring) => ring
                 .frees_expired_at(engine.now, engine.clock.wall())
@@ -168,15 +176,15 @@ impl Layout {
     pub(crate) fn meet_deadlines(&self, engine: &mut Engine, connections: &mut Connections) {
         match self {
             Self::Standalone => {}
-            Self::Ring(_) => connections.attend_ending(engine.now),
-            Self::Mirror(_) => connections.send_idle_timeout(engine),
+            Self::Ring(_) => attend_ending(connections, engine.now),
+            Self::Mirror(_) => send_idle_timeout(connections, engine),
         }
     }
 
     /// Ends all passages and waits, because the node stops.
     pub(crate) fn begin_stop(connections: &mut Connections, now: Timestamp) {
-        connections.end_passages(now, None);
-        connections.passing.attend_by(now);
+        end_passages(connections, now, None);
+        connections.service.passing.attend_by(now);
     }
 
     /// Takes leave of the other nodes, when no client is left. Returns whether the worker may end.
@@ -189,7 +197,7 @@ impl Layout {
         match self {
             Self::Standalone => true,
             Self::Ring(ring) => ring.has_departed(now),
-            Self::Mirror(_) => connections.has_finished_trunks(now) || is_late,
+            Self::Mirror(_) => has_finished_trunks(connections, now) || is_late,
         }
     }
 }

@@ -6,7 +6,9 @@
 use crate::execute::engine::Engine;
 use crate::monitor::shared::Backlog;
 use crate::session::Session;
-use crate::worker::connections::Connections;
+use crate::users::attend::adopt_users;
+use crate::worker::client::delays_messages;
+use crate::worker::service::Connections;
 use annulus_command::monitor::{Origin, write_gap};
 use annulus_command::spec::{CommandId, named};
 use annulus_command::users::forbidden_of_command;
@@ -17,52 +19,50 @@ use annulus_value::budget::Budget;
 
 const MONITOR: CommandId = named("monitor");
 
-impl Connections {
-    /// Sends the lines that wait; returns `true` if some must wait longer.
-    pub(crate) fn send_monitor_lines(&mut self, engine: &mut Engine) -> bool {
-        let mut has_more = false;
-        for (slot, monitor) in self.monitors.0.clone() {
-            let connection = &self.slab[slot];
-            let is_busy = connection.waiting_bytes() > 0 || connection.delays_messages();
-            let backlog = (!is_busy).then(|| monitor.take());
-            // Another worker may have changed the rules, and run a later request, since this turn adopted them.
-            self.adopt_users(engine);
-            let session = &mut self.slab[slot].session;
-            if !session.monitoring.is_monitor || session.closing {
-                self.monitors.forget(engine, slot);
-            } else if !may_monitor(session) {
-                session.closing = true;
-                self.monitors.forget(engine, slot);
-                self.queue(slot);
-            } else if let Some(backlog) = backlog {
-                if !backlog.is_empty() {
-                    self.send_backlog(engine, slot, backlog);
-                    self.settle(engine, slot);
-                }
-            } else {
-                has_more |= !monitor.backlog().is_empty();
+/// Sends the lines that wait; returns `true` if some must wait longer.
+pub(crate) fn send_monitor_lines(connections: &mut Connections, engine: &mut Engine) -> bool {
+    let mut has_more = false;
+    for (slot, monitor) in connections.service.monitors.0.clone() {
+        let connection = &connections.slab[slot];
+        let is_busy = connection.waiting_bytes() > 0 || delays_messages(connection);
+        let backlog = (!is_busy).then(|| monitor.take());
+        // Another worker may have changed the rules, and run a later request, since this turn adopted them.
+        adopt_users(connections, engine);
+        let session = &mut connections.slab[slot].session;
+        if !session.monitoring.is_monitor || session.closing {
+            connections.service.monitors.forget(engine, slot);
+        } else if !may_monitor(session) {
+            session.closing = true;
+            connections.service.monitors.forget(engine, slot);
+            connections.queue(slot);
+        } else if let Some(backlog) = backlog {
+            if !backlog.is_empty() {
+                send_backlog(connections, engine, slot, backlog);
+                connections.settle(engine, slot);
             }
+        } else {
+            has_more |= !monitor.backlog().is_empty();
         }
-        has_more
     }
+    has_more
+}
 
-    /// Puts the lines that wait behind the output of a connection that is about to move, even if that is unread.
-    pub(crate) fn send_last_monitor_lines(&mut self, engine: &mut Engine, slot: usize) {
-        let backlog = self.monitors.0.get(&slot).map(|monitor| monitor.take()).unwrap_or_default();
-        if !backlog.is_empty() && may_monitor(&self.slab[slot].session) {
-            self.send_backlog(engine, slot, backlog);
-        }
+/// Puts the lines that wait behind the output of a connection that is about to move, even if that is unread.
+pub(crate) fn send_last_monitor_lines(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+    let backlog = connections.service.monitors.0.get(&slot).map(|monitor| monitor.take()).unwrap_or_default();
+    if !backlog.is_empty() && may_monitor(&connections.slab[slot].session) {
+        send_backlog(connections, engine, slot, backlog);
     }
+}
 
-    fn send_backlog(&mut self, engine: &mut Engine, slot: usize, backlog: Backlog) {
-        let mut output = self.take_output(slot);
-        output.give(backlog.lines);
-        if backlog.dropped > 0 {
-            let (at_us, client) = (engine.time.wall_us(), Some(engine.shared.clients.address.into()));
-            write_gap(output.bytes(), Origin { at_us, database: Space::DEFAULT, client }, backlog.dropped);
-        }
-        self.send_unless_held(engine, slot, output);
+fn send_backlog(connections: &mut Connections, engine: &mut Engine, slot: usize, backlog: Backlog) {
+    let mut output = connections.take_output(slot);
+    output.give(backlog.lines);
+    if backlog.dropped > 0 {
+        let (at_us, client) = (engine.time.wall_us(), Some(engine.shared.clients.address.into()));
+        write_gap(output.bytes(), Origin { at_us, database: Space::DEFAULT, client }, backlog.dropped);
     }
+    connections.send_unless_held(engine, slot, output);
 }
 
 /// Whether the user of a monitor still has the permission: its rules may have changed, or it has logged in again.

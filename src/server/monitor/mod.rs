@@ -4,7 +4,7 @@
 //! scripts. The lines wait in `shared` until `delivery` writes them to the monitors that `worker` lists.
 
 pub(crate) mod commands;
-mod delivery;
+pub(crate) mod delivery;
 pub(crate) mod execute;
 pub(crate) mod requests;
 pub(crate) mod session;

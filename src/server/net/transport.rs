@@ -1,20 +1,41 @@
-//! What carries the bytes of a client: a socket of its own, or a circuit of a trunk.
+//! What carries the bytes of a client: a socket of its own, or a circuit within a link that several share.
 //!
-//! Invariant: both behave as a non-blocking socket, so a worker serves a passed client as any other.
+//! Invariant: both behave as a non-blocking socket, so a worker serves all clients alike.
 
 use std::io::{self, IoSlice, Write};
 
 use crate::net::stream::{Read, Stream};
 use crate::net::tap::Tap;
-use crate::net::trunk::Circuit;
 
-/// The methods are those of [`Stream`].
-pub(crate) enum Transport {
-    Socket(Stream),
-    Circuit(Box<Circuit>),
+/// A stream of bytes that behaves as a non-blocking socket. Whoever owns it makes its connection active.
+pub(crate) trait VirtualSocket {
+    /// # Errors
+    /// Those of a socket.
+    fn read(&mut self, space: &mut [u8]) -> io::Result<Read>;
+
+    /// # Errors
+    /// Those of a socket.
+    fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize>;
+
+    /// Closes the sending side.
+    fn finish(&self);
+
+    /// The memory of its buffers.
+    fn held_bytes(&self) -> usize;
+
+    /// The descriptor of the socket that carries it.
+    fn descriptor(&self) -> i32;
+
+    fn tap(&mut self) -> &mut Option<Box<Tap>>;
 }
 
-impl Transport {
+/// The methods are those of [`Stream`].
+pub(crate) enum Transport<C> {
+    Socket(Stream),
+    Circuit(Box<C>),
+}
+
+impl<C: VirtualSocket> Transport<C> {
     /// The socket, if it has one of its own.
     #[inline]
     pub(crate) const fn own(&self) -> Option<&Stream> {
@@ -24,14 +45,14 @@ impl Transport {
     pub(crate) fn tap(&mut self) -> Option<&mut Tap> {
         match self {
             Self::Socket(stream) => stream.tap(),
-            Self::Circuit(circuit) => circuit.tap.as_deref_mut(),
+            Self::Circuit(circuit) => circuit.tap().as_deref_mut(),
         }
     }
 
     pub(crate) fn set_tap(&mut self, tap: Option<Tap>) {
         match self {
             Self::Socket(stream) => stream.set_tap(tap),
-            Self::Circuit(circuit) => circuit.tap = tap.map(Box::new),
+            Self::Circuit(circuit) => *circuit.tap() = tap.map(Box::new),
         }
     }
 
@@ -110,7 +131,7 @@ impl Transport {
     }
 }
 
-impl Write for Transport {
+impl<C: VirtualSocket> Write for Transport<C> {
     #[inline]
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {

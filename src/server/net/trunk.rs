@@ -13,6 +13,7 @@ use socket2::SockRef;
 use crate::machine::sockets::{Event, real};
 use crate::net::stream::{Read, Stream};
 use crate::net::tap::Tap;
+use crate::net::transport::{self, VirtualSocket};
 use annulus_cluster::link::{Breach, Multiplexer};
 use annulus_core::config::passing::TRUNK_READ_BYTES;
 use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
@@ -192,25 +193,20 @@ impl Drop for TrunkEnd {
 pub(crate) struct Circuit {
     common: Rc<Common>,
     id: CircuitId,
-    pub(super) tap: Option<Box<Tap>>,
+    tap: Option<Box<Tap>>,
 }
 
-impl Circuit {
+impl VirtualSocket for Circuit {
     #[inline(never)]
-    pub(super) fn read(&mut self, space: &mut [u8]) -> io::Result<Read> {
+    fn read(&mut self, space: &mut [u8]) -> io::Result<Read> {
         let read = self.common.multiplexer.borrow_mut().read(self.id, space);
         let read = read.map(|bytes| Read { bytes, is_full: bytes == space.len() });
         self.tap.iter_mut().for_each(|tap| tap.note_read(&read));
         read
     }
 
-    /// Takes all bytes that have arrived; none at their end.
-    pub(crate) fn take(&mut self) -> io::Result<Vec<u8>> {
-        self.common.multiplexer.borrow_mut().take(self.id)
-    }
-
     #[inline(never)]
-    pub(super) fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let offer = |frames: &[IoSlice<'_>]| self.common.socket.borrow_mut().offer(frames);
         let write = || self.common.multiplexer.borrow_mut().write(self.id, slices, offer);
         match &mut self.tap {
@@ -219,22 +215,33 @@ impl Circuit {
         }
     }
 
-    /// Sends a frame about this circuit, behind the bytes that were written.
-    pub(crate) fn signal(&self, frame: fn(CircuitId) -> TrunkFrame<'static>) {
-        self.common.multiplexer.borrow_mut().send(&frame(self.id));
-    }
-
-    pub(super) fn finish(&self) {
+    fn finish(&self) {
         self.common.multiplexer.borrow_mut().finish(self.id);
     }
 
     #[inline(never)]
-    pub(super) fn held_bytes(&self) -> usize {
+    fn held_bytes(&self) -> usize {
         self.common.multiplexer.borrow().held_bytes(self.id)
     }
 
-    pub(super) fn descriptor(&self) -> i32 {
+    fn descriptor(&self) -> i32 {
         self.common.socket.borrow().stream.descriptor()
+    }
+
+    fn tap(&mut self) -> &mut Option<Box<Tap>> {
+        &mut self.tap
+    }
+}
+
+impl Circuit {
+    /// Takes all bytes that have arrived; none at their end.
+    pub(crate) fn take(&mut self) -> io::Result<Vec<u8>> {
+        self.common.multiplexer.borrow_mut().take(self.id)
+    }
+
+    /// Sends a frame about this circuit, behind the bytes that were written.
+    pub(crate) fn signal(&self, frame: fn(CircuitId) -> TrunkFrame<'static>) {
+        self.common.multiplexer.borrow_mut().send(&frame(self.id));
     }
 
     /// On the primary, whether the follower is sure not to have given up this client for silence.
@@ -248,3 +255,6 @@ impl Drop for Circuit {
         self.common.multiplexer.borrow_mut().close(self.id);
     }
 }
+
+/// What carries the bytes of a client.
+pub(crate) type Transport = transport::Transport<Circuit>;

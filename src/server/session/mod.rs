@@ -18,6 +18,8 @@ use std::time::Duration;
 use crate::capture::session::SessionCapture;
 use crate::channels::session::SessionChannels;
 use crate::monitor::session::Monitoring;
+use crate::reactor::scheduler::TaskId;
+use crate::reactor::service::SessionState;
 use crate::session::binding::Binding;
 use crate::session::last_write::LastWrite;
 use crate::session::readiness::Readiness;
@@ -26,6 +28,7 @@ use crate::tracking::session::Tracking;
 use crate::users::session::SessionLogin;
 use annulus_command::spec::CommandId;
 use annulus_command::users::actions::Action;
+use annulus_core::message::trace::WaitReason;
 use annulus_core::protocol::passed_session::Switches;
 use annulus_core::protocol::resp::RespVersion;
 use annulus_core::space::Space;
@@ -54,22 +57,6 @@ pub(crate) enum Replies {
     SkipThis,
     /// All replies are dropped.
     None,
-}
-
-/// The state of a client that waits for a long command.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Presence {
-    Waits,
-    /// It has closed its sending side: it may be gone, or still wait for the reply.
-    Finished,
-    Gone,
-}
-
-/// Names a connection of a worker. Its slot alone does not, because a later connection may have that slot.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ConnectionId {
-    pub(crate) slot: usize,
-    pub(crate) session: u64,
 }
 
 /// What only describes a client, as in CLIENT LIST.
@@ -376,5 +363,53 @@ impl Session {
             ..Switches::default()
         };
         self.monitoring.is_monitor = false;
+    }
+}
+
+impl SessionState for Session {
+    #[inline]
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    #[inline]
+    fn is_closing(&self) -> bool {
+        self.closing
+    }
+
+    #[inline]
+    fn begin_closing(&mut self) {
+        self.closing = true;
+    }
+
+    #[inline]
+    fn waits(&self) -> bool {
+        self.readiness.waits()
+    }
+
+    #[inline]
+    fn task(&self) -> Option<TaskId> {
+        self.readiness.task()
+    }
+
+    #[inline]
+    fn wait_for(&mut self, task: TaskId, reason: WaitReason) {
+        self.readiness = Readiness::InTask(task, reason);
+    }
+
+    #[inline]
+    fn resume(&mut self) {
+        self.readiness = Readiness::Ready;
+    }
+
+    /// A guesser that does not wait for the answer keeps neither a connection nor a place in the queue of logins.
+    #[inline]
+    fn ends_at_hang_up(&self) -> bool {
+        self.readiness.awaits_login()
+    }
+
+    #[inline]
+    fn held_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |transaction| transaction.held_bytes())
     }
 }

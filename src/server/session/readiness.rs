@@ -3,7 +3,7 @@
 //! Invariant: a connection waits for one thing at a time, and runs no request meanwhile. Replies that wait for the
 //! commit log are no reason to wait, unless there are too many.
 
-use crate::scheduler::TaskId;
+use crate::reactor::scheduler::TaskId;
 use annulus_core::invariant::{assert_invariants, first_violation};
 use annulus_core::message::trace::WaitReason;
 use annulus_core::types::KeyHash;
@@ -50,6 +50,12 @@ impl Readiness {
     /// Whether its blocking command has found nothing, so that it can wait for any time.
     pub(crate) const fn is_blocked(&self) -> bool {
         matches!(self, Self::InTask(_, WaitReason::Blocked))
+    }
+
+    /// Whether its password is being checked, or the error for a wrong one is due later.
+    #[inline]
+    pub(crate) const fn awaits_login(&self) -> bool {
+        matches!(self, Self::InTask(_, WaitReason::Login))
     }
 
     pub(crate) const fn is_behind_commit(&self) -> bool {

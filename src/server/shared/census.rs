@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crossbeam::queue::ArrayQueue;
 
 use crate::net::mailbox::Mailbox;
-use crate::scheduler::commit::CommitState;
+use crate::reactor::scheduler::commit::CommitState;
 use crate::session::client_filter::ClientFilter;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::messages::{ToControl, ToWorker};

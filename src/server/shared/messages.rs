@@ -2,12 +2,11 @@
 //!
 //! Invariant: a message contains everything that its receiver needs; no thread waits for an answer.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::machine::sockets::TcpStream;
 use crate::net::stream::Stream;
-use crate::scheduler::TaskId;
+use crate::reactor::acceptor::Accepted;
+use crate::reactor::scheduler::TaskId;
 use crate::shared::census::{Census, ClusterSearch};
 use crate::shared::listing::Listing;
 use crate::shared::published_view::PublishedView;
@@ -21,18 +20,10 @@ use annulus_core::protocol::addresses::NodeAddress;
 use annulus_core::protocol::handshake::Handshake;
 use annulus_core::types::{Epoch, Timestamp, WallTime};
 
-/// A port for clients.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum PortKind {
-    Plain,
-    Tls,
-    Unix,
-}
-
 /// Messages to a worker.
 pub(crate) enum ToWorker {
-    /// Serve this connection of the client at this address.
-    Serve(TcpStream, PortKind, Option<SocketAddr>),
+    /// Serve this new client.
+    Serve(Accepted),
     /// Another worker has passed a connection on to you.
     Arrived,
     Layout(ToLayout),

@@ -7,7 +7,7 @@ use crate::execute::native;
 use crate::shared::Shared;
 use crate::shared::slow_log::{cut, excerpt};
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::connection::Connection;
+use crate::worker::service::Connection;
 use annulus_command::spec::entry;
 use annulus_core::message::trace::{Culprit, Work};
 

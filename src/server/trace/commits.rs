@@ -4,80 +4,83 @@
 //! has ended the wait, or was late.
 
 use crate::execute::engine::Engine;
+use crate::reactor::connection::ConnectionId;
 use crate::ring::{Finished, ReplyTo};
-use crate::session::ConnectionId;
+use crate::trace::attend::trace_step;
 use crate::trace::waits::{Origin, Wait};
-use crate::worker::connections::Connections;
+use crate::worker::service::Connections;
 use annulus_command::spec::{COMMANDS, Subject};
 use annulus_core::config::trace::LONG_WAIT_NS_MIN;
 use annulus_core::message::trace::{ConnectionStep, WaitReason};
 use annulus_core::metrics::Timing;
 use annulus_core::types::{NodeNumber, Timestamp};
 
-impl Connections {
-    /// Records that the replies of a client have waited until this turn for the commit of a group.
-    #[inline]
-    pub(crate) fn record_commit_wait(
-        &mut self,
-        engine: &mut Engine,
-        client: ConnectionId,
-        group: u64,
-        since: Timestamp,
-    ) {
-        let waited_ns = engine.now.nanos_since(since);
-        if waited_ns >= LONG_WAIT_NS_MIN || self.tracer.is_some() {
-            return self.attribute_commit_wait(engine, client, group, since);
-        }
-        let reason = if engine.shared.commits_by_majority() { WaitReason::Replicas } else { WaitReason::Log };
-        engine.recorder.wait_times.add(reason, waited_ns, 1);
+/// Records that the replies of a client have waited until this turn for the commit of a group.
+#[inline]
+pub(crate) fn record_commit_wait(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    group: u64,
+    since: Timestamp,
+) {
+    let waited_ns = engine.now.nanos_since(since);
+    if waited_ns >= LONG_WAIT_NS_MIN || connections.service.tracer.is_some() {
+        return attribute_commit_wait(connections, engine, client, group, since);
     }
+    let reason = if engine.shared.commits_by_majority() { WaitReason::Replicas } else { WaitReason::Log };
+    engine.recorder.wait_times.add(reason, waited_ns, 1);
+}
 
-    #[cold]
-    fn attribute_commit_wait(
-        &mut self,
-        engine: &mut Engine,
-        client: ConnectionId,
-        group: u64,
-        since: Timestamp,
-    ) {
-        match engine.shared.mirror.as_ref().map(|mirror| mirror.last_of_majority.of(group)) {
-            Some(member) => self.record_wait_for_member(engine, client, since, member),
-            None => self.record_held_replies(engine, client, since, WaitReason::Log, None),
-        }
+#[cold]
+fn attribute_commit_wait(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    group: u64,
+    since: Timestamp,
+) {
+    match engine.shared.mirror.as_ref().map(|mirror| mirror.last_of_majority.of(group)) {
+        Some(member) => record_wait_for_member(connections, engine, client, since, member),
+        None => record_held_replies(connections, engine, client, since, WaitReason::Log, None),
     }
+}
 
-    /// Records that the replies of a client have waited until this turn for a member of the mirror. The primary waits
-    /// for itself if its own log is the last that a commit needs.
-    pub(crate) fn record_wait_for_member(
-        &mut self,
-        engine: &mut Engine,
-        client: ConnectionId,
-        since: Timestamp,
-        member: Option<NodeNumber>,
-    ) {
-        if member == engine.shared.cluster.as_ref().map(|cluster| cluster.own.node) {
-            self.record_held_replies(engine, client, since, WaitReason::Log, None);
-        } else {
-            self.record_held_replies(engine, client, since, WaitReason::Replicas, member);
-        }
+/// Records that the replies of a client have waited until this turn for a member of the mirror. The primary waits
+/// for itself if its own log is the last that a commit needs.
+pub(crate) fn record_wait_for_member(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    since: Timestamp,
+    member: Option<NodeNumber>,
+) {
+    if member == engine.shared.cluster.as_ref().map(|cluster| cluster.own.node) {
+        record_held_replies(connections, engine, client, since, WaitReason::Log, None);
+    } else {
+        record_held_replies(connections, engine, client, since, WaitReason::Replicas, member);
     }
+}
 
-    fn record_held_replies(
-        &mut self,
-        engine: &mut Engine,
-        client: ConnectionId,
-        since: Timestamp,
-        reason: WaitReason,
-        member: Option<NodeNumber>,
-    ) {
-        let time = since..engine.now;
-        let waited_ns = time.end.nanos_since(since);
-        if self.tracer.is_some() {
-            let disk_ns = if reason == WaitReason::Log { waited_ns } else { 0 };
-            self.trace_step(client, ConnectionStep::Waited { time: time.clone(), disk_ns, replica: member });
-        }
-        engine.add_wait(Wait { member, ..Wait::new(client.session, reason, time) });
+fn record_held_replies(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    since: Timestamp,
+    reason: WaitReason,
+    member: Option<NodeNumber>,
+) {
+    let time = since..engine.now;
+    let waited_ns = time.end.nanos_since(since);
+    if connections.service.tracer.is_some() {
+        let disk_ns = if reason == WaitReason::Log { waited_ns } else { 0 };
+        trace_step(
+            connections,
+            client,
+            ConnectionStep::Waited { time: time.clone(), disk_ns, replica: member },
+        );
     }
+    engine.add_wait(Wait { member, ..Wait::new(client.session, reason, time) });
 }
 
 impl Engine {

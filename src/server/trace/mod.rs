@@ -7,13 +7,13 @@
 //! `net::tap` adds the reads and writes of sockets.
 //! The records wait in `shared` until a reader takes them with `commands`.
 
-mod attend;
-mod blame;
+pub(crate) mod attend;
+pub(crate) mod blame;
 pub(crate) mod commands;
-mod commits;
+pub(crate) mod commits;
 pub(crate) mod laps;
 pub(crate) mod shared;
 pub(crate) mod stalls;
-mod unread;
-mod waits;
+pub(crate) mod unread;
+pub(crate) mod waits;
 pub(crate) mod worker;

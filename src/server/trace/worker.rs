@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::net::tap::Recording;
-use crate::session::ConnectionId;
+use crate::reactor::connection::ConnectionId;
 use annulus_core::message::trace::Lookout;
 use annulus_core::types::Timestamp;
 

@@ -8,12 +8,14 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use crate::channels::delivery::release_messages;
 use crate::execute::engine::Engine;
 use crate::net::output::Output;
-use crate::session::ConnectionId;
+use crate::reactor::connection::ConnectionId;
 use crate::session::Session;
 use crate::tracking::shared::{Invalidations, lock};
-use crate::worker::connections::Connections;
+use crate::worker::client::is_within_reply;
+use crate::worker::service::Connections;
 use annulus_core::config::tracking::{UNREAD_BYTES_HIGH, WORKER_HELD_BYTES_MAX};
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::seeded_bug::seeded_bug;
@@ -21,74 +23,72 @@ use annulus_core::seeded_bug::seeded_bug;
 /// The channel that a message names for a subscriber of RESP2.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
-impl Connections {
-    /// Writes the invalidations of all connections that are between two replies.
-    pub(crate) fn send_invalidations(&mut self, engine: &mut Engine) {
-        let mut held_bytes = 0;
-        for slot in mem::take(&mut engine.tracker.due) {
-            let Some(connection) = self.slab.get(slot) else { continue };
-            let id = connection.id(slot);
-            // A command that blocks must not hold up invalidations.
-            let writes = engine.tracker.client(id).is_some_and(|client| client.writes);
-            if self.takes_invalidations(slot, writes) {
-                self.release_invalidations(engine, slot);
-                self.channels.deliveries.written.insert(slot);
-            } else {
-                held_bytes += engine.tracker.client(id).map_or(0, |client| client.held.bytes());
-                engine.tracker.due.insert(slot);
-            }
+/// Writes the invalidations of all connections that are between two replies.
+pub(crate) fn send_invalidations(connections: &mut Connections, engine: &mut Engine) {
+    let mut held_bytes = 0;
+    for slot in mem::take(&mut engine.tracker.due) {
+        let Some(connection) = connections.slab.get(slot) else { continue };
+        let id = connection.id(slot);
+        // A command that blocks must not hold up invalidations.
+        let writes = engine.tracker.client(id).is_some_and(|client| client.writes);
+        if takes_invalidations(connections, slot, writes) {
+            release_invalidations(connections, engine, slot);
+            connections.service.channels.deliveries.written.insert(slot);
+        } else {
+            held_bytes += engine.tracker.client(id).map_or(0, |client| client.held.bytes());
+            engine.tracker.due.insert(slot);
         }
-        let notified = mem::take(&mut engine.shared.tracking.notices(self.index).recipients);
-        for slot in mem::take(&mut self.tracking.due_recipients).into_iter().chain(notified) {
-            let Some(recipient) = self.tracking.recipients.get(&slot).cloned() else { continue };
-            if self.takes_invalidations(slot, false) {
-                let (held, mut output) = (mem::take(&mut *lock(&recipient.held)), self.take_output(slot));
-                encode(&held, &self.slab[slot].session, true, output.bytes());
-                self.slab[slot].output = Some(output);
-                self.channels.deliveries.written.insert(slot);
-                continue;
-            }
-            let mut held = lock(&recipient.held);
-            if held_bytes >= WORKER_HELD_BYTES_MAX {
-                held.add_everything();
-            }
-            held_bytes += held.bytes();
-            self.tracking.due_recipients.insert(slot);
-        }
-        engine.tracker.held_bytes = held_bytes;
     }
+    let notified = mem::take(&mut engine.shared.tracking.notices(connections.index).recipients);
+    for slot in mem::take(&mut connections.service.tracking.due_recipients).into_iter().chain(notified) {
+        let Some(recipient) = connections.service.tracking.recipients.get(&slot).cloned() else { continue };
+        if takes_invalidations(connections, slot, false) {
+            let (held, mut output) = (mem::take(&mut *lock(&recipient.held)), connections.take_output(slot));
+            encode(&held, &connections.slab[slot].session, true, output.bytes());
+            connections.slab[slot].output = Some(output);
+            connections.service.channels.deliveries.written.insert(slot);
+            continue;
+        }
+        let mut held = lock(&recipient.held);
+        if held_bytes >= WORKER_HELD_BYTES_MAX {
+            held.add_everything();
+        }
+        held_bytes += held.bytes();
+        connections.service.tracking.due_recipients.insert(slot);
+    }
+    engine.tracker.held_bytes = held_bytes;
+}
 
-    /// Whether invalidations may be written to a connection now. If it waits for replicas, it begins no further request
-    /// until they may. `overtakes` allows them to pass the reply to a query.
-    fn takes_invalidations(&mut self, slot: usize, overtakes: bool) -> bool {
-        let connection = &mut self.slab[slot];
-        seeded_bug!(InvalidationOvertakesReply => return true);
-        if connection.is_within_reply() {
-            connection.session.channels.holds_messages = true;
-            return false;
-        }
-        let (waits, is_deaf) =
-            (connection.session.readiness.waits(), connection.waiting_bytes() > UNREAD_BYTES_HIGH);
-        if !waits {
-            self.release_messages(slot);
-        }
-        (!waits || overtakes) && !is_deaf
+/// Whether invalidations may be written to a connection now. If it waits for replicas, it begins no further request
+/// until they may. `overtakes` allows them to pass the reply to a query.
+fn takes_invalidations(connections: &mut Connections, slot: usize, overtakes: bool) -> bool {
+    let connection = &mut connections.slab[slot];
+    seeded_bug!(InvalidationOvertakesReply => return true);
+    if is_within_reply(connection) {
+        connection.session.channels.holds_messages = true;
+        return false;
     }
+    let (waits, is_deaf) =
+        (connection.session.readiness.waits(), connection.waiting_bytes() > UNREAD_BYTES_HIGH);
+    if !waits {
+        release_messages(connections, slot);
+    }
+    (!waits || overtakes) && !is_deaf
+}
 
-    /// Adds a client's invalidations to the replies that have just arrived, if these are its last ones. Sent together,
-    /// they take effect before the client acts on the reply to its own write.
-    #[inline]
-    pub(crate) fn append_invalidations(&mut self, engine: &mut Engine, slot: usize) {
-        if engine.tracker.due.contains(&slot) && self.takes_invalidations(slot, false) {
-            self.release_invalidations(engine, slot);
-        }
+/// Adds a client's invalidations to the replies that have just arrived, if these are its last ones. Sent together,
+/// they take effect before the client acts on the reply to its own write.
+#[inline]
+pub(crate) fn append_invalidations(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+    if engine.tracker.due.contains(&slot) && takes_invalidations(connections, slot, false) {
+        release_invalidations(connections, engine, slot);
     }
+}
 
-    fn release_invalidations(&mut self, engine: &mut Engine, slot: usize) {
-        let mut output = self.take_output(slot);
-        release(engine, slot, &mut self.slab[slot].session, &mut output);
-        self.slab[slot].output = Some(output);
-    }
+fn release_invalidations(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+    let mut output = connections.take_output(slot);
+    release(engine, slot, &mut connections.slab[slot].session, &mut output);
+    connections.slab[slot].output = Some(output);
 }
 
 /// Writes the invalidations of a client whose output ends with a complete reply, or passes them to its recipient.

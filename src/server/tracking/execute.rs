@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::execute::engine::Engine;
-use crate::session::ConnectionId;
+use crate::reactor::connection::ConnectionId;
 use crate::tracking::session::{Mode, Tracking};
 use crate::tracking::shared::{Invalidations, Recipient};
 use annulus_command::tracking_error::TrackingError;

@@ -4,12 +4,12 @@
 //! `shared` passes changes between workers. With the state in `worker`, `attend` follows the changes, and `delivery`
 //! writes the invalidations.
 
-mod attend;
+pub(crate) mod attend;
 pub(crate) mod commands;
-mod delivery;
+pub(crate) mod delivery;
 pub(crate) mod execute;
-mod moving;
-mod requests;
+pub(crate) mod moving;
+pub(crate) mod requests;
 pub(crate) mod session;
 pub(crate) mod shared;
 pub(crate) mod worker;

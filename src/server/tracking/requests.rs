@@ -3,26 +3,24 @@
 //! Invariant: a key is recorded in the turn in which its read begins, before any change is handled. On a node
 //! with all keys a client is told of all earlier changes before each reply, and of its own ones right behind it.
 
+use super::delivery::release;
 use crate::execute::engine::Engine;
 use crate::net::output::Output;
+use crate::reactor::connection::ConnectionId;
 use crate::ring::{Finished, KeptReply};
-use crate::session::ConnectionId;
 use crate::session::Session;
 use crate::session::transaction::Stage;
 use crate::tracking::session::{Exception, Mode};
 use crate::worker::admission::Later;
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::connection::Connection;
-use crate::worker::connections::Connections;
-use crate::worker::task::Spawn;
+use crate::worker::client::is_within_reply;
+use crate::worker::service::{Connection, Spawn};
 use crate::worker::transactions::behind_level;
 use annulus_command::spec::{CommandId, Flags, ProgramCommand, SET, Spec, Subject, entry, find, named};
 use annulus_core::config::tracking::COMMAND_KEYS_MAX;
 use annulus_core::config::work::STEPS_PER_KEY;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_store::Store;
-
-use super::delivery::release;
 
 const CLIENT: CommandId = named("client");
 const EXEC: CommandId = named("exec");
@@ -86,36 +84,38 @@ impl Ran<'_> {
         if engine.has_all_keys {
             engine.collect_changes();
         }
-        if !connection.is_within_reply() && !connection.session.readiness.waits() {
+        if !is_within_reply(connection) && !connection.session.readiness.waits() {
             release(engine, self.slot, &mut connection.session, output);
         }
     }
 }
 
-impl Connections {
-    /// Records the version of the key that a reply in a cluster is made from.
-    #[inline]
-    pub(crate) fn note_version(engine: &mut Engine, Finished { reply_to, reply, .. }: &Finished) {
-        if !engine.tracker.has_clients() {
-            return;
-        }
-        let version = match reply {
-            Some(
-                KeptReply::Value { version, .. }
-                | KeptReply::Versioned { version, .. }
-                | KeptReply::Plain { version, .. },
-            ) => Some(*version),
-            _ => None,
-        };
-        // A ballot is the version of all changes of its round, also of those that come after this request.
-        let version = version.filter(|version| !version.is_ballot());
-        engine.tracker.note_reply(reply_to.client, reply_to.sequence, version);
+/// Records the version of the key that a reply in a cluster is made from.
+#[inline]
+pub(crate) fn note_version(engine: &mut Engine, Finished { reply_to, reply, .. }: &Finished) {
+    if !engine.tracker.has_clients() {
+        return;
     }
+    let version = match reply {
+        Some(
+            KeptReply::Value { version, .. }
+            | KeptReply::Versioned { version, .. }
+            | KeptReply::Plain { version, .. },
+        ) => Some(*version),
+        _ => None,
+    };
+    // A ballot is the version of all changes of its round, also of those that come after this request.
+    let version = version.filter(|version| !version.is_ballot());
+    engine.tracker.note_reply(reply_to.client, reply_to.sequence, version);
 }
 
 /// The sequence number of the connection's next request that waits for replicas.
 fn next_sequence(connection: &Connection) -> u64 {
-    connection.pending_replies.as_ref().map_or(0, |pending_replies| pending_replies.next_sequence())
+    connection
+        .attachment
+        .pending_replies
+        .as_ref()
+        .map_or(0, |pending_replies| pending_replies.next_sequence())
 }
 
 /// Records the keys of a request outside a transaction, which has just begun.

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use crate::execute::engine::Engine;
-use crate::scheduler::TaskId;
+use crate::reactor::scheduler::TaskId;
 use crate::tracking::shared::{Recipient, Search};
 
 use coverage::Coverage;

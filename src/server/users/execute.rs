@@ -6,7 +6,7 @@ use crate::execute::engine::Engine;
 use crate::session::Session;
 use crate::users::login_task::{LoginTask, count_denial};
 use crate::users::shared::{Login, LoginReply, UserRegistry};
-use crate::worker::task::Spawn;
+use crate::worker::service::Spawn;
 use annulus_command::CommandError;
 use annulus_command::users::DEFAULT_USER;
 use annulus_core::config::PASSWORD_BYTES_MAX;

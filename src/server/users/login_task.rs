@@ -9,11 +9,13 @@ use std::sync::atomic::Ordering;
 
 use crate::admin::greeting::answer_login;
 use crate::execute::engine::Engine;
+use crate::reactor::task::{Poll, Task};
 use crate::shared::messages::Requester;
 use crate::users::password::Account;
 use crate::users::shared::{Login, LoginReply, UserTask};
-use crate::worker::connections::Connections;
-use crate::worker::task::{Poll, Task, TaskContext};
+use crate::worker::client::note_refusal;
+use crate::worker::service::{Connections, Features, TaskContext};
+use crate::worker::task_context::{reply_plainly, requester_of};
 use annulus_command::CommandError;
 use annulus_command::error::quoted;
 use annulus_core::config::work;
@@ -44,7 +46,7 @@ impl LoginTask {
         login.client = Arc::downgrade(&waits);
         *self = Self::Checking(waits);
         let is_provisional = context.connection().is_some_and(|it| it.session.login.is_provisional);
-        let requester = context.requester(is_provisional);
+        let requester = requester_of(context, is_provisional);
         let users = &context.engine.shared.users;
         context.engine.recorder.totals.wrong_passwords += users.drop_abandoned_logins() as u64;
         users.send(UserTask::Login(login, requester));
@@ -73,7 +75,7 @@ impl LoginTask {
     }
 }
 
-impl Task for LoginTask {
+impl Task<Features> for LoginTask {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         match self {
             Self::Unchecked(_) => {
@@ -89,11 +91,11 @@ impl Task for LoginTask {
             Self::Denied { at, user, reply, error } => {
                 if let (Some(user), Some(connection)) = (user.take(), context.connection()) {
                     let user = String::from_utf8_lossy(quoted(&user, work::QUOTED_BYTES_MAX));
-                    connection.note_refusal(context.engine, &user, ("auth", b"AUTH"));
+                    note_refusal(connection, context.engine, &user, ("auth", b"AUTH"));
                 }
                 match context.engine.now < *at {
                     true => context.sleep_until(*at, WaitReason::Login),
-                    false => context.answer(reply.dialect(), &Err(error.clone())),
+                    false => reply_plainly(context, reply.dialect(), &Err(error.clone())),
                 }
             }
         }
@@ -110,13 +112,16 @@ pub(super) fn count_denial(engine: &mut Engine, error: &CommandError) {
     engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
 }
 
-impl Connections {
-    /// Passes a login whose password was checked to its task.
-    pub(crate) fn finish_login(&mut self, engine: &mut Engine, requester: Requester, checked: Checked) {
-        engine.shared.users.login_answers.fetch_sub(1, Ordering::Relaxed);
-        if let (login, Err(_)) = &checked {
-            count_denial(engine, &login.error);
-        }
-        self.send_to_task(requester.task, checked);
+/// Passes a login whose password was checked to its task.
+pub(crate) fn finish_login(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    requester: Requester,
+    checked: Checked,
+) {
+    engine.shared.users.login_answers.fetch_sub(1, Ordering::Relaxed);
+    if let (login, Err(_)) = &checked {
+        count_denial(engine, &login.error);
     }
+    connections.send_to_task(requester.task, checked);
 }

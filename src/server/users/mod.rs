@@ -4,11 +4,11 @@
 //! `execute` begins a login, `thread` does the slow hashing and changes users, and `file` keeps them on disk. `attend`
 //! ends logins and gives sessions their new rules, with the state in `worker`.
 
-mod attend;
+pub(crate) mod attend;
 pub(crate) mod commands;
 pub(crate) mod execute;
 pub(crate) mod file;
-mod login_task;
+pub(crate) mod login_task;
 pub(crate) mod password;
 pub(crate) mod session;
 pub(crate) mod shared;

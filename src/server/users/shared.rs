@@ -537,7 +537,7 @@ impl AuditLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scheduler::TaskId;
+    use crate::reactor::scheduler::TaskId;
     use annulus_core::config::users::LOGINS_SWEPT_MIN;
     use annulus_core::message::topology::UserRules;
 

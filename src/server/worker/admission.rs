@@ -8,14 +8,16 @@ use crate::execute::client_line::record_subcommand;
 use crate::execute::engine::Engine;
 use crate::execute::native;
 use crate::layout::Layout;
+use crate::layout::mirror::waiting::admit_at_gate;
 use crate::net::output::Output;
 use crate::session::Session;
 use crate::session::readiness::{Readiness, Until};
 use crate::session::transaction::Stage;
 use crate::users::shared::refused;
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::connection::Connection;
-use crate::worker::connections::Connections;
+use crate::worker::client::note_refusal;
+use crate::worker::client_pause::hold_back;
+use crate::worker::service::{Connection, Connections};
 use crate::worker::transactions;
 use annulus_command::channels::{ChannelError, refusal_of_subscriber};
 use annulus_command::monitor::is_refused_of_monitor;
@@ -74,8 +76,8 @@ impl Later {
             Self::Replies(until) => {
                 connections.slab[slot].session.readiness.wait(Readiness::BehindReplies(until));
             }
-            Self::Gate => return !connections.admit(engine, slot),
-            Self::ClientPause => connections.hold_back(engine, slot),
+            Self::Gate => return !admit_at_gate(connections, engine, slot),
+            Self::ClientPause => hold_back(connections, engine, slot),
         }
         true
     }
@@ -252,7 +254,7 @@ impl Ran<'_> {
             }
             Reason::Forbidden(forbidden) => {
                 let error = command.and_then(|id| unknown::subcommand(id, arguments)).unwrap_or_else(|| {
-                    connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
+                    note_refusal(connection, engine, connection.session.user_name(), refused(&forbidden));
                     connection.session.refusal(UserError::Forbidden(forbidden).into())
                 });
                 engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());

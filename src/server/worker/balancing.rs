@@ -14,14 +14,12 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use crate::execute::engine::Engine;
-use crate::layout::Layout;
 use crate::machine::simulate;
-use crate::machine::sockets::Registry;
-use crate::session::ConnectionId;
+use crate::reactor::connection::{BySession, ConnectionId};
 use crate::shared::moves::Moves;
-use crate::worker::connection::BySession;
-use crate::worker::connections::Connections;
 use crate::worker::intake::Intake;
+use crate::worker::moving::{depart, may_move};
+use crate::worker::service::{Connections, Host};
 use annulus_core::config::balancing::{
     BUSY_LOAD_MIN, DEPARTURE_WAIT_MAX, FUTILE_PAUSE, LOAD_GAP_MIN, LOAD_INTERVAL, MOVED_MAX, TIMING,
 };
@@ -86,14 +84,14 @@ impl Balancing {
     #[cold]
     pub(super) fn advance(
         &mut self,
-        (engine, layout): (&mut Engine, &mut Layout),
-        (connections, intake): (&mut Connections, &mut Intake),
-        registry: &Registry,
+        Host { engine, layout, registry }: &mut Host<'_>,
+        connections: &mut Connections,
+        intake: &mut Intake,
     ) {
         let (now, is_over) = (engine.now, engine.now >= self.until);
         match &mut self.step {
             // The trace serves them in its own way.
-            Some(Step::Times(times)) if !is_over && connections.tracer.is_none() => {
+            Some(Step::Times(times)) if !is_over && connections.service.tracer.is_none() => {
                 for slot in mem::take(&mut connections.active) {
                     let Some(client) = connections.slab.get(slot).map(|it| it.id(slot)) else { continue };
                     let begun = engine.time.now();
@@ -106,7 +104,7 @@ impl Balancing {
             Some(Step::Times(times)) => {
                 let (times, moves) = (mem::take(times).into_values().collect(), &engine.shared.clients.moves);
                 let may_move =
-                    |client| connections.slab.client(client).is_some() && connections.may_move(client.slot);
+                    |client| connections.slab.client(client).is_some() && may_move(connections, client.slot);
                 match choose(moves, (connections.index, self.load), times, may_move, now) {
                     chosen if chosen.is_empty() => (self.step, self.until) = (None, now.after(FUTILE_PAUSE)),
                     chosen => self.begin(Step::Sends(chosen), now.after(DEPARTURE_WAIT_MAX)),
@@ -114,7 +112,7 @@ impl Balancing {
             }
             Some(Step::Sends(departures)) => {
                 departures
-                    .retain(|(client, to)| !connections.depart(engine, registry, (*client, *to), is_over));
+                    .retain(|(client, to)| !depart(connections, engine, registry, (*client, *to), is_over));
                 if departures.is_empty() {
                     // The present measurement still has the load of those that have left.
                     (self.step, self.until) = (None, now.after(2 * LOAD_INTERVAL));

@@ -8,14 +8,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::admin::info;
+use crate::blocking::delivery::unblock;
 use crate::execute::engine::Engine;
 use crate::layout::Layout;
 use crate::shared::census::{Census, Collected, Wanted};
 use crate::shared::messages::ToWorker;
+use crate::users::attend::adopt_users;
 use crate::worker::census_rounds::Merged;
-use crate::worker::connection::Connection;
-use crate::worker::connections::Connections;
-use crate::worker::tasks::Running;
+use crate::worker::killing::{kill_clients, list_clients, list_line};
+use crate::worker::moving::take_arrivals;
+use crate::worker::service::{Connection, Connections, Features, Running};
 use annulus_core::config::work;
 use annulus_core::message::trace::WaitReason;
 
@@ -30,8 +32,8 @@ impl Collector<'_> {
     /// Begins the census that is due, and wakes the tasks of one that is complete.
     #[cold]
     pub(super) fn advance(&mut self) {
-        let (shared, Connections { censuses, tasks, index, .. }) =
-            (&self.engine.shared, &mut *self.connections);
+        let shared = &self.engine.shared;
+        let Connections { service: Features { censuses, .. }, tasks, index, .. } = &mut *self.connections;
         if censuses.is_due()
             && let Some((wanted, round)) = censuses.next.take()
         {
@@ -44,7 +46,7 @@ impl Collector<'_> {
         {
             let own = self.look_up(&census.wanted);
             round.merged.get_or_init(|| Merged::of(census.merged(own)));
-            self.connections.censuses.last = Arc::downgrade(&round.merged);
+            self.connections.service.censuses.last = Arc::downgrade(&round.merged);
             self.connections.tasks.wake_all(&mut round.tasks);
         }
     }
@@ -62,8 +64,8 @@ impl Collector<'_> {
 
     /// Collects this worker's data, and closes the requested connections.
     fn look_up(&mut self, wanted: &Wanted) -> Collected {
-        self.connections.take_arrivals(self.engine);
-        self.connections.adopt_users(self.engine);
+        take_arrivals(self.connections, self.engine);
+        adopt_users(self.connections, self.engine);
         info::sample(self.engine);
         if wanted.forgets_statistics {
             self.engine.forget_statistics();
@@ -71,7 +73,7 @@ impl Collector<'_> {
         }
         let first_slow_entry = self.engine.shared.run.first_slow_entry.load(Ordering::Relaxed);
         let recorder = &mut self.engine.recorder;
-        recorder.totals.buffered_bytes = self.connections.buffered_bytes as u64;
+        recorder.totals.buffered_bytes = self.connections.buffered_bytes() as u64;
         recorder.totals.requests_per_second = recorder.requests_per_second(self.engine.now);
         recorder.totals.bytes_per_second = recorder.bytes_per_second(self.engine.now);
         let is_unfinished =
@@ -92,13 +94,17 @@ impl Collector<'_> {
                 Vec::new()
             },
             heaviest: if wanted.heaviest > 0 { self.heaviest(wanted.heaviest) } else { Vec::new() },
-            lists: wanted.lists.iter().map(|filter| self.connections.list(self.engine, filter)).collect(),
+            lists: wanted
+                .lists
+                .iter()
+                .map(|filter| list_clients(self.connections, self.engine, filter))
+                .collect(),
             killed: wanted
                 .kills
                 .iter()
-                .map(|filter| self.connections.kill(self.engine, filter, |_| true))
+                .map(|filter| kill_clients(self.connections, self.engine, filter, |_| true))
                 .collect(),
-            unblocked: wanted.unblocks.iter().map(|(id, how)| self.connections.unblock(*id, *how)).collect(),
+            unblocked: wanted.unblocks.iter().map(|(id, how)| unblock(self.connections, *id, *how)).collect(),
             commits: self.connections.cancelled_commits().cloned().collect(),
         }
     }
@@ -117,7 +123,7 @@ impl Collector<'_> {
         found
             .into_iter()
             .take(count)
-            .map(|(bytes, connection)| (bytes, connection.line(self.engine)))
+            .map(|(bytes, connection)| (bytes, list_line(connection, self.engine)))
             .collect()
     }
 }

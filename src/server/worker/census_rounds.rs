@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use crate::scheduler::WaitList;
+use crate::reactor::scheduler::WaitList;
 use crate::shared::census::{Census, Collected, Wanted};
 use crate::shared::moves::Survey;
 use bytes::Bytes;
@@ -35,7 +35,7 @@ pub(super) struct Round {
 
 /// The censuses of one worker.
 #[derive(Default)]
-pub(super) struct Censuses {
+pub(crate) struct Censuses {
     pub(super) running: Option<(Arc<Census>, Survey, Round)>,
     /// What the next one collects, and for whom.
     pub(super) next: Option<(Wanted, Round)>,

@@ -8,13 +8,13 @@ use std::sync::atomic::Ordering;
 
 use crate::admin::ends_pause;
 use crate::execute::engine::Engine;
+use crate::reactor::task::{Poll, Task};
 use crate::session::Session;
 use crate::session::transaction::Stage;
 use crate::shared::Shared;
 use crate::shared::client_pause::Paused;
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::connections::Connections;
-use crate::worker::task::{Poll, Task, TaskContext};
+use crate::worker::service::{Connections, Features, TaskContext};
 use crate::worker::transactions::behind_level;
 use annulus_command::functions::{changes_libraries, function_key};
 use annulus_command::spec::{Code, NodeCommand, ProgramCommand, Spec, Subject, entry, find};
@@ -122,15 +122,15 @@ fn native_writes(request: &NativeRequest<'_>, limits: &FrameLimits) -> bool {
 /// The task of a connection whose next request is held back.
 struct HeldBack(Arc<Shared>);
 
-impl Task for HeldBack {
+impl Task<Features> for HeldBack {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
-        if !context.connections.held_back.contains(context.id) {
+        if !context.connections.service.held_back.contains(context.id) {
             return Poll::Done;
         }
         // A request whose client has left, or whose node stops, is dropped.
         let is_stopping = self.0.run.stopping.load(Ordering::Relaxed);
         let Some(connection) = context.connection_mut() else { return Poll::Done };
-        let owes_replies = connection.pending_replies.as_ref().is_some_and(|it| !it.is_empty());
+        let owes_replies = connection.attachment.pending_replies.as_ref().is_some_and(|it| !it.is_empty());
         connection.session.closing |= (is_stopping || connection.read_closed) && !owes_replies;
         if connection.session.closing { Poll::Done } else { Poll::Wait(WaitReason::ClientPause) }
     }
@@ -146,29 +146,33 @@ impl Drop for HeldBack {
     }
 }
 
-impl Connections {
-    /// Has a connection wait whose request has just been held back.
-    #[cold]
-    pub(super) fn hold_back(&mut self, engine: &Engine, slot: usize) {
-        let pause = &engine.shared.clients.pause;
-        pause.waiting.fetch_add(1, Ordering::Relaxed);
-        let task = HeldBack(Arc::clone(&engine.shared));
-        let id = self.delay_request(engine, slot, task, WaitReason::ClientPause, pause.culprit());
-        self.held_back.add(id);
-    }
+/// Has a connection wait whose request has just been held back.
+#[cold]
+pub(super) fn hold_back(connections: &mut Connections, engine: &Engine, slot: usize) {
+    let pause = &engine.shared.clients.pause;
+    pause.waiting.fetch_add(1, Ordering::Relaxed);
+    let task = HeldBack(Arc::clone(&engine.shared));
+    let id = connections.delay_request(engine, slot, task, WaitReason::ClientPause, pause.culprit());
+    connections.service.held_back.add(id);
+}
 
-    /// Has all requests that are held back judged anew.
-    pub(crate) fn release_held_back(&mut self) {
-        self.tasks.wake_all(&mut self.held_back);
-    }
+/// Has all requests that are held back judged anew.
+pub(crate) fn release_held_back(connections: &mut Connections) {
+    connections.tasks.wake_all(&mut connections.service.held_back);
+}
 
-    /// Ends a pause whose time is over, looks at the room in the log, and has the waiting clients checked.
-    pub(super) fn attend_client_pause(&mut self, engine: &Engine) {
-        engine.shared.end_client_pause(engine.now);
-        engine.shared.attend_audit_room();
-        for id in self.held_back.take().filter(|id| self.tasks.get(*id).is_some()).collect::<Vec<_>>() {
-            self.held_back.add(id);
-            self.tasks.wake(id);
-        }
+/// Ends a pause whose time is over, looks at the room in the log, and has the waiting clients checked.
+pub(super) fn attend_client_pause(connections: &mut Connections, engine: &Engine) {
+    engine.shared.end_client_pause(engine.now);
+    engine.shared.attend_audit_room();
+    for id in connections
+        .service
+        .held_back
+        .take()
+        .filter(|id| connections.tasks.get(*id).is_some())
+        .collect::<Vec<_>>()
+    {
+        connections.service.held_back.add(id);
+        connections.tasks.wake(id);
     }
 }

@@ -10,15 +10,16 @@ use crate::execute::continuation::Continuation;
 use crate::execute::engine::Engine;
 use crate::execute::flushes;
 use crate::execute::refusals::log_refusals;
-use crate::execute::replies::fail;
-use crate::execute::replies::log_if_slow;
-use crate::execute::replies::prepare_reply;
-use crate::execute::replies::{count_error, reply_with};
-use crate::session::Presence;
+use crate::execute::replies::{count_error, fail, log_if_slow, prepare_reply, reply_with};
+use crate::layout::mirror::late_commands::cut_off;
+use crate::reactor::connection::{BySession, Presence};
+use crate::reactor::task::{Cancellation, Poll, Task};
 use crate::session::transaction::Stage;
 use crate::users::shared::Actor;
-use crate::worker::connection::BySession;
-use crate::worker::task::{Cancellation, Poll, Task, TaskContext, culprit_of};
+use crate::worker::client::follow_unsaved;
+use crate::worker::saving::{hold_replies, record_late};
+use crate::worker::service::{Features, TaskContext};
+use crate::worker::task_context::culprit_of;
 use annulus_command::program_error::ProgramError;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::work;
@@ -29,45 +30,42 @@ use annulus_store::Store;
 /// The result of an attempt, and its continuation if it has one.
 pub(crate) type Ended = (Result<Outcome, CommandError>, Option<Box<dyn Continuation>>);
 
-impl TaskContext<'_> {
-    /// Lets an attempt go on for the client of this task. Returns `None` as its end if it was cancelled.
-    ///
-    /// # Errors
-    /// The poll of the task, if the attempt waits.
-    pub(crate) fn poll_attempt(
-        &mut self,
-        attempt: &mut Attempt,
-        request: impl Fn() -> Option<(u16, Vec<Vec<u8>>)>,
-    ) -> Result<Option<Ended>, Poll> {
-        let waker = self.waker();
-        let client = self.client();
-        let connection = client.and_then(|client| self.connections.slab.client(client));
-        if let Some(connection) = connection.filter(|_| attempt.is_single_step()) {
-            connection.follow_unsaved(self.engine);
+/// Lets an attempt go on for the client of this task. Returns `None` as its end if it was cancelled.
+///
+/// # Errors
+/// The poll of the task, if the attempt waits.
+pub(crate) fn poll_attempt(
+    context: &mut TaskContext<'_>,
+    attempt: &mut Attempt,
+    request: impl Fn() -> Option<(u16, Vec<Vec<u8>>)>,
+) -> Result<Option<Ended>, Poll> {
+    let waker = context.waker();
+    let client = context.client();
+    let connection = client.and_then(|client| context.connections.slab.client(client));
+    if let Some(connection) = connection.filter(|_| attempt.is_single_step()) {
+        follow_unsaved(connection, context.engine);
+    }
+    Store::set_author(connection.filter(|it| it.session.tracking().is_some()).map(|it| it.session.id));
+    let step = attempt.poll(context.engine, &waker, &|engine| culprit_of(engine, connection, request()));
+    Store::set_author(None);
+    // The worker then sends wake-ups and invalidations.
+    context.engine.publishing.set_due(true);
+    if let Step::Ended(Ok(outcome), _) = &step {
+        log_refusals(context.engine, connection.map(|it| (&it.session, it.peer)), &outcome.refusals);
+    }
+    if let Some(client) = client.filter(|_| !attempt.is_single_step() || matches!(step, Step::Ended(..))) {
+        hold_replies(context.connections, context.engine, client.slot);
+    }
+    match step {
+        Step::Ended(result, finished) => Ok(Some((result, finished))),
+        Step::Cancelled => Ok(None),
+        Step::Sleeps(reason, culprit) => {
+            context.culprit = culprit;
+            Err(Poll::Wait(reason))
         }
-        Store::set_author(connection.filter(|it| it.session.tracking().is_some()).map(|it| it.session.id));
-        let step = attempt.poll(self.engine, &waker, &|engine| culprit_of(engine, connection, request()));
-        Store::set_author(None);
-        // The worker then sends wake-ups and invalidations.
-        self.engine.publishing.set_due(true);
-        if let Step::Ended(Ok(outcome), _) = &step {
-            log_refusals(self.engine, connection.map(|it| (&it.session, it.peer)), &outcome.refusals);
-        }
-        if let Some(client) = client.filter(|_| !attempt.is_single_step() || matches!(step, Step::Ended(..)))
-        {
-            self.connections.hold(self.engine, client.slot);
-        }
-        match step {
-            Step::Ended(result, finished) => Ok(Some((result, finished))),
-            Step::Cancelled => Ok(None),
-            Step::Sleeps(reason, culprit) => {
-                self.culprit = culprit;
-                Err(Poll::Wait(reason))
-            }
-            Step::Yields(reason, culprit) => {
-                self.culprit = culprit;
-                Err(self.yield_turn(reason))
-            }
+        Step::Yields(reason, culprit) => {
+            context.culprit = culprit;
+            Err(context.yield_turn(reason))
         }
     }
 }
@@ -108,7 +106,7 @@ impl CommandTask {
     fn reply(&mut self, context: &mut TaskContext<'_>, (result, finished): Ended) -> Poll {
         let Self { dialect, operation, .. } = *self;
         if let Some(client) = context.client() {
-            context.connections.record_late(context.engine, client, operation, self.arrived);
+            record_late(context.connections, context.engine, client, operation, self.arrived);
         } else {
             context.engine.recorder.count(operation);
         }
@@ -139,7 +137,7 @@ impl CommandTask {
     }
 }
 
-impl Task for CommandTask {
+impl Task<Features> for CommandTask {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         if !self.attempt.is_single_step() {
             context.watch_connection();
@@ -147,7 +145,8 @@ impl Task for CommandTask {
                 self.attempt.cancel(context.engine);
             }
         }
-        let polled = context.poll_attempt(&mut self.attempt, || Some((self.operation, self.excerpt.clone())));
+        let polled =
+            poll_attempt(context, &mut self.attempt, || Some((self.operation, self.excerpt.clone())));
         // Each request of a native batch may name a level.
         let awaits_all = context.engine.named_level.take() == Some(Level::All);
         if let Some(connection) = context.connection_mut() {
@@ -170,9 +169,9 @@ impl Task for CommandTask {
         // Another worker's part in a hand-over may have killed the script before this one has cancelled it.
         let is_killed = matches!(ended.0, Err(CommandError::Program(ProgramError::Killed(_))));
         if let Some(client) =
-            context.client().filter(|_| is_killed && context.connections.passing.hands_over())
+            context.client().filter(|_| is_killed && context.connections.service.passing.hands_over())
         {
-            context.connections.cut_off(context.engine, client.slot);
+            cut_off(context.connections, context.engine, client.slot);
         }
         self.reply(context, ended)
     }

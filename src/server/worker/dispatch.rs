@@ -3,23 +3,21 @@
 //! Invariant: a command gets one reply, or becomes a task that ends with the reply. It is counted as itself, also after
 //! AT, and is logged if it took long.
 
-use crate::admin;
 use crate::admin::unknown::note_transaction;
-use crate::blocking;
 use crate::blocking::task::BlockedCommand;
 use crate::execute::context::{Context, LocalContext};
 use crate::execute::engine::Engine;
-use crate::execute::replies::fail;
-use crate::execute::replies::log_if_slow;
+use crate::execute::replies::{fail, log_if_slow};
 use crate::execute::stop::Stop;
-use crate::execute::updates::Change;
-use crate::execute::{flushes, native, programs, reads, updates};
+use crate::execute::updates::{self, Change};
+use crate::execute::{flushes, native, programs, reads};
 use crate::net::output::Output;
 use crate::session::Session;
 use crate::shared::slow_log::{cut, excerpt};
 use crate::worker::command_task::CommandTask;
-use crate::worker::task::Spawn;
+use crate::worker::service::Spawn;
 use crate::worker::transactions::refusal;
+use crate::{admin, blocking};
 use annulus_command::blocking::Shape;
 use annulus_command::counted::operation_name;
 use annulus_command::level::Leveled;

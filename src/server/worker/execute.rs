@@ -5,6 +5,7 @@
 use std::mem;
 
 use crate::admin::unknown;
+use crate::channels::attend::subscribe_at_once;
 use crate::execute::context::Context;
 use crate::execute::engine::Engine;
 use crate::execute::native;
@@ -15,10 +16,8 @@ use crate::session::Session;
 use crate::session::transaction::Stage;
 use crate::worker::admission::{Admission, Later};
 use crate::worker::batch::{Batch, Failure, Kind, Ran, Request};
-use crate::worker::connection::Connection;
-use crate::worker::connections::Connections;
 use crate::worker::series::Series;
-use crate::worker::task::Spawn;
+use crate::worker::service::{Connection, Connections, Spawn};
 use crate::worker::{dispatch, transactions};
 use annulus_command::spec;
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
@@ -140,7 +139,7 @@ impl Ran<'_> {
             let (at, waits) = self.run_from(first, engine, layout, connection, output, output_bytes_high);
             let task = match waits {
                 Ok(None) => return (at, None),
-                Ok(Some(task)) => connections.subscribe_at_once(engine, self.slot, task, output),
+                Ok(Some(task)) => subscribe_at_once(connections, engine, self.slot, task, output),
                 Err(later) if later.begin(engine, connections, self.slot) => return (at, None),
                 Err(_) => None,
             };
@@ -295,7 +294,7 @@ impl Ran<'_> {
         if connection.session.stage() == Stage::Replying {
             return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
         }
-        let under_way = connection.pending_replies.as_ref().map_or(0, |it| it.len());
+        let under_way = connection.attachment.pending_replies.as_ref().map_or(0, |it| it.len());
         let begun = match admission {
             // Held messages would never be sent to a client that always has a request under way.
             _ if under_way > 0 && connection.session.channels.holds_messages => Dispatch::AFTER_ALL,
@@ -409,7 +408,8 @@ fn end_command(
         return task.and_then(Spawn::silenced);
     }
     // Only MULTI and the commands that it queues run while earlier requests have no reply.
-    if let Some(pending_replies) = connection.pending_replies.as_mut().filter(|it| !it.is_empty()) {
+    if let Some(pending_replies) = connection.attachment.pending_replies.as_mut().filter(|it| !it.is_empty())
+    {
         seeded_bug!(QueuedRepliesOvertake => return task);
         pending_replies.add_reply(output.split_off(mark).into_bytes());
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::session::ConnectionId;
+use crate::reactor::connection::ConnectionId;
 use crate::shared::until_saved::UntilSaved;
 use annulus_core::metrics::HeldRequests;
 use annulus_core::types::Timestamp;

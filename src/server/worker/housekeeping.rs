@@ -13,7 +13,8 @@ use crate::execute::engine::Engine;
 use crate::layout::field_sweep::FieldSweep;
 use crate::layout::{Frees, Layout};
 use crate::machine::purge::Purge;
-use crate::worker::connections::Connections;
+use crate::worker::client::is_late;
+use crate::worker::service::Connections;
 use annulus_cluster::background::{Job, OtherWork};
 use annulus_core::config::store::SKIPS_MAX;
 use annulus_core::config::turn;
@@ -259,13 +260,13 @@ impl Housekeeping {
         for slot in first..end {
             connections.charge_anew(slot);
             let Some(connection) = connections.slab.get_mut(slot) else { continue };
-            let idle_timeout = connections.passing.idle_timeout(&connection.stream, own_timeout);
+            let idle_timeout = connections.service.passing.idle_timeout(&connection.stream, own_timeout);
             if connection.may_close(engine.now) {
                 connections.close(engine, slot);
             } else if connection.awaits_commit() {
                 // A waiting client is neither idle nor slow to read.
                 connection.active_at = engine.now;
-            } else if connection.is_late(engine.now, &engine.limits, idle_timeout) {
+            } else if is_late(connection, engine.now, &engine.limits, idle_timeout) {
                 engine.recorder.totals.connections_timed_out += 1;
                 connections.close(engine, slot);
             }

@@ -10,15 +10,18 @@ use bytes::{Buf, Bytes};
 
 use crate::execute::engine::Engine;
 use crate::layout::Layout;
+use crate::layout::mirror::{attend_passage, spare_unbound};
 use crate::net::input::Input;
 use crate::net::link::LimitedLog;
+use crate::reactor::connection::{Received, output_bytes_max};
 use crate::session::Protocol;
+use crate::users::attend::adopt_users;
 use crate::worker::batch::{Batch, Behind, Failure, Kind, Ran, Source, Span};
+use crate::worker::client::{begin_session, follow_unsaved};
 use crate::worker::command_task::CommandTask;
-use crate::worker::connection::{Connection, Received, output_bytes_max};
-use crate::worker::connections::Connections;
 use crate::worker::execute::fail;
-use crate::worker::task::Spawn;
+use crate::worker::saving::{bound_held, hold_back_writes, hold_requests};
+use crate::worker::service::{Connection, Connections, Spawn};
 use annulus_core::config::Limits;
 use annulus_core::config::turn::{self, SPARES_MAX};
 use annulus_core::message::trace::{Culprit, Work};
@@ -81,7 +84,7 @@ impl Intake {
             return connections.drain(engine, slot, space);
         }
         if connection.unsaved > 0 {
-            connections.bound_held(engine, slot);
+            bound_held(connections, engine, slot);
         }
         if connections.slab[slot].waiting_bytes() > 0 {
             connections.write(engine, slot);
@@ -89,7 +92,7 @@ impl Intake {
         let Some(connection) = connections.slab.get_mut(slot) else { return };
         if connection.session.readiness.waits() || connection.waiting_bytes() > 0 {
             if connection.session.readiness.waits() {
-                return connections.settle_waiting(engine, slot, space);
+                return settle_waiting(connections, engine, slot, space);
             }
             if connection.session.closing || connection.is_full(&engine.limits) {
                 return connections.read_ahead(engine, slot, space);
@@ -117,7 +120,7 @@ impl Intake {
             };
             if count > 0 {
                 if connection.session.protocol == Protocol::Unknown && connection.stream.is_certified() {
-                    connection.begin_session(&engine.shared);
+                    begin_session(connection, &engine.shared);
                 }
                 (connection.active_at, connection.received_at) = (engine.now, engine.now);
                 engine.recorder.totals.bytes_read += count as u64;
@@ -153,7 +156,7 @@ impl Intake {
             return;
         }
         // Whatever was read after a change of users was answered is subject to it.
-        connections.adopt_users(engine);
+        adopt_users(connections, engine);
         layout.begin_batch(engine);
         let Engine { key_samples, shared, clock, .. } = engine;
         key_samples.count(self.batch.requests.len(), |index| {
@@ -225,11 +228,11 @@ impl Intake {
             (_, own) => own.as_ref().map_or(&[][..], Own::bytes),
         };
         engine.peer = connection.peer;
-        connection.follow_unsaved(engine);
+        follow_unsaved(connection, engine);
         let mut ran = Ran { batch, input, requests: span.first..span.end, slot, alone_until: 0.into() };
         let waits = if engine.budget.is_spent() { ran.leave_long(engine, consumed) } else { None };
         let waits = match engine.shared.store.journal().is_crowded() {
-            true => connections.hold_back_writes(engine, &mut ran, waits.unwrap_or(consumed)).or(waits),
+            true => hold_back_writes(connections, engine, &mut ran, waits.unwrap_or(consumed)).or(waits),
             false => waits,
         };
         let connection = &mut connections.slab[slot];
@@ -264,8 +267,8 @@ impl Intake {
         if let Some(task) = task {
             spawn(engine, connections, slot, *task);
         }
-        connections.spare_unbound(engine, slot);
-        connections.hold_requests(engine, &ran, stopped_at);
+        spare_unbound(connections, engine, slot);
+        hold_requests(connections, engine, &ran, stopped_at);
         let connection = &mut connections.slab[slot];
         let rest = stopped_at.unwrap_or(consumed);
         if rest < length && !connection.session.closing {
@@ -282,6 +285,16 @@ impl Intake {
         connections.send_unless_held(engine, slot, output);
         connections.settle(engine, slot);
     }
+}
+
+/// Settles a connection that runs no request now. The event may matter to its task.
+#[inline(never)]
+fn settle_waiting(connections: &mut Connections, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+    if connections.slab[slot].attachment.passage.is_some() {
+        attend_passage(connections, engine, slot, space);
+    }
+    connections.on_connection_event(slot);
+    connections.settle(engine, slot);
 }
 
 /// Counts and logs the running client, which speaks the protocol with this name.

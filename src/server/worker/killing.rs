@@ -8,54 +8,55 @@ use crate::execute::engine::Engine;
 use crate::session::Session;
 use crate::session::client_filter::{Candidate, ClientFilter};
 use crate::session::readiness::Readiness;
-use crate::worker::connection::Connection;
-use crate::worker::connections::Connections;
+use crate::worker::client::traffic;
+use crate::worker::service::{Connection, Connections};
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::metrics::ErrorKind;
 use annulus_core::protocol::resp::{RespVersion, reply};
 
-impl Connection {
-    pub(crate) fn matches(&self, engine: &Engine, filter: &ClientFilter) -> bool {
-        let session = &self.session;
-        let ends = &|| engine.shared.clients.ends_of(self.peer, session.details.local.as_deref());
-        let age_s = session.details.age(engine.now).as_secs();
-        let idle_s = engine.now.nanos_since(self.active_at) / 1_000_000_000;
-        self.half_closed_since.is_none()
-            && !matches!(session.readiness, Readiness::PassedOn | Readiness::AwaitsSession)
-            && filter.matches(&Candidate { session, age_s, idle_s, is_unix: self.peer.is_none(), ends })
-    }
-
-    /// Its line in CLIENT LIST.
-    pub(super) fn line(&self, engine: &Engine) -> String {
-        client_line::describe(&self.session, &self.traffic(engine.now, &engine.shared))
-    }
+pub(crate) fn matches_filter(connection: &Connection, engine: &Engine, filter: &ClientFilter) -> bool {
+    let session = &connection.session;
+    let ends = &|| engine.shared.clients.ends_of(connection.peer, session.details.local.as_deref());
+    let age_s = session.details.age(engine.now).as_secs();
+    let idle_s = engine.now.nanos_since(connection.active_at) / 1_000_000_000;
+    connection.half_closed_since.is_none()
+        && !matches!(session.readiness, Readiness::PassedOn | Readiness::AwaitsSession)
+        && filter.matches(&Candidate { session, age_s, idle_s, is_unix: connection.peer.is_none(), ends })
 }
 
-impl Connections {
-    /// The ids and lines of the matching connections.
-    pub(crate) fn list(&self, engine: &Engine, filter: &ClientFilter) -> Vec<(u64, String)> {
-        let matching = self.slab.iter().filter(|(_, it)| it.matches(engine, filter));
-        matching.map(|(_, connection)| (connection.session.id, connection.line(engine))).collect()
-    }
+/// Its line in CLIENT LIST.
+pub(super) fn list_line(connection: &Connection, engine: &Engine) -> String {
+    client_line::describe(&connection.session, &traffic(connection, engine.now, &engine.shared))
+}
 
-    /// Closes the matching connections that the kill `concerns`, and returns their number.
-    pub(crate) fn kill(
-        &mut self,
-        engine: &Engine,
-        filter: &ClientFilter,
-        concerns: impl Fn(&Session) -> bool,
-    ) -> u64 {
-        let matching = self.slab.iter().filter(|(_, it)| concerns(&it.session) && it.matches(engine, filter));
-        let slots: Vec<usize> = matching.map(|(slot, _)| slot).collect();
-        for &slot in &slots {
-            if self.slab[slot].session.readiness.is_before_request() {
-                self.close(engine, slot);
-            } else {
-                self.close_behind_replies(engine, slot);
-            }
+/// The ids and lines of the matching connections.
+pub(crate) fn list_clients(
+    connections: &Connections,
+    engine: &Engine,
+    filter: &ClientFilter,
+) -> Vec<(u64, String)> {
+    let matching = connections.slab.iter().filter(|(_, it)| matches_filter(it, engine, filter));
+    matching.map(|(_, connection)| (connection.session.id, list_line(connection, engine))).collect()
+}
+
+/// Closes the matching connections that the kill `concerns`, and returns their number.
+pub(crate) fn kill_clients(
+    connections: &mut Connections,
+    engine: &Engine,
+    filter: &ClientFilter,
+    concerns: impl Fn(&Session) -> bool,
+) -> u64 {
+    let matching =
+        connections.slab.iter().filter(|(_, it)| concerns(&it.session) && matches_filter(it, engine, filter));
+    let slots: Vec<usize> = matching.map(|(slot, _)| slot).collect();
+    for &slot in &slots {
+        if connections.slab[slot].session.readiness.is_before_request() {
+            connections.close(engine, slot);
+        } else {
+            connections.close_behind_replies(engine, slot);
         }
-        slots.len() as u64
     }
+    slots.len() as u64
 }
 
 /// Encodes the reply to a kill. The form with only an address is not counted.

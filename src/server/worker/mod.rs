@@ -1,8 +1,8 @@
-//! A worker: an event loop that accepts connections, reads and runs requests, and writes replies.
+//! A worker: what its event loop does in each turn.
 //!
 //! Invariant: a connection changes its worker only between requests. A request is read, parsed, hashed and executed on
 //! this thread, in one turn unless it must wait, and the replies of a turn are sent with one write per connection.
-//! Requests and bytes per turn are bounded, and the thread blocks only to wait for events.
+//! Requests and bytes per turn are bounded.
 //!
 //! ```text
 //! poll -> tasks -> read (parse, hash) -> execute (prefetch ahead, run in order) -> write -> other nodes
@@ -11,282 +11,122 @@
 
 pub(crate) mod accept;
 pub(crate) mod admission;
-mod audit_room;
-mod balancing;
+pub(crate) mod audit_room;
+pub(crate) mod balancing;
 pub(crate) mod batch;
-mod census;
-mod census_rounds;
-mod client_pause;
+pub(crate) mod census;
+pub(crate) mod census_rounds;
+pub(crate) mod client;
+pub(crate) mod client_pause;
 pub(crate) mod command_task;
-pub(crate) mod connection;
-pub(crate) mod connections;
 pub(crate) mod dispatch;
 pub(crate) mod execute;
-mod features;
-mod handshakes;
+pub(crate) mod features;
 pub(crate) mod held_replies;
-mod housekeeping;
+pub(crate) mod hooks;
+pub(crate) mod housekeeping;
 pub(crate) mod intake;
 pub(crate) mod killing;
-mod moving;
+pub(crate) mod moving;
 pub(crate) mod queries;
 pub(crate) mod saving;
-mod series;
-pub(crate) mod task;
-pub(crate) mod tasks;
+pub(crate) mod series;
+pub(crate) mod service;
+pub(crate) mod task_context;
 pub(crate) mod transactions;
 
 use std::io;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mio::Token;
-
 use crate::admin::info;
+use crate::blocking::delivery::renew_waiters;
 use crate::execute::engine::Engine;
 use crate::layout::Layout;
-use crate::machine::sockets::{Event, Events, Poll};
-use crate::scheduler::Queue;
+use crate::machine::sockets::{Event, Events, Poll, Registry};
+use crate::reactor::acceptor::{Accepted, Listener};
+use crate::reactor::event_loop::{EventLoop, Handler};
 use crate::shared::messages::ToWorker;
+use crate::trace::attend::{end_traced_turn, serve_traced};
+use crate::trace::unread::charge_unread_input;
+use crate::users::attend::adopt_users;
+use crate::users::login_task::finish_login;
+use crate::worker::balancing::Balancing;
+use crate::worker::census::Collector;
+use crate::worker::client_pause::attend_client_pause;
+use crate::worker::features::attend_features;
+use crate::worker::housekeeping::Housekeeping;
+use crate::worker::intake::Intake;
+use crate::worker::moving::take_arrivals;
+use crate::worker::saving::release_saved;
+use crate::worker::service::{Connections, Features, Host};
 use annulus_core::config::turn;
 use annulus_core::message::trace::Work;
-use annulus_core::types::Timestamp;
 
-pub(crate) use accept::Listener;
-use accept::{Acceptor, FIRST_CONNECTION, serve};
-use balancing::Balancing;
-use census::Collector;
-use connections::Connections;
-use housekeeping::Housekeeping;
-use intake::Intake;
-use task::Host;
-
-const LISTENER: Token = Token(0);
-const TLS_LISTENER: Token = Token(2);
-const UNIX_LISTENER: Token = Token(3);
-pub(crate) const WAKER: Token = Token(1);
-
-/// The state of a worker.
+/// The state of a worker, apart from its connections.
 pub(crate) struct Worker {
     index: usize,
-    poll: Poll,
     engine: Engine,
     layout: Layout,
-    /// For the plain port, then for the one with TLS and for the Unix socket, if the worker has them.
-    acceptors: Vec<Acceptor>,
-    connections: Connections,
     intake: Intake,
     housekeeping: Housekeeping,
     balancing: Balancing,
-    /// Duration of busy polling after an event, and when it ends.
-    spin: Duration,
-    awake_until: Timestamp,
-    /// The deadline for clients when the node stops.
-    stop_at: Option<Timestamp>,
+    has_begun_stop: bool,
 }
 
 impl Worker {
-    pub(crate) fn new(
-        index: usize,
-        poll: Poll,
-        listeners: Vec<Listener>,
-        mut engine: Engine,
-        layout: Layout,
-        spin: Duration,
-    ) -> Self {
+    pub(crate) fn new(index: usize, mut engine: Engine, layout: Layout) -> Self {
         engine.publishing.worker = index;
         Self {
             index,
-            poll,
             layout,
-            acceptors: listeners.into_iter().map(|listener| Acceptor::new(index, listener)).collect(),
-            connections: Connections::new(index, &engine.shared),
             intake: Intake::new(&engine.limits),
             housekeeping: Housekeeping::new(index, engine.shared.mailboxes.len()),
             balancing: Balancing::default(),
-            spin,
-            awake_until: Timestamp::default(),
-            stop_at: None,
+            has_begun_stop: false,
             engine,
         }
     }
 
-    /// Runs until the node stops and all requests that were read are answered.
+    /// Runs until the node stops and all requests that were read are answered. After an event it polls for `spin`.
     ///
     /// # Errors
     /// An error of polling.
-    pub(crate) fn run(mut self) -> io::Result<()> {
-        let mut events = Events::with_capacity(turn::EVENTS);
-        for acceptor in &mut self.acceptors {
-            acceptor.register(self.poll.registry())?;
-        }
-        self.layout.start(&self.engine, self.poll.registry())?;
-        loop {
-            self.wait(&mut events)?;
-            self.begin_turn(&events);
-            self.serve_clients(&events);
-            self.end_turn();
-            if self.engine.shared.run.stopping.load(Ordering::Relaxed) && self.has_stopped() {
-                // Delayed messages to other nodes are sent before the worker ends.
-                self.layout.exchange(&mut self.engine, &mut self.connections, self.poll.registry());
-                // This reports the versions of the last turn, which the lowered clock bound must cover.
-                self.layout.steer_clock(&mut self.engine);
-                return Ok(());
+    pub(crate) fn run(self, poll: Poll, listeners: Vec<Listener>, spin: Duration) -> io::Result<()> {
+        let index = self.index;
+        let shared = Arc::downgrade(&self.engine.shared);
+        let signal = move || {
+            if let Some(shared) = shared.upgrade() {
+                // If the mailbox is full, the next housekeeping finds the wake-ups.
+                let _ = shared.mailboxes[index].send(ToWorker::Woken);
             }
-        }
-    }
-
-    /// Sleeps until an event arrives or work is due.
-    fn wait(&mut self, events: &mut Events) -> io::Result<()> {
-        if !self.connections.unwatched.is_empty() {
-            self.connections.watch_arrivals(&self.engine, self.poll.registry());
-        }
-        if !self.connections.congested.is_empty() {
-            accept::watch_congested(&self.engine, &mut self.connections, self.poll.registry());
-        }
-        let awake = self.layout.flush_passed(&mut self.engine, &mut self.connections)
-            || self.engine.now < self.awake_until;
-        let mut timeout = if awake { Duration::ZERO } else { self.idle_for() };
-        if self.connections.tracer.is_some() {
-            timeout = self.connections.end_traced_turn(&self.engine, timeout);
-        }
-        self.engine.end_laps(timeout);
-        match self.poll.poll(events, Some(timeout)) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
-            result => result,
-        }
-    }
-
-    /// Learns what has happened since the last turn, and sends the replies whose changes are committed.
-    fn begin_turn(&mut self, events: &Events) {
-        let Self { engine, layout, connections, .. } = self;
-        engine.begin_turn();
-        annulus_store::Patience::renew();
-        engine.begin_laps(connections.tracer.is_some());
-        if !events.is_empty() {
-            self.awake_until = engine.now.after(self.spin);
-        }
-        layout.steer_clock(engine);
-        connections.begin_turn();
-        connections.adopt_users(engine);
-        // A node that has lost its role must not send the replies that it holds.
-        layout.follow_role(engine, connections, self.poll.registry());
-        connections.release_saved(engine);
-        for event in events {
-            self.handle_event(event);
-        }
-        self.layout.receive_passed(&mut self.engine, &mut self.connections);
-        self.connections.charge_unread_input(&mut self.engine);
-    }
-
-    /// Polls the tasks that can go on, and then runs new requests.
-    fn serve_clients(&mut self, events: &Events) {
-        if !self.connections.tasks.is_empty() {
-            self.connections.task_budgets = Default::default();
-            self.connections.tasks.expire_timers(self.engine.now);
-            self.run_tasks(&[Queue::New, Queue::Woken, Queue::Yielded]);
-        }
-        if self.balancing.has_step() && self.stop_at.is_none() {
-            let Self { engine, layout, connections, intake, poll, .. } = self;
-            self.balancing.advance((engine, layout), (connections, intake), poll.registry());
-        }
-        if self.connections.tracer.is_some() {
-            self.connections.serve_traced(&mut self.engine, &mut self.layout, &mut self.intake, events);
-        }
-        self.serve_active();
-        if self.connections.tasks.queued(Queue::New) > 0 {
-            // In a cluster, the first try of a blocking command then leaves in this turn.
-            self.run_tasks(&[Queue::New]);
-        }
-        self.layout.exchange(&mut self.engine, &mut self.connections, self.poll.registry());
-    }
-
-    /// Attends to other threads, new connections, periodic work and the features.
-    fn end_turn(&mut self) {
-        self.receive_messages();
-        let Self { engine, layout, connections, .. } = self;
-        self.balancing.count_turn(engine, connections);
-        layout.ask_to_commit(engine, connections, self.poll.registry());
-        connections.bound_buffers(engine);
-        if self.acceptors.iter().any(|acceptor| acceptor.accepting) || !connections.handshakes.is_empty() {
-            engine.lap(Work::Other);
-            for acceptor in &mut self.acceptors {
-                acceptor.accept(engine, connections, self.poll.registry());
-            }
-            if !connections.handshakes.is_empty() {
-                connections.step_handshakes(engine);
-            }
-            engine.lap(Work::Connections);
-        }
-        if engine.now >= self.housekeeping.next_at {
-            self.run_housekeeping();
-        }
-        if self.connections.censuses.has_work() {
-            self.collector().advance();
-        }
-        if !self.connections.tasks.is_empty() {
-            self.connections.tasks.end_turn();
-            self.run_tasks(&[Queue::New, Queue::Woken]);
-        }
-        if self.engine.publishing.is_due() {
-            self.engine.lap(Work::Other);
-            let (connections, mut host) = self.host();
-            connections.attend_features(&mut host);
-            self.engine.lap(Work::Delivery);
-        }
+        };
+        let connections = Connections::new(index, Features::default(), signal);
+        EventLoop::new(self, poll, listeners, connections, spin).run()
     }
 
     /// How long the worker may sleep if no event arrives.
     #[inline]
-    fn idle_for(&self) -> Duration {
-        let mailbox = &self.engine.shared.mailboxes[self.index];
-        let Connections { queued, handshakes, censuses, tasks, .. } = &self.connections;
-        let unfinished = !queued.is_empty() || !handshakes.is_empty() || censuses.is_due();
-        if unfinished || self.acceptors.iter().any(|acceptor| acceptor.accepting) || !mailbox.is_empty() {
+    fn idle_for(&self, connections: &Connections) -> Duration {
+        if connections.service.censuses.is_due() || !self.engine.shared.mailboxes[self.index].is_empty() {
             return Duration::ZERO;
         }
         let due_at = self.housekeeping.next_at.min(self.balancing.due_at());
         self.layout.idle_for(
-            &self.connections,
+            connections,
             self.engine.now,
-            tasks.due_at().map_or(due_at, |at| at.min(due_at)),
+            connections.due_at().map_or(due_at, |at| at.min(due_at)),
         )
-    }
-
-    /// Records an I/O event.
-    #[inline]
-    fn handle_event(&mut self, event: &Event) {
-        match event.token() {
-            LISTENER => self.acceptors[0].accepting = true,
-            TLS_LISTENER => self.acceptors[1].accepting = true,
-            UNIX_LISTENER => self.acceptors.last_mut().into_iter().for_each(|last| last.accepting = true),
-            WAKER => {}
-            Token(token) => {
-                let slot = token - FIRST_CONNECTION;
-                // The event belongs to another node, or to a connection that was closed meanwhile.
-                let Some(connection) = self.connections.slab.get_mut(slot) else {
-                    let Self { engine, layout, connections, poll, .. } = self;
-                    return layout.handle_event(engine, connections, poll.registry(), event);
-                };
-                connection.readable |= event.is_readable();
-                connection.read_closed |= event.is_read_closed();
-                // A guesser that does not wait for the answer keeps neither a connection nor a place in the queue.
-                connection.broken |= event.is_write_closed() && connection.awaits_login();
-                if !connection.queued {
-                    connection.queued = true;
-                    self.connections.active.push(slot);
-                }
-            }
-        }
     }
 
     /// Reads and runs the requests of all connections with work.
     ///
     /// The gate counts the instructions within this function, which it finds by its name.
     #[cfg_attr(debug_assertions, inline(never))]
-    fn serve_active(&mut self) {
-        let Self { engine, layout, connections, intake, .. } = self;
+    fn serve_active(&mut self, connections: &mut Connections) {
+        let Self { engine, layout, intake, .. } = self;
         let mut active = mem::take(&mut connections.active);
         for &slot in &active {
             if intake.is_full() {
@@ -299,61 +139,45 @@ impl Worker {
         connections.active = active;
     }
 
-    fn host(&mut self) -> (&mut Connections, Host<'_>) {
-        let Self { engine, layout, poll, connections, .. } = self;
-        (connections, Host { engine, layout, registry: poll.registry() })
-    }
-
-    #[inline(never)]
-    fn run_tasks(&mut self, queues: &[Queue]) {
-        let (connections, mut host) = self.host();
-        for queue in queues {
-            connections.run_tasks(&mut host, *queue);
-        }
-    }
-
-    fn collector(&mut self) -> Collector<'_> {
-        let Self { engine, connections, layout, .. } = self;
-        Collector { engine, connections, layout }
+    fn collector<'w>(&'w mut self, connections: &'w mut Connections) -> Collector<'w> {
+        Collector { engine: &mut self.engine, connections, layout: &mut self.layout }
     }
 
     /// Handles a bounded number of messages.
     #[inline]
-    fn receive_messages(&mut self) {
+    fn receive_messages(&mut self, connections: &mut Connections, registry: &Registry) {
         for _ in 0..turn::MAILBOX_MESSAGES {
             let Some(message) = self.engine.shared.mailboxes[self.index].receive() else { return };
             // It has a budget of its own, and may remind the worker again.
             let is_last = matches!(message, ToWorker::Aside);
-            self.receive(message);
+            self.receive(connections, registry, message);
             if is_last {
                 return;
             }
         }
     }
 
-    fn receive(&mut self, message: ToWorker) {
-        let Self { engine, connections, layout, .. } = self;
+    fn receive(&mut self, connections: &mut Connections, registry: &Registry, message: ToWorker) {
+        let Self { engine, layout, .. } = self;
         match message {
-            ToWorker::Serve(socket, port, peer) => {
-                serve(self.index, engine, connections, self.poll.registry(), socket, port, peer);
-            }
-            ToWorker::Arrived => connections.take_arrivals(engine),
+            ToWorker::Serve(accepted) => accept::serve(engine, connections, registry, accepted),
+            ToWorker::Arrived => take_arrivals(connections, engine),
             ToWorker::Layout(message) => {
-                layout.handle_message(engine, connections, self.poll.registry(), message);
+                layout.handle_message(engine, connections, registry, message);
             }
-            ToWorker::Collect(census) => self.collector().contribute(&census),
+            ToWorker::Collect(census) => self.collector(connections).contribute(&census),
             ToWorker::Adopt(cluster_view) => {
                 layout.adopt(engine, &cluster_view);
                 self.intake.batch.limit(&engine.limits);
                 if cluster_view.closes_clients {
-                    connections.close_all(engine);
+                    close_all(connections, engine);
                 }
             }
             ToWorker::ChangeOutcome { requester, outcome } => {
                 connections.send_to_task(requester.task, (requester, outcome));
             }
             ToWorker::LoggedIn { login, requester, outcome } => {
-                connections.finish_login(engine, requester, (login, outcome));
+                finish_login(connections, engine, requester, (login, outcome));
             }
             ToWorker::Notices(batch) => {
                 engine.notices.add_batch(engine.own_destination(), batch);
@@ -375,9 +199,9 @@ impl Worker {
         }
     }
 
-    fn run_housekeeping(&mut self) {
+    fn run_housekeeping(&mut self, connections: &mut Connections) {
         self.attend_aside();
-        let Self { engine, connections, layout, .. } = self;
+        let Self { engine, layout, .. } = self;
         engine.shared.turns.note(self.index);
         info::sample(engine);
         self.balancing.measure(engine, self.index);
@@ -388,9 +212,8 @@ impl Worker {
         // The signal of a waker is lost if the mailbox is full.
         connections.tasks.receive_wakes();
         engine.shared.store.settle_key_locks();
-        connections.renew_waiters(engine, layout);
-        self.acceptors.iter_mut().for_each(Acceptor::try_again);
-        connections.attend_client_pause(engine);
+        renew_waiters(connections, engine, layout);
+        attend_client_pause(connections, engine);
         layout.meet_deadlines(engine, connections);
         if let Some((_, until)) = engine.shared.clients.pause.at(engine.now) {
             self.housekeeping.next_at = self.housekeeping.next_at.min(until);
@@ -399,45 +222,141 @@ impl Worker {
         // A wake-up for published messages is lost if the mailbox is full.
         engine.publishing.set_due(true);
     }
+}
 
-    /// Stops accepting, and answers the requests that were read. Returns `true` when all are answered, or at the
-    /// deadline.
-    #[cold]
-    fn has_stopped(&mut self) -> bool {
-        let Self { engine, connections, .. } = self;
-        if self.stop_at.is_none() {
-            self.acceptors.iter_mut().for_each(|acceptor| acceptor.stop(self.poll.registry()));
-            Layout::begin_stop(connections, engine.now);
-            self.balancing = Balancing::default();
+impl Handler<Features> for Worker {
+    #[inline]
+    fn engine(&mut self) -> &mut Engine {
+        &mut self.engine
+    }
+
+    #[inline]
+    fn host<'a>(&'a mut self, registry: &'a Registry) -> Host<'a> {
+        Host { engine: &mut self.engine, layout: &mut self.layout, registry }
+    }
+
+    fn start(&mut self, registry: &Registry) -> io::Result<()> {
+        self.layout.start(&self.engine, registry)
+    }
+
+    #[inline]
+    fn before_sleep(&mut self, connections: &mut Connections, stays_awake: bool) -> Duration {
+        let has_more = self.layout.flush_passed(&mut self.engine, connections);
+        let mut timeout = if has_more || stays_awake { Duration::ZERO } else { self.idle_for(connections) };
+        if connections.service.tracer.is_some() {
+            timeout = end_traced_turn(connections, &self.engine, timeout);
         }
-        // The first call sets the deadline; later turns must not extend it.
-        let late = engine.now >= *self.stop_at.get_or_insert(engine.now.after(turn::STOP_TIMEOUT));
-        let slots: Vec<_> = connections.slab.iter().map(|(slot, _)| slot).collect();
-        for slot in slots {
-            let connection = &mut connections.slab[slot];
-            let answered =
-                connection.waiting_bytes() == 0 && !connection.has_requests() && !connection.awaits_answer();
-            if late || connection.may_close(engine.now) {
-                connections.close(engine, slot);
-            } else if connection.half_closed_since.is_none() {
-                // Bytes that are still in the kernel were not read, and are not answered.
-                connection.readable = false;
-                if answered {
-                    connections.half_close(engine, slot);
-                } else if connection.session.readiness.is_blocked() && !connection.session.closing {
-                    connections.close_behind_replies(engine, slot);
-                }
-            }
+        self.engine.end_laps(timeout);
+        timeout
+    }
+
+    /// Adopts what other threads have changed, and sends the replies whose changes are committed.
+    #[inline]
+    fn after_sleep(&mut self, connections: &mut Connections, registry: &Registry) {
+        let Self { engine, layout, .. } = self;
+        engine.begin_turn();
+        annulus_store::Patience::renew();
+        engine.begin_laps(connections.service.tracer.is_some());
+        layout.steer_clock(engine);
+        adopt_users(connections, engine);
+        // A node that has lost its role must not send the replies that it holds.
+        layout.follow_role(engine, connections, registry);
+        release_saved(connections, engine);
+    }
+
+    /// The event belongs to another node, or to a connection that was closed meanwhile.
+    #[inline]
+    fn on_event(&mut self, connections: &mut Connections, registry: &Registry, event: &Event) {
+        self.layout.handle_event(&mut self.engine, connections, registry, event);
+    }
+
+    #[inline]
+    fn after_events(&mut self, connections: &mut Connections) {
+        self.layout.receive_passed(&mut self.engine, connections);
+        charge_unread_input(connections, &mut self.engine);
+    }
+
+    #[inline]
+    fn serve(&mut self, connections: &mut Connections, registry: &Registry, events: &Events) {
+        let Self { engine, layout, intake, balancing, .. } = self;
+        if balancing.has_step() && !self.has_begun_stop {
+            balancing.advance(&mut Host { engine, layout, registry }, connections, intake);
         }
-        if !connections.slab.is_empty() || !self.layout.has_departed(connections, engine.now, late) {
+        if connections.service.tracer.is_some() {
+            serve_traced(connections, engine, layout, intake, events);
+        }
+        self.serve_active(connections);
+    }
+
+    #[inline]
+    fn after_requests(&mut self, connections: &mut Connections, registry: &Registry) {
+        self.layout.exchange(&mut self.engine, connections, registry);
+        self.receive_messages(connections, registry);
+        self.balancing.count_turn(&self.engine, connections);
+        self.layout.ask_to_commit(&mut self.engine, connections, registry);
+    }
+
+    fn on_accept(&mut self, connections: &mut Connections, registry: &Registry, accepted: Accepted) {
+        accept::place(&mut self.engine, connections, registry, accepted);
+    }
+
+    #[inline]
+    fn run_periodic(&mut self, connections: &mut Connections) {
+        if self.engine.now >= self.housekeeping.next_at {
+            self.run_housekeeping(connections);
+        }
+        if connections.service.censuses.has_work() {
+            self.collector(connections).advance();
+        }
+    }
+
+    #[inline]
+    fn end_turn(&mut self, connections: &mut Connections, registry: &Registry) {
+        if self.engine.publishing.is_due() {
+            self.engine.lap(Work::Other);
+            attend_features(connections, &mut self.host(registry));
+            self.engine.lap(Work::Delivery);
+        }
+    }
+
+    #[inline]
+    fn is_stopping(&self) -> bool {
+        self.engine.shared.run.stopping.load(Ordering::Relaxed)
+    }
+
+    fn begin_stop(&mut self, connections: &mut Connections) {
+        Layout::begin_stop(connections, self.engine.now);
+        self.balancing = Balancing::default();
+        self.has_begun_stop = true;
+    }
+
+    fn has_stopped(&mut self, connections: &mut Connections, registry: &Registry, is_late: bool) -> bool {
+        let Self { engine, layout, .. } = self;
+        if !layout.has_departed(connections, engine.now, is_late) {
             return false;
         }
         connections.cancel_tasks(engine, |_| true);
-        let has_ended = connections.cancelled_commits().next().is_none();
-        if late && !has_ended {
-            // A script that a helper runs under the locks of its shards would go on committing.
-            engine.shared.programs.kill_scripts();
+        if connections.cancelled_commits().next().is_some() {
+            if is_late {
+                // A script that a helper runs under the locks of its shards would go on committing.
+                engine.shared.programs.kill_scripts();
+            }
+            return false;
         }
-        has_ended
+        // Delayed messages to other nodes are sent before the worker ends.
+        layout.exchange(engine, connections, registry);
+        // This reports the versions of the last turn, which the lowered clock bound must cover.
+        layout.steer_clock(engine);
+        true
+    }
+}
+
+/// Closes the connections of all clients. The outcomes of their requests are unknown to them.
+fn close_all(connections: &mut Connections, engine: &Engine) {
+    take_arrivals(connections, engine);
+    let slots: Vec<usize> = connections.slab.iter().map(|(slot, _)| slot).collect();
+    tracing::warn!("closed {} client connections: this node was replaced", slots.len());
+    for slot in slots {
+        connections.close(engine, slot);
     }
 }

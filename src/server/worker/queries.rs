@@ -10,14 +10,16 @@ use crate::admin::info;
 use crate::execute::context::Context;
 use crate::execute::engine::Engine;
 use crate::execute::query::Query;
+use crate::layout::mirror::listing::list_others;
 use crate::net::output::Output;
+use crate::reactor::task::{Cancellation, Poll, Task, WhenSilent};
 use crate::shared::census::Wanted;
 use crate::shared::kills::Kill;
 use crate::shared::listing::AwaitedListing;
 use crate::shared::slow_log;
 use crate::worker::census_rounds::Merged;
 use crate::worker::killing::answer_kill;
-use crate::worker::task::{Cancellation, Poll, Task, TaskContext, WhenSilent};
+use crate::worker::service::{Features, TaskContext};
 use annulus_command::{Reply, write_resp};
 use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::passing::{KILL_CHECK_INTERVAL, KILL_WAIT_MAX};
@@ -61,7 +63,7 @@ impl QueryTask {
         if std::mem::take(&mut self.is_new)
             && let (Query::Clients(filter), Some(client)) = (&self.query, context.client())
         {
-            self.others = context.connections.list_others(context.engine, client, filter);
+            self.others = list_others(context.connections, context.engine, client, filter);
         }
         if self.others.as_ref().is_some_and(|others| !others.is_over(now)) {
             return Some(context.wait_for_worker(WaitReason::Cluster));
@@ -84,7 +86,7 @@ impl QueryTask {
     }
 
     fn join_census(&mut self, context: &mut TaskContext<'_>) {
-        let censuses = &mut context.connections.censuses;
+        let censuses = &mut context.connections.service.censuses;
         let (wanted, round) = censuses.next.get_or_insert_default();
         if !self.add_to(wanted) {
             return censuses.crowded.add(context.id);
@@ -137,7 +139,7 @@ impl QueryTask {
     }
 }
 
-impl Task for QueryTask {
+impl Task<Features> for QueryTask {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         if let Some(waits) = self.wait(context) {
             return waits;

@@ -8,16 +8,17 @@ use crate::execute::engine::Engine;
 use crate::execute::native;
 use crate::execute::replies::log_if_slow;
 use crate::layout::confirming::Confirming;
-use crate::session::ConnectionId;
+use crate::layout::mirror::waiting::runs_writes_here;
+use crate::reactor::connection::{BySession, ConnectionId};
 use crate::session::readiness::{Readiness, Until};
 use crate::session::transaction::Stage;
 use crate::shared::client_pause::Paused;
 use crate::shared::slow_log::{disk_note, majority_note, shown};
 use crate::shared::until_saved::UntilSaved;
+use crate::trace::commits::record_commit_wait;
 use crate::worker::batch::{Kind, Ran, Request};
-use crate::worker::connection::{BySession, Connection};
-use crate::worker::connections::Connections;
 use crate::worker::held_replies::{HeldReplies, HeldTurn, Waiting};
+use crate::worker::service::{Connection, Connections};
 use annulus_command::counted::{is_write, operation_name};
 use annulus_command::level::Leveled;
 use annulus_command::spec::{self, Subject};
@@ -47,7 +48,7 @@ fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
 }
 
 /// Has the replies of a connection wait for what this thread has changed or seen; returns the new entry, if any.
-fn hold<'q>(
+fn enqueue<'q>(
     queue: &'q mut UntilSaved<HeldTurn>,
     confirming: &mut Confirming,
     engine: &Engine,
@@ -67,184 +68,215 @@ fn hold<'q>(
     Some(queue.push(*unsaved, HeldTurn { client, requests: None }))
 }
 
-impl Connections {
-    /// Has the replies to the requests that have just run wait for what they have changed or seen. `stopped_at` is the
-    /// offset of the first one that did not run.
-    #[inline]
-    pub(super) fn hold_requests(&mut self, engine: &mut Engine, ran: &Ran<'_>, stopped_at: Option<usize>) {
-        if engine.shared.store.journal().is_on() {
-            self.hold_and_time(engine, ran, stopped_at);
-        }
+/// Has the replies to the requests that have just run wait for what they have changed or seen. `stopped_at` is the
+/// offset of the first one that did not run.
+#[inline]
+pub(super) fn hold_requests(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    ran: &Ran<'_>,
+    stopped_at: Option<usize>,
+) {
+    if engine.shared.store.journal().is_on() {
+        hold_and_time(connections, engine, ran, stopped_at);
     }
+}
 
-    #[inline(never)]
-    fn hold_and_time(&mut self, engine: &mut Engine, ran: &Ran<'_>, stopped_at: Option<usize>) {
-        let logged = engine.slow_log.take_new(self.slab[ran.slot].peer);
-        self.confirming.confirm(engine, &mut self.slab[ran.slot].session, ran.slot);
-        let HeldReplies { queue, counted, keys } = &mut self.held;
-        let Some(held) = hold(queue, &mut self.confirming, engine, &mut self.slab[ran.slot], ran.slot) else {
-            return engine.recorder.note_sent();
-        };
-        let others = counted.len();
-        engine.recorder.take_held(|requests| counted.push_back(requests));
-        let requests = ran.batch.requests[ran.requests.clone()].iter();
-        let requests = requests.take_while(|request| stopped_at.is_none_or(|at| request.start < at));
-        let mut all = requests.filter_map(|request| described(ran, request)).peekable();
-        let first = all.peek().copied();
-        let about = all.find(|(operation, _)| is_write(*operation)).or(first);
-        keys.extend(about.map_or(&[][..], |(_, key)| &key[..key.len().min(SLOW_ARGUMENT_BYTES_MAX)]));
-        held.requests = Some(Waiting {
-            read_at: engine.now,
-            held_at: engine.time.now(),
-            counted: counted.len() - others,
-            logged,
-            about: about.map(|(operation, key)| (operation, key.len())),
-        });
-    }
+#[inline(never)]
+fn hold_and_time(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    ran: &Ran<'_>,
+    stopped_at: Option<usize>,
+) {
+    let logged = engine.slow_log.take_new(connections.slab[ran.slot].peer);
+    connections.service.confirming.confirm(engine, &mut connections.slab[ran.slot].session, ran.slot);
+    let HeldReplies { queue, counted, keys } = &mut connections.service.held;
+    let Some(held) = enqueue(
+        queue,
+        &mut connections.service.confirming,
+        engine,
+        &mut connections.slab[ran.slot],
+        ran.slot,
+    ) else {
+        return engine.recorder.note_sent();
+    };
+    let others = counted.len();
+    engine.recorder.take_held(|requests| counted.push_back(requests));
+    let requests = ran.batch.requests[ran.requests.clone()].iter();
+    let requests = requests.take_while(|request| stopped_at.is_none_or(|at| request.start < at));
+    let mut all = requests.filter_map(|request| described(ran, request)).peekable();
+    let first = all.peek().copied();
+    let about = all.find(|(operation, _)| is_write(*operation)).or(first);
+    keys.extend(about.map_or(&[][..], |(_, key)| &key[..key.len().min(SLOW_ARGUMENT_BYTES_MAX)]));
+    held.requests = Some(Waiting {
+        read_at: engine.now,
+        held_at: engine.time.now(),
+        counted: counted.len() - others,
+        logged,
+        about: about.map(|(operation, key)| (operation, key.len())),
+    });
+}
 
-    /// Has the replies of a connection wait for what this thread has changed or seen since the last call.
-    #[inline]
-    pub(crate) fn hold(&mut self, engine: &Engine, slot: usize) {
-        if engine.shared.store.journal().is_on() {
-            hold(&mut self.held.queue, &mut self.confirming, engine, &mut self.slab[slot], slot);
-        }
+/// Has the replies of a connection wait for what this thread has changed or seen since the last call.
+#[inline]
+pub(crate) fn hold_replies(connections: &mut Connections, engine: &Engine, slot: usize) {
+    if engine.shared.store.journal().is_on() {
+        enqueue(
+            &mut connections.service.held.queue,
+            &mut connections.service.confirming,
+            engine,
+            &mut connections.slab[slot],
+            slot,
+        );
     }
+}
 
-    /// Has a connection with held replies wait for the disk, if more of them would take too much memory. The client is
-    /// not at fault, so nothing is read ahead or refused.
-    #[inline(never)]
-    pub(super) fn bound_held(&mut self, engine: &Engine, slot: usize) {
-        let connection = &mut self.slab[slot];
-        let is_crowded =
-            self.held.queue.len() >= HELD_TURNS_MAX || engine.shared.store.journal().is_crowded();
-        if (is_crowded || connection.is_full(&engine.limits)) && !connection.session.readiness.waits() {
-            connection.session.readiness.wait(Readiness::BehindReplies(Until::Committed));
-        }
+/// Has a connection with held replies wait for the disk, if more of them would take too much memory. The client is
+/// not at fault, so nothing is read ahead or refused.
+#[inline(never)]
+pub(super) fn bound_held(connections: &mut Connections, engine: &Engine, slot: usize) {
+    let connection = &mut connections.slab[slot];
+    let is_crowded =
+        connections.service.held.queue.len() >= HELD_TURNS_MAX || engine.shared.store.journal().is_crowded();
+    if (is_crowded || connection.is_full(&engine.limits)) && !connection.session.readiness.waits() {
+        connection.session.readiness.wait(Readiness::BehindReplies(Until::Committed));
     }
+}
 
-    /// While the journal is crowded, leaves the first long write and all later requests until the next commit. While
-    /// it is behind, a write of any length waits. Returns the offset of that write; the requests end at `end`.
-    #[cold]
-    pub(super) fn hold_back_writes(
-        &mut self,
-        engine: &Engine,
-        ran: &mut Ran<'_>,
-        end: usize,
-    ) -> Option<usize> {
-        seeded_bug!(BurstRefused => return None);
-        let journal = engine.shared.store.journal();
-        let session = &self.slab[ran.slot].session;
-        // The rest of an EXEC has run already, and replicas have bounds of their own.
-        if !engine.has_all_keys || !session.is_authenticated() || session.stage() == Stage::Replying {
-            return None;
-        }
-        let requests = &ran.batch.requests[ran.requests.clone()];
-        let ends = requests.iter().skip(1).map(|next| next.start).chain([end]);
-        let must_wait = |(request, end): (&Request, usize)| {
-            (journal.is_behind() || end - request.start >= LONG_VALUE_BYTES_MIN)
-                && ran.weakest_pause(&engine.shared, session, request) == Some(Paused::Writes)
-        };
-        let at = requests.iter().zip(ends).position(must_wait)?;
-        if !self.runs_writes_here(ran.slot) {
-            return None;
-        }
-        // The connection is then held, and so [`Self::bound_held`] has it wait.
-        journal.wait_for(journal.last());
-        ran.requests.end = ran.requests.start + at;
-        Some(requests[at].start)
+/// While the journal is crowded, leaves the first long write and all later requests until the next commit. While
+/// it is behind, a write of any length waits. Returns the offset of that write; the requests end at `end`.
+#[cold]
+pub(super) fn hold_back_writes(
+    connections: &mut Connections,
+    engine: &Engine,
+    ran: &mut Ran<'_>,
+    end: usize,
+) -> Option<usize> {
+    seeded_bug!(BurstRefused => return None);
+    let journal = engine.shared.store.journal();
+    let session = &connections.slab[ran.slot].session;
+    // The rest of an EXEC has run already, and replicas have bounds of their own.
+    if !engine.has_all_keys || !session.is_authenticated() || session.stage() == Stage::Replying {
+        return None;
     }
+    let requests = &ran.batch.requests[ran.requests.clone()];
+    let ends = requests.iter().skip(1).map(|next| next.start).chain([end]);
+    let must_wait = |(request, end): (&Request, usize)| {
+        (journal.is_behind() || end - request.start >= LONG_VALUE_BYTES_MIN)
+            && ran.weakest_pause(&engine.shared, session, request) == Some(Paused::Writes)
+    };
+    let at = requests.iter().zip(ends).position(must_wait)?;
+    if !runs_writes_here(connections, ran.slot) {
+        return None;
+    }
+    // The connection is then held, and so [`bound_held`] has it wait.
+    journal.wait_for(journal.last());
+    ran.requests.end = ran.requests.start + at;
+    Some(requests[at].start)
+}
 
-    /// Records the latency of a request that has ended in a later turn than the one in which it `arrived`. If its reply
-    /// waits for the disk, the latency ends with that wait.
-    pub(super) fn record_late(
-        &mut self,
-        engine: &mut Engine,
-        client: ConnectionId,
-        operation: u16,
-        arrived: Timestamp,
-    ) {
-        let (now, HeldReplies { queue, counted, .. }) = (engine.time.now(), &mut self.held);
-        let unsaved = self.slab.client(client).map_or(0, |it| it.unsaved);
-        if unsaved == 0 {
-            let replicas_ns = now.nanos_since(arrived);
-            let timing = Timing { queue_ns: 0, local_ns: replicas_ns, replicas_ns, disk_ns: 0, flush_ns: 0 };
-            return engine.recorder.record_many(operation, None, &timing, 1);
-        }
-        counted.push_back(HeldRequests { operation, count: 1, at_one: 0 });
-        let requests =
-            Some(Waiting { read_at: arrived, held_at: now, counted: 1, logged: 0..0, about: None });
-        queue.push(unsaved, HeldTurn { client, requests });
+/// Records the latency of a request that has ended in a later turn than the one in which it `arrived`. If its reply
+/// waits for the disk, the latency ends with that wait.
+pub(super) fn record_late(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    operation: u16,
+    arrived: Timestamp,
+) {
+    let (now, HeldReplies { queue, counted, .. }) = (engine.time.now(), &mut connections.service.held);
+    let unsaved = connections.slab.client(client).map_or(0, |it| it.unsaved);
+    if unsaved == 0 {
+        let replicas_ns = now.nanos_since(arrived);
+        let timing = Timing { queue_ns: 0, local_ns: replicas_ns, replicas_ns, disk_ns: 0, flush_ns: 0 };
+        return engine.recorder.record_many(operation, None, &timing, 1);
     }
+    counted.push_back(HeldRequests { operation, count: 1, at_one: 0 });
+    let requests = Some(Waiting { read_at: arrived, held_at: now, counted: 1, logged: 0..0, about: None });
+    queue.push(unsaved, HeldTurn { client, requests });
+}
 
-    /// Sends the replies that need not wait any more.
-    #[inline]
-    pub(crate) fn release_saved(&mut self, engine: &mut Engine) {
-        while let Some((group, held)) = self.held.queue.pop_saved(engine.shared.store.journal()) {
-            self.release(engine, group, held);
-        }
+/// Sends the replies that need not wait any more.
+#[inline]
+pub(crate) fn release_saved(connections: &mut Connections, engine: &mut Engine) {
+    while let Some((group, held)) = connections.service.held.queue.pop_saved(engine.shared.store.journal()) {
+        release(connections, engine, group, held);
     }
+}
 
-    #[inline(never)]
-    fn release(&mut self, engine: &mut Engine, group: u64, HeldTurn { client, requests }: HeldTurn) {
-        if let Some(requests) = &requests {
-            self.log_wait(engine, self.slab.client(client).map(|_| client.slot), requests);
-            self.record_commit_wait(engine, client, group, requests.held_at);
-        }
-        self.confirming.record_commit(client, group, engine.now);
-        self.release_output(engine, client);
-        let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
-        let (ran_ns, waited_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
-        let disk_ns = if engine.shared.commits_by_majority() { 0 } else { waited_ns };
-        let flush_ns = engine.time.now().nanos_since(engine.now);
-        let timing = Timing {
-            queue_ns: 0,
-            local_ns: ran_ns,
-            replicas_ns: ran_ns + waited_ns - disk_ns,
-            disk_ns,
-            flush_ns,
-        };
-        self.held
-            .counted
-            .drain(..counted)
-            .for_each(|requests| engine.recorder.record_held(requests, &timing));
+#[inline(never)]
+fn release(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    group: u64,
+    HeldTurn { client, requests }: HeldTurn,
+) {
+    if let Some(requests) = &requests {
+        log_wait(connections, engine, connections.slab.client(client).map(|_| client.slot), requests);
+        record_commit_wait(connections, engine, client, group, requests.held_at);
     }
+    connections.service.confirming.record_commit(client, group, engine.now);
+    release_output(connections, engine, client);
+    let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
+    let (ran_ns, waited_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
+    let disk_ns = if engine.shared.commits_by_majority() { 0 } else { waited_ns };
+    let flush_ns = engine.time.now().nanos_since(engine.now);
+    let timing = Timing {
+        queue_ns: 0,
+        local_ns: ran_ns,
+        replicas_ns: ran_ns + waited_ns - disk_ns,
+        disk_ns,
+        flush_ns,
+    };
+    connections
+        .service
+        .held
+        .counted
+        .drain(..counted)
+        .for_each(|requests| engine.recorder.record_held(requests, &timing));
+}
 
-    /// Sends the replies of a connection whose groups are saved, in one write.
-    pub(crate) fn release_output(&mut self, engine: &mut Engine, client: ConnectionId) {
-        let saved = self.confirming.released(client, engine.shared.store.journal().saved());
-        self.release_until(engine, client, saved);
-    }
+/// Sends the replies of a connection whose groups are saved, in one write.
+pub(crate) fn release_output(connections: &mut Connections, engine: &mut Engine, client: ConnectionId) {
+    let saved = connections.service.confirming.released(client, engine.shared.store.journal().saved());
+    release_until(connections, engine, client, saved);
+}
 
-    /// Sends those that wait for groups up to `saved`.
-    pub(crate) fn release_until(&mut self, engine: &mut Engine, client: ConnectionId, saved: u64) {
-        let Some(connection) = self.slab.client_mut(client).filter(|it| it.unsaved > 0) else { return };
-        connection.output.iter_mut().for_each(|output| output.release(saved));
-        if connection.unsaved <= saved {
-            connection.unsaved = 0;
-        }
-        if connection.session.readiness.is_behind_commit() {
-            connection.session.readiness = Readiness::Ready;
-        }
-        self.write(engine, client.slot);
-        self.settle(engine, client.slot);
+/// Sends those that wait for groups up to `saved`.
+pub(crate) fn release_until(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    saved: u64,
+) {
+    let Some(connection) = connections.slab.client_mut(client).filter(|it| it.unsaved > 0) else { return };
+    connection.output.iter_mut().for_each(|output| output.release(saved));
+    if connection.unsaved <= saved {
+        connection.unsaved = 0;
     }
+    if connection.session.readiness.is_behind_commit() {
+        connection.session.readiness = Readiness::Ready;
+    }
+    connections.write(engine, client.slot);
+    connections.settle(engine, client.slot);
+}
 
-    /// Adds the wait to the slow log: to the entries of these requests, or as one entry for all of them.
-    fn log_wait(&mut self, engine: &mut Engine, slot: Option<usize>, requests: &Waiting) {
-        let disk_us = engine.now.nanos_since(requests.held_at) / 1000;
-        let note = if engine.shared.commits_by_majority() { majority_note } else { disk_note };
-        engine.slow_log.add_wait(requests.logged.clone(), disk_us, note);
-        let Some((operation, key_bytes)) = requests.about else { return };
-        let key = self.held.keys.drain(..key_bytes.min(SLOW_ARGUMENT_BYTES_MAX));
-        let Some(client) = slot.filter(|_| requests.logged.is_empty()).map(|slot| &self.slab[slot]) else {
-            return;
-        };
-        let words = || {
-            let (name, key) = (operation_name(operation.into()), shown(&key.collect::<Vec<u8>>(), key_bytes));
-            [name.into(), key, note(disk_us)].into_iter().filter(|word| !word.is_empty()).collect()
-        };
-        engine.peer = client.peer;
-        log_if_slow(engine, &client.session, operation, disk_us, words);
-        engine.slow_log.close();
-    }
+/// Adds the wait to the slow log: to the entries of these requests, or as one entry for all of them.
+fn log_wait(connections: &mut Connections, engine: &mut Engine, slot: Option<usize>, requests: &Waiting) {
+    let disk_us = engine.now.nanos_since(requests.held_at) / 1000;
+    let note = if engine.shared.commits_by_majority() { majority_note } else { disk_note };
+    engine.slow_log.add_wait(requests.logged.clone(), disk_us, note);
+    let Some((operation, key_bytes)) = requests.about else { return };
+    let key = connections.service.held.keys.drain(..key_bytes.min(SLOW_ARGUMENT_BYTES_MAX));
+    let Some(client) = slot.filter(|_| requests.logged.is_empty()).map(|slot| &connections.slab[slot]) else {
+        return;
+    };
+    let words = || {
+        let (name, key) = (operation_name(operation.into()), shown(&key.collect::<Vec<u8>>(), key_bytes));
+        [name.into(), key, note(disk_us)].into_iter().filter(|word| !word.is_empty()).collect()
+    };
+    engine.peer = client.peer;
+    log_if_slow(engine, &client.session, operation, disk_us, words);
+    engine.slow_log.close();
 }

@@ -12,12 +12,13 @@ use crate::execute::programs::run_series;
 use crate::execute::replies::log_if_slow;
 use crate::execute::stop::{Obstacle, Stop};
 use crate::net::output::Output;
+use crate::reactor::task::{Poll, Task};
 use crate::session::Session;
 use crate::shared::Shared;
 use crate::shared::slow_log::excerpt;
 use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::dispatch::time_request;
-use crate::worker::task::{Poll, Spawn, Task, TaskContext};
+use crate::worker::service::{Features, Spawn, TaskContext};
 use annulus_command::spec::{CommandId, entry};
 use annulus_core::config::program::TRIES_ON_WORKER_MAX;
 use annulus_core::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
@@ -41,7 +42,7 @@ struct ShardWait {
     has_yielded: bool,
 }
 
-impl Task for ShardWait {
+impl Task<Features> for ShardWait {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         if std::mem::replace(&mut self.has_yielded, true) {
             return Poll::Done;

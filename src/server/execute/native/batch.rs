@@ -15,7 +15,7 @@ use crate::execute::replies::fail;
 use crate::execute::stop::{Obstacle, Stop};
 use crate::net::output::{Mark, Output};
 use crate::worker::command_task::CommandTask;
-use crate::worker::task::Spawn;
+use crate::worker::service::Spawn;
 use annulus_command::counted::operation_of;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::config::turn::BATCH_KEYS_AHEAD;

@@ -13,19 +13,24 @@ use mio::Token;
 
 use super::tolerate_full_buffers;
 use crate::execute::engine::Engine;
+use crate::layout::mirror::kills::{catch_up_on_kills, has_escaped_kill, last_answered_kill};
+use crate::layout::mirror::resuming::resume_session;
+use crate::layout::mirror::trunks::{add_trunk, next_trunk_token};
 use crate::layout::passage::{Inbound, Passage, Side, Trunk};
 use crate::machine::sockets::Registry;
 use crate::net::stream::Stream;
-use crate::net::transport::Transport;
+use crate::net::trunk::Transport;
+use crate::reactor::connection::{BOTH_WAYS, FIRST_CONNECTION, Received};
 use crate::session::binding::Binding;
 use crate::session::moved::MovedSession;
 use crate::session::passed::Credentials;
 use crate::session::readiness::Readiness;
 use crate::shared::mirror::WorkerRole;
 use crate::shared::trunk_places::TrunkPlace;
-use crate::worker::accept::{BOTH_WAYS, FIRST_CONNECTION, connections_max_for, host_of};
-use crate::worker::connection::{Connection, Received};
-use crate::worker::connections::{Connections, refuse_connection};
+use crate::trace::attend::begin_trace;
+use crate::worker::accept::{connections_max_for, host_of};
+use crate::worker::client::{begin_session, credentials, new_connection, refuse_connection};
+use crate::worker::service::{Attachment, Connection, Connections};
 use annulus_cluster::link::{Breach, HeldLease};
 use annulus_command::CommandError;
 use annulus_command::users::DEFAULT_USER;
@@ -35,202 +40,225 @@ use annulus_core::protocol::passed_session::{PassedConnection, decode_session, e
 use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
 use annulus_core::types::Timestamp;
 
-impl Connections {
-    /// Serves one client of a ring's node, or of a follower before protocol 24. It is counted for this worker.
-    #[cold]
-    pub(in crate::layout) fn serve_passed(
-        &mut self,
-        engine: &mut Engine,
-        registry: &Registry,
-        mut stream: Stream,
-    ) {
-        let slot = self.slab.vacant_key();
-        if let Err(error) = registry.register(stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS) {
-            tracing::warn!(%error, "cannot serve a connection");
-            engine.shared.clients.loads[self.index].fetch_sub(1, Ordering::Relaxed);
+/// Serves one client of a ring's node, or of a follower before protocol 24. It is counted for this worker.
+#[cold]
+pub(in crate::layout) fn serve_passed(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    registry: &Registry,
+    mut stream: Stream,
+) {
+    let slot = connections.slab.vacant_key();
+    if let Err(error) = registry.register(stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS) {
+        tracing::warn!(%error, "cannot serve a connection");
+        engine.shared.clients.loads[connections.index].fetch_sub(1, Ordering::Relaxed);
+        return;
+    }
+    tolerate_full_buffers(&mut stream);
+    let follower = stream.socket().peer_addr().ok();
+    await_session(
+        connections,
+        engine,
+        Transport::Socket(stream),
+        follower,
+        connections.service.passing.last_kill,
+    );
+    connections.queue(slot);
+}
+
+/// Serves a trunk that was welcomed.
+#[cold]
+pub(in crate::layout) fn serve_trunk(
+    connections: &mut Connections,
+    registry: &Registry,
+    (mut stream, follower): (Stream, Handshake),
+    place: TrunkPlace,
+) {
+    if let Err(error) = registry.register(stream.socket(), next_trunk_token(connections), BOTH_WAYS) {
+        return tracing::warn!(%error, "cannot serve a connection");
+    }
+    let inbound = Inbound {
+        follower,
+        is_present: true,
+        knock: None,
+        lease: HeldLease::default(),
+        gathers: 0,
+        gathered: None,
+        listings: VecDeque::new(),
+        is_monitored: false,
+        idle_timeout_s: None,
+        used_until: Timestamp::default(),
+        _place: place,
+    };
+    add_trunk(connections, stream, Side::Primary(inbound));
+}
+
+/// On the primary's end of a trunk, renews the lease and answers a knock. A process that has lost its place in the
+/// cluster gets only the replies for the clients that it has.
+pub(super) fn attend_follower(connections: &mut Connections, engine: &Engine, key: usize) {
+    catch_up_on_kills(connections, engine);
+    let gathers =
+        if let WorkerRole::Gathers(term) = connections.service.passing.role { Some(term) } else { None };
+    let serves = (connections.service.passing.serves() || gathers.is_some())
+        && !engine.shared.run.stopping.load(Ordering::Relaxed);
+    let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } =
+        &mut connections.service.passing.trunks[key]
+    else {
+        return;
+    };
+    if !end.multiplexer().is_empty() {
+        inbound.used_until = engine.now.after(ENDING_MAX);
+    }
+    if inbound.lease.poll_probe(engine.now) {
+        let Handshake { node, process_id, .. } = inbound.follower;
+        inbound.is_present = engine.shared.cluster.as_ref().is_some_and(|cluster| {
+            cluster.snapshot().topology.nodes.get(&node).is_some_and(|it| it.process_id == process_id)
+        });
+        if inbound.is_present {
+            end.send(&TrunkFrame::Probe(engine.now));
+        }
+    }
+    if let Some(knock) = inbound.knock.take_if(|_| serves && inbound.is_present) {
+        end.send(&TrunkFrame::Admit(knock));
+    }
+    if let Some(term) = gathers.filter(|term| std::mem::replace(&mut inbound.gathers, *term) != *term) {
+        end.send(&TrunkFrame::Gather(term));
+    }
+}
+
+/// Serves the client of a circuit that a follower has opened, for a session that is new or `has_moved`.
+pub(super) fn serve_circuit(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    (key, id): (usize, CircuitId),
+    has_moved: bool,
+) -> Result<(), Breach> {
+    let (Trunk { end, peer, side, .. }, slot) =
+        (&connections.service.passing.trunks[key], connections.slab.vacant_key());
+    let circuit = end.accept(id, slot)?;
+    if matches!(side, Side::Primary(inbound) if inbound.is_present) {
+        engine.shared.clients.passed.fetch_add(1, Ordering::Relaxed);
+        engine.shared.clients.loads[connections.index].fetch_add(1, Ordering::Relaxed);
+        await_session(
+            connections,
+            engine,
+            Transport::Circuit(circuit),
+            *peer,
+            last_answered_kill(connections, key),
+        );
+        if has_moved {
+            connections.slab[slot].attachment.passage = Some(Box::new(Passage::Resuming));
+        }
+    }
+    Ok(())
+}
+
+fn await_session(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    transport: Transport,
+    follower: Option<SocketAddr>,
+    last_kill: u64,
+) {
+    engine.recorder.totals.connections_accepted += 1;
+    let mut session = engine.new_session(Binding::Relayed);
+    session.readiness.wait(Readiness::AwaitsSession);
+    let connection = new_connection(transport, follower, session, engine.now);
+    let passage = Some(Passage::arrived(last_kill));
+    connections.slab.insert(Connection {
+        attachment: Attachment { passage, pending_replies: None },
+        readable: true,
+        is_told_of_room: true,
+        ..connection
+    });
+}
+
+/// Reads the session that precedes a client's bytes, and continues it when it is complete.
+pub(super) fn receive_session(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    space: &mut [u8],
+) {
+    let connection = &mut connections.slab[slot];
+    let has_moved = matches!(connection.attachment.passage.as_deref(), Some(Passage::Resuming));
+    let is_incomplete = |input: &[u8]| match has_moved {
+        true => MovedSession::length(input).is_none(),
+        false => matches!(decode_session(input), Ok(None)),
+    };
+    while connection.readable && is_incomplete(connection.input.bytes()) {
+        let Received::Bytes(count) = connection.receive(space) else {
+            connection.broken = true;
             return;
-        }
-        tolerate_full_buffers(&mut stream);
-        let follower = stream.socket().peer_addr().ok();
-        self.await_session(engine, Transport::Socket(stream), follower, self.passing.last_kill);
-        self.queue(slot);
-    }
-
-    /// Serves a trunk that was welcomed.
-    #[cold]
-    pub(in crate::layout) fn serve_trunk(
-        &mut self,
-        registry: &Registry,
-        (mut stream, follower): (Stream, Handshake),
-        place: TrunkPlace,
-    ) {
-        if let Err(error) = registry.register(stream.socket(), self.next_trunk_token(), BOTH_WAYS) {
-            return tracing::warn!(%error, "cannot serve a connection");
-        }
-        let inbound = Inbound {
-            follower,
-            is_present: true,
-            knock: None,
-            lease: HeldLease::default(),
-            gathers: 0,
-            gathered: None,
-            listings: VecDeque::new(),
-            is_monitored: false,
-            idle_timeout_s: None,
-            used_until: Timestamp::default(),
-            _place: place,
         };
-        self.add_trunk(stream, Side::Primary(inbound));
+        engine.recorder.totals.bytes_read += count as u64;
+        connection.input.extend(&space[..count]);
     }
-
-    /// On the primary's end of a trunk, renews the lease and answers a knock. A process that has lost its place in the
-    /// cluster gets only the replies for the clients that it has.
-    pub(super) fn attend_follower(&mut self, engine: &Engine, key: usize) {
-        self.catch_up_on_kills(engine);
-        let gathers = if let WorkerRole::Gathers(term) = self.passing.role { Some(term) } else { None };
-        let serves = (self.passing.serves() || gathers.is_some())
-            && !engine.shared.run.stopping.load(Ordering::Relaxed);
-        let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } = &mut self.passing.trunks[key]
-        else {
-            return;
-        };
-        if !end.multiplexer().is_empty() {
-            inbound.used_until = engine.now.after(ENDING_MAX);
-        }
-        if inbound.lease.poll_probe(engine.now) {
-            let Handshake { node, process_id, .. } = inbound.follower;
-            inbound.is_present = engine.shared.cluster.as_ref().is_some_and(|cluster| {
-                cluster.snapshot().topology.nodes.get(&node).is_some_and(|it| it.process_id == process_id)
-            });
-            if inbound.is_present {
-                end.send(&TrunkFrame::Probe(engine.now));
-            }
-        }
-        if let Some(knock) = inbound.knock.take_if(|_| serves && inbound.is_present) {
-            end.send(&TrunkFrame::Admit(knock));
-        }
-        if let Some(term) = gathers.filter(|term| std::mem::replace(&mut inbound.gathers, *term) != *term) {
-            end.send(&TrunkFrame::Gather(term));
+    let has_arrived = match has_moved {
+        _ if is_incomplete(connection.input.bytes()) => Ok(false),
+        true => receive_moved(connections, engine, slot),
+        false => receive_passed(connections, engine, slot),
+    };
+    let connection = &mut connections.slab[slot];
+    match has_arrived {
+        Ok(true) => {}
+        Ok(false) => connection.broken |= connection.finished || connection.session.closing,
+        Err(why) => {
+            connection.broken = true;
+            connections.note_cut(engine, slot, &why);
         }
     }
+}
 
-    /// Serves the client of a circuit that a follower has opened, for a session that is new or `has_moved`.
-    pub(super) fn serve_circuit(
-        &mut self,
-        engine: &mut Engine,
-        (key, id): (usize, CircuitId),
-        has_moved: bool,
-    ) -> Result<(), Breach> {
-        let (Trunk { end, peer, side, .. }, slot) = (&self.passing.trunks[key], self.slab.vacant_key());
-        let circuit = end.accept(id, slot)?;
-        if matches!(side, Side::Primary(inbound) if inbound.is_present) {
-            engine.shared.clients.passed.fetch_add(1, Ordering::Relaxed);
-            engine.shared.clients.loads[self.index].fetch_add(1, Ordering::Relaxed);
-            self.await_session(engine, Transport::Circuit(circuit), *peer, self.last_answered_kill(key));
-            if has_moved {
-                self.slab[slot].passage = Some(Box::new(Passage::Resuming));
-            }
-        }
-        Ok(())
+/// Continues the complete session at the beginning of the input. Returns `false` if that has to wait, or why the
+/// connection must be closed.
+fn receive_passed(connections: &mut Connections, engine: &mut Engine, slot: usize) -> Result<bool, String> {
+    if !knows_user(engine, connections.slab[slot].input.bytes()) {
+        return Ok(false);
     }
+    let connection = &mut connections.slab[slot];
+    let mut input = connection.take_input();
+    input.use_up(continue_passed(connection, engine, input.bytes())?);
+    connection.input = input;
+    admit_passed(connections, engine, slot);
+    Ok(true)
+}
 
-    fn await_session(
-        &mut self,
-        engine: &mut Engine,
-        transport: Transport,
-        follower: Option<SocketAddr>,
-        last_kill: u64,
-    ) {
-        engine.recorder.totals.connections_accepted += 1;
-        let mut session = engine.new_session(Binding::Relayed);
-        session.readiness.wait(Readiness::AwaitsSession);
-        let connection = Connection::new(transport, follower, session, engine.now);
-        let passage = Some(Passage::arrived(last_kill));
-        self.slab.insert(Connection { passage, readable: true, is_told_of_room: true, ..connection });
+/// The same for a session that has moved.
+fn receive_moved(connections: &mut Connections, engine: &mut Engine, slot: usize) -> Result<bool, String> {
+    let input = connections.slab[slot].input.bytes();
+    let length = MovedSession::length(input).unwrap_or_default();
+    let (moved, _) = MovedSession::decode(&input[..length]).ok_or("its follower sent no session")?;
+    if !knows_user(engine, &moved.passed) {
+        return Ok(false);
     }
-
-    /// Reads the session that precedes a client's bytes, and continues it when it is complete.
-    pub(super) fn receive_session(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
-        let connection = &mut self.slab[slot];
-        let has_moved = matches!(connection.passage.as_deref(), Some(Passage::Resuming));
-        let is_incomplete = |input: &[u8]| match has_moved {
-            true => MovedSession::length(input).is_none(),
-            false => matches!(decode_session(input), Ok(None)),
-        };
-        while connection.readable && is_incomplete(connection.input.bytes()) {
-            let Received::Bytes(count) = connection.receive(space) else {
-                connection.broken = true;
-                return;
-            };
-            engine.recorder.totals.bytes_read += count as u64;
-            connection.input.extend(&space[..count]);
-        }
-        let has_arrived = match has_moved {
-            _ if is_incomplete(connection.input.bytes()) => Ok(false),
-            true => self.receive_moved(engine, slot),
-            false => self.receive_passed(engine, slot),
-        };
-        let connection = &mut self.slab[slot];
-        match has_arrived {
-            Ok(true) => {}
-            Ok(false) => connection.broken |= connection.finished || connection.session.closing,
-            Err(why) => {
-                connection.broken = true;
-                self.note_cut(engine, slot, &why);
-            }
-        }
+    connections.slab[slot].input.use_up(length);
+    connections.slab[slot].attachment.passage = Some(Passage::arrived(connections.service.passing.last_kill));
+    resume_session(connections, engine, slot, moved);
+    if engine.shared.traces.is_on() {
+        begin_trace(connections, engine, slot);
     }
+    Ok(true)
+}
 
-    /// Continues the complete session at the beginning of the input. Returns `false` if that has to wait, or why the
-    /// connection must be closed.
-    fn receive_passed(&mut self, engine: &mut Engine, slot: usize) -> Result<bool, String> {
-        if !knows_user(engine, self.slab[slot].input.bytes()) {
-            return Ok(false);
-        }
-        let connection = &mut self.slab[slot];
-        let mut input = connection.take_input();
-        input.use_up(connection.continue_passed(engine, input.bytes())?);
-        connection.input = input;
-        self.admit_passed(engine, slot);
-        Ok(true)
-    }
-
-    /// The same for a session that has moved.
-    fn receive_moved(&mut self, engine: &mut Engine, slot: usize) -> Result<bool, String> {
-        let input = self.slab[slot].input.bytes();
-        let length = MovedSession::length(input).unwrap_or_default();
-        let (moved, _) = MovedSession::decode(&input[..length]).ok_or("its follower sent no session")?;
-        if !knows_user(engine, &moved.passed) {
-            return Ok(false);
-        }
-        self.slab[slot].input.use_up(length);
-        self.slab[slot].passage = Some(Passage::arrived(self.passing.last_kill));
-        self.resume(engine, slot, moved);
-        if engine.shared.traces.is_on() {
-            self.trace(engine, slot);
-        }
-        Ok(true)
-    }
-
-    /// Holds a client that is now known to the kills on its way, and to the limit of connections if it takes a socket.
-    fn admit_passed(&mut self, engine: &mut Engine, slot: usize) {
-        let (peer, protocol) = (self.slab[slot].peer, self.slab[slot].session.protocol);
-        if let Some(Passage::Arrived { last_kill, .. }) = self.slab[slot].passage.as_deref()
-            && self.has_escaped_kill(engine, slot, *last_kill)
-        {
-            self.slab[slot].broken = true;
-        } else if self.slab[slot].stream.own().is_some()
-            && engine.shared.clients.own_count()
-                > connections_max_for(engine.shared.settings.connections_max(), host_of(peer))
-        {
-            engine.recorder.totals.connections_refused += 1;
-            self.slab[slot].session.closing = true;
-            let mut output = self.take_output(slot);
-            refuse_connection(protocol, &CommandError::TooManyClients, output.bytes());
-            self.send_unless_held(engine, slot, output);
-        } else if engine.shared.traces.is_on() {
-            self.trace(engine, slot);
-        }
+/// Holds a client that is now known to the kills on its way, and to the limit of connections if it takes a socket.
+fn admit_passed(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+    let (peer, protocol) = (connections.slab[slot].peer, connections.slab[slot].session.protocol);
+    if let Some(Passage::Arrived { last_kill, .. }) = connections.slab[slot].attachment.passage.as_deref()
+        && has_escaped_kill(connections, engine, slot, *last_kill)
+    {
+        connections.slab[slot].broken = true;
+    } else if connections.slab[slot].stream.own().is_some()
+        && engine.shared.clients.own_count()
+            > connections_max_for(engine.shared.settings.connections_max(), host_of(peer))
+    {
+        engine.recorder.totals.connections_refused += 1;
+        connections.slab[slot].session.closing = true;
+        let mut output = connections.take_output(slot);
+        refuse_connection(protocol, &CommandError::TooManyClients, output.bytes());
+        connections.send_unless_held(engine, slot, output);
+    } else if engine.shared.traces.is_on() {
+        begin_trace(connections, engine, slot);
     }
 }
 
@@ -248,48 +276,48 @@ impl Passage {
     }
 }
 
-impl Connection {
-    /// Encodes its session for another node. It must be authenticated, and between two commands.
-    pub(super) fn encode_passed(&self, engine: &Engine) -> Vec<u8> {
-        let details = &self.session.details;
-        let [_, local] = engine.shared.clients.ends_of(self.peer, details.local.as_deref());
-        let is_idle = !self.session.readiness.waits() && self.input.is_empty();
-        let connection = PassedConnection {
-            local: &local,
-            descriptor: details.descriptor,
-            age: details.age(engine.now),
-            idle: Duration::from_nanos(if is_idle { engine.now.nanos_since(self.active_at) } else { 0 }),
-        };
-        let revision = engine.shared.users.current().table.revision;
-        encode_session(&self.session.to_passed(self.peer, &self.credentials(), revision, connection))
-    }
+/// Encodes its session for another node. It must be authenticated, and between two commands.
+pub(super) fn encode_passed(connection: &Connection, engine: &Engine) -> Vec<u8> {
+    let details = &connection.session.details;
+    let [_, local] = engine.shared.clients.ends_of(connection.peer, details.local.as_deref());
+    let is_idle = !connection.session.readiness.waits() && connection.input.is_empty();
+    let passed = PassedConnection {
+        local: &local,
+        descriptor: details.descriptor,
+        age: details.age(engine.now),
+        idle: Duration::from_nanos(if is_idle { engine.now.nanos_since(connection.active_at) } else { 0 }),
+    };
+    let revision = engine.shared.users.current().table.revision;
+    encode_session(&connection.session.to_passed(connection.peer, &credentials(connection), revision, passed))
+}
 
-    /// Continues the session at the beginning of `bytes`. Returns its length, or why the connection must be closed.
-    pub(super) fn continue_passed(&mut self, engine: &Engine, bytes: &[u8]) -> Result<usize, String> {
-        let users = engine.shared.users.current();
-        let decoded =
-            decode_session(bytes).map_err(|error| format!("its follower sent no session: {error}"))?;
-        let (passed, length) = decoded.ok_or("its follower sent a part of a session")?;
-        self.peer = passed.peer;
-        let account = users.get(passed.user.as_bytes());
-        let account =
-            account.filter(|it| passed.user == DEFAULT_USER || it.created_at == passed.user_created_at);
-        let account = Arc::clone(account.ok_or("its user was deleted")?);
-        let certificate_names = passed.certificate_names.iter().map(|name| (*name).to_owned()).collect();
-        if let Some(Passage::Arrived { credentials, .. }) = self.passage.as_deref_mut() {
-            *credentials = Credentials { is_encrypted: passed.is_encrypted, certificate_names };
-        }
-        self.begin_session(&engine.shared);
-        self.session.continue_passed(&passed, account);
-        self.session.readiness = Readiness::Ready;
-        (self.active_at, self.received_at) = (engine.now, engine.now);
-        if let Some(PassedConnection { local, descriptor, age, idle }) = passed.connection {
-            let details = &mut self.session.details;
-            details.local = Some(local.into());
-            details.descriptor = descriptor;
-            details.set_age(age, engine.now);
-            self.active_at = Timestamp(engine.now.0.saturating_sub(idle.as_nanos() as u64));
-        }
-        Ok(length)
+/// Continues the session at the beginning of `bytes`. Returns its length, or why the connection must be closed.
+pub(super) fn continue_passed(
+    connection: &mut Connection,
+    engine: &Engine,
+    bytes: &[u8],
+) -> Result<usize, String> {
+    let users = engine.shared.users.current();
+    let decoded = decode_session(bytes).map_err(|error| format!("its follower sent no session: {error}"))?;
+    let (passed, length) = decoded.ok_or("its follower sent a part of a session")?;
+    connection.peer = passed.peer;
+    let account = users.get(passed.user.as_bytes());
+    let account = account.filter(|it| passed.user == DEFAULT_USER || it.created_at == passed.user_created_at);
+    let account = Arc::clone(account.ok_or("its user was deleted")?);
+    let certificate_names = passed.certificate_names.iter().map(|name| (*name).to_owned()).collect();
+    if let Some(Passage::Arrived { credentials, .. }) = connection.attachment.passage.as_deref_mut() {
+        *credentials = Credentials { is_encrypted: passed.is_encrypted, certificate_names };
     }
+    begin_session(connection, &engine.shared);
+    connection.session.continue_passed(&passed, account);
+    connection.session.readiness = Readiness::Ready;
+    (connection.active_at, connection.received_at) = (engine.now, engine.now);
+    if let Some(PassedConnection { local, descriptor, age, idle }) = passed.connection {
+        let details = &mut connection.session.details;
+        details.local = Some(local.into());
+        details.descriptor = descriptor;
+        details.set_age(age, engine.now);
+        connection.active_at = Timestamp(engine.now.0.saturating_sub(idle.as_nanos() as u64));
+    }
+    Ok(length)
 }

@@ -8,92 +8,102 @@ use crate::execute::engine::Engine;
 use crate::layout::confirming::{Confirming, ForAll};
 use crate::machine::sockets::Registry;
 use crate::mirror::{Mirroring, Reader};
+use crate::reactor::connection::BySession;
 use crate::shared::messages::ToWorker;
 use crate::shared::mirror::MirrorHandle;
-use crate::worker::connection::BySession;
-use crate::worker::connections::Connections;
+use crate::trace::commits::record_wait_for_member;
+use crate::worker::saving::{release_output, release_until};
+use crate::worker::service::Connections;
 use annulus_core::config::mirror::PACED_DELAY_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
 
-impl Connections {
-    /// Has the groups sent that replies wait for, and asks to be woken when they are committed.
-    #[inline(never)]
-    pub(in crate::layout) fn ask_to_commit(
-        &mut self,
-        engine: &mut Engine,
-        mirroring: &Mirroring,
-        registry: &Registry,
-    ) {
-        let first = self.held.first_group();
-        self.time_commit(first, mirroring.handle(), engine.now);
-        if first.is_none() && self.confirming.for_all.is_empty() {
-            return;
-        }
-        let journal = engine.shared.store.journal();
-        engine.shared.saving.note_waiting(self.index);
-        if std::mem::replace(&mut self.confirming.sent, journal.last()) != self.confirming.sent {
-            mirroring.send(Reader { worker: self.index, registry }, engine.now);
-        }
-        if first.is_some_and(|first| first <= journal.saved()) {
-            // If the mailbox is full, the worker does not sleep either.
-            let _ = engine.shared.mailboxes[self.index].send(ToWorker::Saved);
-        }
-        self.release_for_all(engine, mirroring.handle());
-        if !self.confirming.for_lease.is_empty() {
-            self.release_for_lease(engine, mirroring.handle());
-        }
+/// Has the groups sent that replies wait for, and asks to be woken when they are committed.
+#[inline(never)]
+pub(in crate::layout) fn ask_to_commit(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    mirroring: &Mirroring,
+    registry: &Registry,
+) {
+    let first = connections.service.held.first_group();
+    time_commit(connections, first, mirroring.handle(), engine.now);
+    if first.is_none() && connections.service.confirming.for_all.is_empty() {
+        return;
     }
+    let journal = engine.shared.store.journal();
+    engine.shared.saving.note_waiting(connections.index);
+    if std::mem::replace(&mut connections.service.confirming.sent, journal.last())
+        != connections.service.confirming.sent
+    {
+        mirroring.send(Reader { worker: connections.index, registry }, engine.now);
+    }
+    if first.is_some_and(|first| first <= journal.saved()) {
+        // If the mailbox is full, the worker does not sleep either.
+        let _ = engine.shared.mailboxes[connections.index].send(ToWorker::Saved);
+    }
+    release_for_all(connections, engine, mirroring.handle());
+    if !connections.service.confirming.for_lease.is_empty() {
+        release_for_lease(connections, engine, mirroring.handle());
+    }
+}
 
-    /// Has all followers get their groups if the `first` that replies wait for is not committed in time. The follower
-    /// that gets them at once may stand still.
-    #[inline]
-    fn time_commit(&mut self, first: Option<u64>, mirror: &MirrorHandle, now: Timestamp) {
-        let Confirming { first: timed, late_at, .. } = &mut self.confirming;
-        if std::mem::replace(timed, first) != first {
-            let is_paced = first.is_some() && mirror.is_paced.load(Ordering::Relaxed);
-            seeded_bug!(LateCommitUnnoticed => let is_paced = false);
-            *late_at = is_paced.then(|| now.after(PACED_DELAY_MAX));
-        } else if late_at.take_if(|at| *at <= now).is_some() {
-            mirror.is_commit_late.store(true, Ordering::Relaxed);
-            mirror.wake();
-        }
+/// Has all followers get their groups if the `first` that replies wait for is not committed in time. The follower
+/// that gets them at once may stand still.
+#[inline]
+fn time_commit(connections: &mut Connections, first: Option<u64>, mirror: &MirrorHandle, now: Timestamp) {
+    let Confirming { first: timed, late_at, .. } = &mut connections.service.confirming;
+    if std::mem::replace(timed, first) != first {
+        let is_paced = first.is_some() && mirror.is_paced.load(Ordering::Relaxed);
+        seeded_bug!(LateCommitUnnoticed => let is_paced = false);
+        *late_at = is_paced.then(|| now.after(PACED_DELAY_MAX));
+    } else if late_at.take_if(|at| *at <= now).is_some() {
+        mirror.is_commit_late.store(true, Ordering::Relaxed);
+        mirror.wake();
     }
+}
 
-    #[cold]
-    fn release_for_lease(&mut self, engine: &mut Engine, mirror: &MirrorHandle) {
-        let (has_lease, confirmed_at) =
-            (mirror.has_lease(engine.time, engine.shared.store.time()), mirror.confirmed_at());
-        seeded_bug!(EarlierHeartbeatProves => let has_lease = confirmed_at.0 > 0);
-        let proved =
-            self.confirming.for_lease.extract_if(.., |_, (_, ran_at)| has_lease || *ran_at < confirmed_at);
-        for (_, (client, _)) in proved.collect::<Vec<_>>() {
-            self.release_until(engine, client, u64::MAX);
-        }
+#[cold]
+fn release_for_lease(connections: &mut Connections, engine: &mut Engine, mirror: &MirrorHandle) {
+    let (has_lease, confirmed_at) =
+        (mirror.has_lease(engine.time, engine.shared.store.time()), mirror.confirmed_at());
+    seeded_bug!(EarlierHeartbeatProves => let has_lease = confirmed_at.0 > 0);
+    let proved = connections
+        .service
+        .confirming
+        .for_lease
+        .extract_if(.., |_, (_, ran_at)| has_lease || *ran_at < confirmed_at);
+    for (_, (client, _)) in proved.collect::<Vec<_>>() {
+        release_until(connections, engine, client, u64::MAX);
     }
+}
 
-    fn release_for_all(&mut self, engine: &mut Engine, mirror: &MirrorHandle) {
-        let held = self.confirming.for_all.partition_point(|waiting| mirror.is_held_by_all(waiting.group));
-        let overdue = self.confirming.for_all.partition_point(|waiting| waiting.until <= engine.now);
-        // A large change may take any time, as long as no member is missing.
-        let due = if overdue > held && engine.check_level(Level::All).is_err() { overdue } else { held };
-        let mut ended: Vec<ForAll> = self.confirming.for_all.drain(..due).collect();
-        for ForAll { client, group, committed_at, .. } in &ended {
-            if let Some(since) = *committed_at {
-                self.record_wait_for_member(engine, *client, since, mirror.last_of_all.of(*group));
-            }
+fn release_for_all(connections: &mut Connections, engine: &mut Engine, mirror: &MirrorHandle) {
+    let held = connections
+        .service
+        .confirming
+        .for_all
+        .partition_point(|waiting| mirror.is_held_by_all(waiting.group));
+    let overdue =
+        connections.service.confirming.for_all.partition_point(|waiting| waiting.until <= engine.now);
+    // A large change may take any time, as long as no member is missing.
+    let due = if overdue > held && engine.check_level(Level::All).is_err() { overdue } else { held };
+    let mut ended: Vec<ForAll> = connections.service.confirming.for_all.drain(..due).collect();
+    for ForAll { client, group, committed_at, .. } in &ended {
+        if let Some(since) = *committed_at {
+            record_wait_for_member(connections, engine, *client, since, mirror.last_of_all.of(*group));
         }
-        // These are closed first, because they no longer hold back the replies of their connections.
-        for ForAll { client, .. } in ended.drain(held..) {
-            if self.slab.client(client).is_some() {
-                self.note_cut(
-                    engine,
-                    client.slot,
-                    "not all members have confirmed its requests at the level all",
-                );
-                self.close(engine, client.slot);
-            }
-        }
-        ended.into_iter().for_each(|waiting| self.release_output(engine, waiting.client));
     }
+    // These are closed first, because they no longer hold back the replies of their connections.
+    for ForAll { client, .. } in ended.drain(held..) {
+        if connections.slab.client(client).is_some() {
+            connections.note_cut(
+                engine,
+                client.slot,
+                "not all members have confirmed its requests at the level all",
+            );
+            connections.close(engine, client.slot);
+        }
+    }
+    ended.into_iter().for_each(|waiting| release_output(connections, engine, waiting.client));
 }

@@ -9,14 +9,15 @@ use std::mem;
 use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
+use crate::layout::mirror::handing_back::hold_returned;
 use crate::layout::passage::{Passage, Passing, Recall, Sending, Side, Trunk, Upstream};
 use crate::machine::sockets::Event;
 use crate::net::input::Input;
-use crate::net::transport::Transport;
+use crate::net::trunk::Transport;
+use crate::reactor::connection::{BySession, Received};
 use crate::session::readiness::Readiness;
 use crate::shared::mirror::{PrimaryAddress, WorkerRole};
-use crate::worker::connection::{BySession, Connection, Received};
-use crate::worker::connections::Connections;
+use crate::worker::service::{Connection, Connections};
 use annulus_core::config::passing::{
     ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX, TRUNK_SILENCE,
 };
@@ -168,107 +169,114 @@ impl Upstream {
     }
 }
 
-impl Connections {
-    /// Gives a client that is passed on its turn.
-    pub(super) fn forward(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
-        let Some(mut passage) = self.slab[slot].passage.take() else { return };
-        let Passage::Open(upstream) = &mut *passage else {
-            unreachable!("a client is passed on by an open passage")
-        };
-        let has_requests = upstream.forward_requests(engine, &mut self.slab[slot], space);
-        let is_open = self.forward_replies(engine, slot, upstream, space)
-            && !upstream.is_given_up(engine, &self.passing);
-        let client = &mut self.slab[slot];
-        client.working_bytes = upstream.stream.held_bytes();
-        if let Recall::Returning(message) = &upstream.recall {
-            client.working_bytes += message.capacity();
-            if self.hold_returned(engine, slot, message) {
-                return;
-            }
-        }
-        let client = &mut self.slab[slot];
-        if !is_open {
-            seeded_bug!(PassedRequestRepeated => if !client.input.is_empty() {
-                client.session.readiness = Readiness::Ready;
-                return self.queue(slot);
-            });
-            (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
-            client.input = Input::default();
-            return self.passing.attend_by(engine.now);
-        }
-        let has_replies = upstream.has_replies_for(client);
-        client.passage = Some(passage);
-        if has_requests || has_replies {
-            self.queue(slot);
+/// Gives a client that is passed on its turn.
+pub(super) fn forward(connections: &mut Connections, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+    let Some(mut passage) = connections.slab[slot].attachment.passage.take() else { return };
+    let Passage::Open(upstream) = &mut *passage else {
+        unreachable!("a client is passed on by an open passage")
+    };
+    let has_requests = upstream.forward_requests(engine, &mut connections.slab[slot], space);
+    let is_open = forward_replies(connections, engine, slot, upstream, space)
+        && !upstream.is_given_up(engine, &connections.service.passing);
+    let client = &mut connections.slab[slot];
+    client.working_bytes = upstream.stream.held_bytes();
+    if let Recall::Returning(message) = &upstream.recall {
+        client.working_bytes += message.capacity();
+        if hold_returned(connections, engine, slot, message) {
+            return;
         }
     }
-
-    /// Forwards the bytes of one read, if the client has taken the earlier ones. Returns whether more may come.
-    pub(super) fn forward_replies(
-        &mut self,
-        engine: &mut Engine,
-        slot: usize,
-        upstream: &mut Upstream,
-        space: &mut [u8],
-    ) -> bool {
-        if !upstream.has_replies_for(&self.slab[slot]) {
-            return true;
-        }
-        let Some(bytes) = upstream.receive(engine.now, space) else { return false };
-        if !matches!(upstream.recall, Recall::None) {
-            upstream.recalled_bytes += bytes.len();
-        }
-        if let Recall::Returning(message) = &mut upstream.recall {
-            message.extend(bytes);
-        } else if !bytes.is_empty() {
-            seeded_bug!(PassedRequestRepeated => self.slab[slot].input = Input::default());
-            let mut output = self.take_output(slot);
-            if bytes.len() > SHORT_WRITE_BYTES_MAX {
-                output.share(bytes.into());
-            } else {
-                output.give(bytes);
-            }
-            let time = mem::replace(&mut self.slab[slot].active_at, engine.now)..engine.now;
-            if let Some(tap) = self.slab[slot].stream.tap() {
-                // A follower knows no requests, so it counts from the last reply.
-                tap.add(ConnectionStep::Waited { time, disk_ns: 0, replica: Some(upstream.primary.node) });
-            }
-            self.send_unless_held(engine, slot, output);
-        }
-        true
+    let client = &mut connections.slab[slot];
+    if !is_open {
+        seeded_bug!(PassedRequestRepeated => if !client.input.is_empty() {
+            client.session.readiness = Readiness::Ready;
+            return connections.queue(slot);
+        });
+        (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
+        client.input = Input::default();
+        return connections.service.passing.attend_by(engine.now);
     }
+    let has_replies = upstream.has_replies_for(client);
+    client.attachment.passage = Some(passage);
+    if has_requests || has_replies {
+        connections.queue(slot);
+    }
+}
 
-    /// Begins to end all passages but those to the primary `kept`. The primary answers what it has got, and closes.
-    pub(in crate::layout) fn end_passages(&mut self, now: Timestamp, kept: Option<PrimaryAddress>) {
-        self.passing.opening.take_if(|opening| Some(opening.primary) != kept);
-        if let Some((_, outbound)) = self.passing.outbound().filter(|(_, it)| Some(it.primary) != kept) {
-            outbound.lease.withdraw();
+/// Forwards the bytes of one read, if the client has taken the earlier ones. Returns whether more may come.
+pub(super) fn forward_replies(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    upstream: &mut Upstream,
+    space: &mut [u8],
+) -> bool {
+    if !upstream.has_replies_for(&connections.slab[slot]) {
+        return true;
+    }
+    let Some(bytes) = upstream.receive(engine.now, space) else { return false };
+    if !matches!(upstream.recall, Recall::None) {
+        upstream.recalled_bytes += bytes.len();
+    }
+    if let Recall::Returning(message) = &mut upstream.recall {
+        message.extend(bytes);
+    } else if !bytes.is_empty() {
+        seeded_bug!(PassedRequestRepeated => connections.slab[slot].input = Input::default());
+        let mut output = connections.take_output(slot);
+        if bytes.len() > SHORT_WRITE_BYTES_MAX {
+            output.share(bytes.into());
+        } else {
+            output.give(bytes);
         }
-        for (slot, connection) in &mut self.slab {
-            match connection.passage.as_deref_mut() {
-                Some(Passage::Opening(opening)) if Some(opening.primary) != kept => connection.passage = None,
-                Some(Passage::Open(upstream))
-                    if Some(upstream.primary) != kept && upstream.silent_since.is_none() =>
-                {
-                    let was_ending = upstream.is_ending();
-                    upstream.stop_sending();
-                    upstream.silent_since = Some(now);
-                    self.passing.ending.extend((!was_ending).then(|| connection.id(slot)));
-                }
-                _ => {}
+        let time = mem::replace(&mut connections.slab[slot].active_at, engine.now)..engine.now;
+        if let Some(tap) = connections.slab[slot].stream.tap() {
+            // A follower knows no requests, so it counts from the last reply.
+            tap.add(ConnectionStep::Waited { time, disk_ns: 0, replica: Some(upstream.primary.node) });
+        }
+        connections.send_unless_held(engine, slot, output);
+    }
+    true
+}
+
+/// Begins to end all passages but those to the primary `kept`. The primary answers what it has got, and closes.
+pub(in crate::layout) fn end_passages(
+    connections: &mut Connections,
+    now: Timestamp,
+    kept: Option<PrimaryAddress>,
+) {
+    connections.service.passing.opening.take_if(|opening| Some(opening.primary) != kept);
+    if let Some((_, outbound)) =
+        connections.service.passing.outbound().filter(|(_, it)| Some(it.primary) != kept)
+    {
+        outbound.lease.withdraw();
+    }
+    for (slot, connection) in &mut connections.slab {
+        match connection.attachment.passage.as_deref_mut() {
+            Some(Passage::Opening(opening)) if Some(opening.primary) != kept => {
+                connection.attachment.passage = None
             }
+            Some(Passage::Open(upstream))
+                if Some(upstream.primary) != kept && upstream.silent_since.is_none() =>
+            {
+                let was_ending = upstream.is_ending();
+                upstream.stop_sending();
+                upstream.silent_since = Some(now);
+                connections.service.passing.ending.extend((!was_ending).then(|| connection.id(slot)));
+            }
+            _ => {}
         }
     }
+}
 
-    /// Gives a turn to the passages that this node ends, since a silent primary causes no event.
-    pub(in crate::layout) fn attend_ending(&mut self, now: Timestamp) {
-        for client in mem::take(&mut self.passing.ending) {
-            let passage = self.slab.client(client).and_then(|connection| connection.passage.as_deref());
-            if matches!(passage, Some(Passage::Open(upstream)) if upstream.is_ending()) {
-                self.queue(client.slot);
-                self.passing.ending.push(client);
-                self.passing.attend_by(now.after(ENDING_INTERVAL));
-            }
+/// Gives a turn to the passages that this node ends, since a silent primary causes no event.
+pub(in crate::layout) fn attend_ending(connections: &mut Connections, now: Timestamp) {
+    for client in mem::take(&mut connections.service.passing.ending) {
+        let passage =
+            connections.slab.client(client).and_then(|connection| connection.attachment.passage.as_deref());
+        if matches!(passage, Some(Passage::Open(upstream)) if upstream.is_ending()) {
+            connections.queue(client.slot);
+            connections.service.passing.ending.push(client);
+            connections.service.passing.attend_by(now.after(ENDING_INTERVAL));
         }
     }
 }

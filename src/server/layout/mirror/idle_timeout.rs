@@ -7,24 +7,22 @@ use std::time::Duration;
 
 use crate::execute::engine::Engine;
 use crate::layout::passage::{Passing, Side, Trunk};
-use crate::net::transport::Transport;
-use crate::worker::connections::Connections;
+use crate::net::trunk::Transport;
+use crate::worker::service::Connections;
 use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::protocol::trunk::TrunkFrame;
 
-impl Connections {
-    /// On a follower, sends the timeout to a primary that lacks it and can read it.
-    pub(in crate::layout) fn send_idle_timeout(&mut self, engine: &Engine) {
-        let seconds = engine.shared.settings.idle_timeout().map_or(0, |timeout| timeout.as_secs());
-        if let Some((end, outbound)) = self.passing.outbound()
-            && outbound.idle_timeout_s != Some(seconds)
-            && let Some(cluster) = &engine.shared.cluster
-            && let Some(primary) = cluster.snapshot().topology.nodes.get(&outbound.primary.node)
-            && primary.protocol.newest >= ProtocolVersions::V26
-        {
-            outbound.idle_timeout_s = Some(seconds);
-            end.send(&TrunkFrame::IdleTimeout(seconds));
-        }
+/// On a follower, sends the timeout to a primary that lacks it and can read it.
+pub(in crate::layout) fn send_idle_timeout(connections: &mut Connections, engine: &Engine) {
+    let seconds = engine.shared.settings.idle_timeout().map_or(0, |timeout| timeout.as_secs());
+    if let Some((end, outbound)) = connections.service.passing.outbound()
+        && outbound.idle_timeout_s != Some(seconds)
+        && let Some(cluster) = &engine.shared.cluster
+        && let Some(primary) = cluster.snapshot().topology.nodes.get(&outbound.primary.node)
+        && primary.protocol.newest >= ProtocolVersions::V26
+    {
+        outbound.idle_timeout_s = Some(seconds);
+        end.send(&TrunkFrame::IdleTimeout(seconds));
     }
 }
 

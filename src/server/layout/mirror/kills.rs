@@ -14,7 +14,8 @@ use crate::net::link::LinkError;
 use crate::session::client_filter::ClientFilter;
 use crate::shared::kills::Kill;
 use crate::shared::messages::ToWorker;
-use crate::worker::connections::Connections;
+use crate::worker::killing::{kill_clients, matches_filter};
+use crate::worker::service::Connections;
 use annulus_core::protocol::trunk::TrunkFrame;
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
@@ -57,68 +58,73 @@ impl Trunk {
     }
 }
 
-impl Connections {
-    /// Applies the kills that this worker has not seen, and sends them on.
-    pub(super) fn catch_up_on_kills(&mut self, engine: &Engine) {
-        let (kills, last) = (&engine.shared.kills, engine.shared.kills.last());
-        for (number, kill) in kills.between(mem::replace(&mut self.passing.last_kill, last), last) {
-            if !kill.is_own {
-                let closed =
-                    self.kill(engine, &kill.filter, |session| kill.concerns(session.details.connected_at));
-                kill.closed[self.index].fetch_add(closed, Ordering::Relaxed);
-            }
-            self.passing.trunks.iter_mut().for_each(|(_, trunk)| trunk.send_kill(engine.now, number, &kill));
-            kill.outstanding.fetch_sub(1, Ordering::AcqRel);
+/// Applies the kills that this worker has not seen, and sends them on.
+pub(super) fn catch_up_on_kills(connections: &mut Connections, engine: &Engine) {
+    let (kills, last) = (&engine.shared.kills, engine.shared.kills.last());
+    for (number, kill) in kills.between(mem::replace(&mut connections.service.passing.last_kill, last), last)
+    {
+        if !kill.is_own {
+            let closed = kill_clients(connections, engine, &kill.filter, |session| {
+                kill.concerns(session.details.connected_at)
+            });
+            kill.closed[connections.index].fetch_add(closed, Ordering::Relaxed);
+        }
+        connections
+            .service
+            .passing
+            .trunks
+            .iter_mut()
+            .for_each(|(_, trunk)| trunk.send_kill(engine.now, number, &kill));
+        kill.outstanding.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+/// Sends all kept kills on a trunk, unless it has had them.
+pub(super) fn send_kept_kills(connections: &mut Connections, engine: &Engine, key: usize) {
+    let trunk = &mut connections.service.passing.trunks[key];
+    if trunk.kills.is_none() {
+        trunk.kills.get_or_insert_default();
+        seeded_bug!(MissedKillForgotten => return);
+        for (number, kill) in engine.shared.kills.between(0, connections.service.passing.last_kill) {
+            trunk.send_kill(engine.now, number, &kill);
         }
     }
+}
 
-    /// Sends all kept kills on a trunk, unless it has had them.
-    pub(super) fn send_kept_kills(&mut self, engine: &Engine, key: usize) {
-        let trunk = &mut self.passing.trunks[key];
-        if trunk.kills.is_none() {
-            trunk.kills.get_or_insert_default();
-            seeded_bug!(MissedKillForgotten => return);
-            for (number, kill) in engine.shared.kills.between(0, self.passing.last_kill) {
-                trunk.send_kill(engine.now, number, &kill);
-            }
-        }
-    }
+pub(super) fn handle_kill(
+    connections: &mut Connections,
+    engine: &Engine,
+    key: usize,
+    id: u64,
+    age_ns: u64,
+    filter: &[u8],
+) -> Result<(), LinkError> {
+    let filter = postcard::from_bytes(filter).map_err(|_| LinkError::Misplaced)?;
+    let kill = publish(engine, id, filter, Some(age_ns));
+    catch_up_on_kills(connections, engine);
+    let closed = if kill.is_own { 0 } else { kill.closed[connections.index].swap(0, Ordering::Relaxed) };
+    connections.service.passing.trunks[key].end.send(&TrunkFrame::Killed(closed));
+    Ok(())
+}
 
-    pub(super) fn handle_kill(
-        &mut self,
-        engine: &Engine,
-        key: usize,
-        id: u64,
-        age_ns: u64,
-        filter: &[u8],
-    ) -> Result<(), LinkError> {
-        let filter = postcard::from_bytes(filter).map_err(|_| LinkError::Misplaced)?;
-        let kill = publish(engine, id, filter, Some(age_ns));
-        self.catch_up_on_kills(engine);
-        let closed = if kill.is_own { 0 } else { kill.closed[self.index].swap(0, Ordering::Relaxed) };
-        self.passing.trunks[key].end.send(&TrunkFrame::Killed(closed));
-        Ok(())
-    }
+pub(super) fn handle_killed(connections: &mut Connections, key: usize, count: u64) -> Result<(), LinkError> {
+    let unanswered = connections.service.passing.trunks[key].kills.as_mut().ok_or(LinkError::Misplaced)?;
+    let sent = unanswered.pop_front().ok_or(LinkError::Misplaced)?;
+    sent.kill.closed[connections.index].fetch_add(count, Ordering::Relaxed);
+    sent.end_wait();
+    Ok(())
+}
 
-    pub(super) fn handle_killed(&mut self, key: usize, count: u64) -> Result<(), LinkError> {
-        let unanswered = self.passing.trunks[key].kills.as_mut().ok_or(LinkError::Misplaced)?;
-        let sent = unanswered.pop_front().ok_or(LinkError::Misplaced)?;
-        sent.kill.closed[self.index].fetch_add(count, Ordering::Relaxed);
-        sent.end_wait();
-        Ok(())
-    }
+/// The number of the last kill that the other end of a trunk has applied before its present frame.
+pub(super) fn last_answered_kill(connections: &Connections, key: usize) -> u64 {
+    let first = connections.service.passing.trunks[key].kills.iter().flatten().next();
+    first.map_or(connections.service.passing.last_kill, |sent| sent.number - 1)
+}
 
-    /// The number of the last kill that the other end of a trunk has applied before its present frame.
-    pub(super) fn last_answered_kill(&self, key: usize) -> u64 {
-        let first = self.passing.trunks[key].kills.iter().flatten().next();
-        first.map_or(self.passing.last_kill, |sent| sent.number - 1)
-    }
-
-    /// Whether a session that has just arrived has escaped one of the kills after this one.
-    pub(super) fn has_escaped_kill(&self, engine: &Engine, slot: usize, after: u64) -> bool {
-        seeded_bug!(PassedSessionEscapesKill => return false);
-        let missed = engine.shared.kills.between(after, engine.shared.kills.last());
-        let found = missed.iter().find(|(_, kill)| self.slab[slot].matches(engine, &kill.filter));
-        found.inspect(|(_, kill)| _ = kill.closed[self.index].fetch_add(1, Ordering::Relaxed)).is_some()
-    }
+/// Whether a session that has just arrived has escaped one of the kills after this one.
+pub(super) fn has_escaped_kill(connections: &Connections, engine: &Engine, slot: usize, after: u64) -> bool {
+    seeded_bug!(PassedSessionEscapesKill => return false);
+    let missed = engine.shared.kills.between(after, engine.shared.kills.last());
+    let found = missed.iter().find(|(_, kill)| matches_filter(&connections.slab[slot], engine, &kill.filter));
+    found.inspect(|(_, kill)| _ = kill.closed[connections.index].fetch_add(1, Ordering::Relaxed)).is_some()
 }

@@ -6,44 +6,41 @@
 use crate::execute::engine::Engine;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
-use crate::worker::connections::Connections;
-use crate::worker::tasks::Running;
+use crate::worker::service::{Connections, Running};
 use annulus_core::config::passing::LARGE_COMMAND_WAIT_MAX;
 use annulus_core::seeded_bug::seeded_bug;
 
-impl Connections {
-    /// Cancels the commands that have had their time, on a primary that hands over.
-    pub(super) fn end_late_commands(&mut self, engine: &mut Engine) {
-        seeded_bug!(CommandDelaysHandOver => return);
-        if engine.now < self.passing.role_since.after(LARGE_COMMAND_WAIT_MAX) {
-            return;
-        }
-        let is_overdue = self.passing.is_overdue(engine.now);
-        seeded_bug!(LargeCommandsEndLast => if !is_overdue { return });
-        engine.shared.programs.kill_scripts();
-        self.cancel_tasks(engine, |it| it.client().is_none() && (is_overdue || it.is_large()));
-        for slot in 0..self.slab.capacity() {
-            let Some(session) = self.slab.get(slot).map(|it| &it.session) else { continue };
-            let task = session.readiness.task().filter(|_| session.readiness.is_within_command());
-            let is_replying = matches!(session.readiness, Readiness::Ready)
-                && session.stage() == Stage::Replying
-                && !session.closing;
-            let is_large = task.and_then(|task| self.tasks.get(task)).is_some_and(Running::is_large);
-            let is_late = is_large || is_overdue && (task.is_some() || is_replying);
-            // A helper that is storing a result brings the reply in a moment.
-            if is_late
-                && session.is_bound_to_primary()
-                && task.is_none_or(|task| self.cancel_task(engine, task))
-            {
-                self.cut_off(engine, slot);
-            }
+/// Cancels the commands that have had their time, on a primary that hands over.
+pub(super) fn end_late_commands(connections: &mut Connections, engine: &mut Engine) {
+    seeded_bug!(CommandDelaysHandOver => return);
+    if engine.now < connections.service.passing.role_since.after(LARGE_COMMAND_WAIT_MAX) {
+        return;
+    }
+    let is_overdue = connections.service.passing.is_overdue(engine.now);
+    seeded_bug!(LargeCommandsEndLast => if !is_overdue { return });
+    engine.shared.programs.kill_scripts();
+    connections.cancel_tasks(engine, |it| it.client().is_none() && (is_overdue || it.is_large()));
+    for slot in 0..connections.slab.capacity() {
+        let Some(session) = connections.slab.get(slot).map(|it| &it.session) else { continue };
+        let task = session.readiness.task().filter(|_| session.readiness.is_within_command());
+        let is_replying = matches!(session.readiness, Readiness::Ready)
+            && session.stage() == Stage::Replying
+            && !session.closing;
+        let is_large = task.and_then(|task| connections.tasks.get(task)).is_some_and(Running::is_large);
+        let is_late = is_large || is_overdue && (task.is_some() || is_replying);
+        // A helper that is storing a result brings the reply in a moment.
+        if is_late
+            && session.is_bound_to_primary()
+            && task.is_none_or(|task| connections.cancel_task(engine, task))
+        {
+            cut_off(connections, engine, slot);
         }
     }
+}
 
-    /// Gives up the command of a connection, and closes the connection behind its earlier replies.
-    pub(crate) fn cut_off(&mut self, engine: &mut Engine, slot: usize) {
-        self.note_cut(engine, slot, "its command has not ended in time for a change of the primary");
-        self.leave_task(engine.now, slot);
-        self.close_behind_replies(engine, slot);
-    }
+/// Gives up the command of a connection, and closes the connection behind its earlier replies.
+pub(crate) fn cut_off(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+    connections.note_cut(engine, slot, "its command has not ended in time for a change of the primary");
+    connections.leave_task(engine.now, slot);
+    connections.close_behind_replies(engine, slot);
 }

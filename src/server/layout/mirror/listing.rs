@@ -8,11 +8,12 @@ use std::sync::Arc;
 use crate::execute::engine::Engine;
 use crate::layout::passage::Side;
 use crate::net::link::LinkError;
-use crate::session::ConnectionId;
+use crate::reactor::connection::ConnectionId;
 use crate::session::client_filter::ClientFilter;
 use crate::shared::listing::{AwaitedListing, Listing};
 use crate::shared::messages::{ToLayout, ToWorker};
-use crate::worker::connections::Connections;
+use crate::worker::killing::list_clients;
+use crate::worker::service::Connections;
 use annulus_core::config::passing::KILL_WAIT_MAX;
 use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::protocol::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
@@ -25,63 +26,70 @@ fn release(engine: &Engine, listing: Arc<Listing>) {
     let _ = engine.shared.mailboxes[asker].send(ToWorker::Collected);
 }
 
-impl Connections {
-    /// Has the other nodes list their connections for a client, if they act as one server.
-    pub(crate) fn list_others(
-        &self,
-        engine: &Engine,
-        client: ConnectionId,
-        filter: &ClientFilter,
-    ) -> Option<AwaitedListing> {
-        let shared = &engine.shared;
-        let can_ask = shared.mirror.is_some() && shared.programs.protocol.get() >= ProtocolVersions::V25;
-        if !can_ask || *filter == ClientFilter::of_id(client.session) {
-            return None;
-        }
-        let filter = postcard::to_stdvec(filter).ok().filter(|it| it.len() <= PAYLOAD_BYTES_MAX)?;
-        let (listing, awaited) = Listing::new(filter, self.index, engine.now.after(KILL_WAIT_MAX));
-        for mailbox in &shared.mailboxes {
-            let _ = mailbox.send(ToWorker::Layout(ToLayout::List(Arc::clone(&listing))));
-        }
-        Some(awaited)
+/// Has the other nodes list their connections for a client, if they act as one server.
+pub(crate) fn list_others(
+    connections: &Connections,
+    engine: &Engine,
+    client: ConnectionId,
+    filter: &ClientFilter,
+) -> Option<AwaitedListing> {
+    let shared = &engine.shared;
+    let can_ask = shared.mirror.is_some() && shared.programs.protocol.get() >= ProtocolVersions::V25;
+    if !can_ask || *filter == ClientFilter::of_id(client.session) {
+        return None;
     }
+    let filter = postcard::to_stdvec(filter).ok().filter(|it| it.len() <= PAYLOAD_BYTES_MAX)?;
+    let (listing, awaited) = Listing::new(filter, connections.index, engine.now.after(KILL_WAIT_MAX));
+    for mailbox in &shared.mailboxes {
+        let _ = mailbox.send(ToWorker::Layout(ToLayout::List(Arc::clone(&listing))));
+    }
+    Some(awaited)
+}
 
-    /// On the primary, asks on each trunk of this worker.
-    pub(in crate::layout) fn ask_for_lines(&mut self, engine: &Engine, listing: Arc<Listing>) {
-        for (_, trunk) in &mut self.passing.trunks {
-            if let Side::Primary(inbound) = &mut trunk.side
-                && engine.now < inbound.lease.until()
-            {
-                inbound.listings.push_back(Arc::clone(&listing));
-                trunk.end.send(&TrunkFrame::List(&listing.filter));
-            }
+/// On the primary, asks on each trunk of this worker.
+pub(in crate::layout) fn ask_for_lines(
+    connections: &mut Connections,
+    engine: &Engine,
+    listing: Arc<Listing>,
+) {
+    for (_, trunk) in &mut connections.service.passing.trunks {
+        if let Side::Primary(inbound) = &mut trunk.side
+            && engine.now < inbound.lease.until()
+        {
+            inbound.listings.push_back(Arc::clone(&listing));
+            trunk.end.send(&TrunkFrame::List(&listing.filter));
         }
-        release(engine, listing);
     }
+    release(engine, listing);
+}
 
-    /// On a follower, answers with the lines of this worker's connections.
-    pub(super) fn handle_list(&self, engine: &Engine, key: usize, filter: &[u8]) -> Result<(), LinkError> {
-        let (filter, end) = (postcard::from_bytes(filter), &self.passing.trunks[key].end);
-        for (_, line) in self.list(engine, &filter.map_err(|_| LinkError::Misplaced)?) {
-            end.send(&TrunkFrame::Listed(line.as_bytes()));
-        }
-        end.send(&TrunkFrame::Listed(&[]));
-        Ok(())
+/// On a follower, answers with the lines of this worker's connections.
+pub(super) fn handle_list(
+    connections: &Connections,
+    engine: &Engine,
+    key: usize,
+    filter: &[u8],
+) -> Result<(), LinkError> {
+    let (filter, end) = (postcard::from_bytes(filter), &connections.service.passing.trunks[key].end);
+    for (_, line) in list_clients(connections, engine, &filter.map_err(|_| LinkError::Misplaced)?) {
+        end.send(&TrunkFrame::Listed(line.as_bytes()));
     }
+    end.send(&TrunkFrame::Listed(&[]));
+    Ok(())
+}
 
-    pub(super) fn handle_listed(
-        &mut self,
-        engine: &Engine,
-        key: usize,
-        line: &[u8],
-    ) -> Result<(), LinkError> {
-        let Side::Primary(inbound) = &mut self.passing.trunks[key].side else {
-            return Err(LinkError::Misplaced);
-        };
-        match line {
-            [] => release(engine, inbound.listings.pop_front().ok_or(LinkError::Misplaced)?),
-            _ => inbound.listings.front().ok_or(LinkError::Misplaced)?.add(&String::from_utf8_lossy(line)),
-        }
-        Ok(())
+pub(super) fn handle_listed(
+    connections: &mut Connections,
+    engine: &Engine,
+    key: usize,
+    line: &[u8],
+) -> Result<(), LinkError> {
+    let Side::Primary(inbound) = &mut connections.service.passing.trunks[key].side else {
+        return Err(LinkError::Misplaced);
+    };
+    match line {
+        [] => release(engine, inbound.listings.pop_front().ok_or(LinkError::Misplaced)?),
+        _ => inbound.listings.front().ok_or(LinkError::Misplaced)?.add(&String::from_utf8_lossy(line)),
     }
+    Ok(())
 }

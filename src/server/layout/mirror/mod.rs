@@ -9,29 +9,34 @@
 //!                 └── new role ─┴─ others ──► refused after a timeout
 //! ```
 
-mod arriving;
-mod committing;
-mod forwarding;
-mod gate;
-mod handing_back;
-mod idle_timeout;
-mod kills;
-mod late_commands;
-mod listing;
-pub(super) mod monitoring;
-mod opening;
-mod resuming;
-mod roles;
-mod trunks;
-mod waiting;
+pub(crate) mod arriving;
+pub(crate) mod committing;
+pub(crate) mod forwarding;
+pub(crate) mod gate;
+pub(crate) mod handing_back;
+pub(crate) mod idle_timeout;
+pub(crate) mod kills;
+pub(crate) mod late_commands;
+pub(crate) mod listing;
+pub(crate) mod monitoring;
+pub(crate) mod opening;
+pub(crate) mod resuming;
+pub(crate) mod roles;
+pub(crate) mod trunks;
+pub(crate) mod waiting;
 
 use crate::execute::engine::Engine;
+use crate::layout::mirror::arriving::receive_session;
+use crate::layout::mirror::forwarding::forward;
+use crate::layout::mirror::handing_back::return_session;
+use crate::layout::mirror::opening::greet_primary;
 use crate::layout::passage::Passage;
+use crate::layout::ring::relaying::greet_member;
 use crate::machine::sockets::Event;
 use crate::net::stream::Stream;
 use crate::session::binding::Binding;
 use crate::session::readiness::Readiness;
-use crate::worker::connections::Connections;
+use crate::worker::service::Connections;
 use annulus_core::types::Timestamp;
 
 /// The token of the connection to the primary for the client in slot 0. Those of links are far above.
@@ -41,59 +46,57 @@ pub(super) const PASSAGES: usize = 1 << 40;
 const TRUNKS: usize = 1 << 39;
 const OPENING: usize = TRUNKS - 1;
 
-impl Connections {
-    /// Records an I/O event, if it belongs to a connection between a follower and the primary.
-    #[inline(never)]
-    pub(super) fn handle_passage_event(&mut self, token: usize, event: &Event) {
-        if let Some(opening) = self.passing.opening.as_mut().filter(|_| token == OPENING) {
-            opening.wire.note(event);
-            return self.passing.attend_by(Timestamp::default());
-        }
-        if let Some(trunk) = token.checked_sub(TRUNKS).and_then(|key| self.passing.trunks.get_mut(key)) {
-            return trunk.end.note(event);
-        }
-        let Some(slot) = token.checked_sub(PASSAGES) else { return };
-        let Some(connection) = self.slab.get_mut(slot) else { return };
-        match connection.passage.as_deref_mut() {
-            Some(Passage::Opening(opening)) => opening.wire.note(event),
-            Some(Passage::Open(upstream)) => upstream.note(event),
-            _ => return,
-        }
-        self.activate(slot);
+/// Records an I/O event, if it belongs to a connection between a follower and the primary.
+#[inline(never)]
+pub(super) fn handle_passage_event(connections: &mut Connections, token: usize, event: &Event) {
+    if let Some(opening) = connections.service.passing.opening.as_mut().filter(|_| token == OPENING) {
+        opening.wire.note(event);
+        return connections.service.passing.attend_by(Timestamp::default());
     }
-
-    /// Gives a connection a part in the turn that has just begun.
-    fn activate(&mut self, slot: usize) {
-        if !std::mem::replace(&mut self.slab[slot].queued, true) {
-            self.active.push(slot);
-        }
+    if let Some(trunk) =
+        token.checked_sub(TRUNKS).and_then(|key| connections.service.passing.trunks.get_mut(key))
+    {
+        return trunk.end.note(event);
     }
+    let Some(slot) = token.checked_sub(PASSAGES) else { return };
+    let Some(connection) = connections.slab.get_mut(slot) else { return };
+    match connection.attachment.passage.as_deref_mut() {
+        Some(Passage::Opening(opening)) => opening.wire.note(event),
+        Some(Passage::Open(upstream)) => upstream.note(event),
+        _ => return,
+    }
+    connections.activate(slot);
+}
 
-    /// Gives its turn to a connection that has a passage and runs no request. `space` is a buffer for one read.
-    pub(crate) fn attend_passage(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
-        if engine.shared.mirror.is_some() {
-            self.greet_primary(engine, slot);
-        } else {
-            self.greet_member(engine, slot);
-        }
-        match self.slab[slot].session.readiness {
-            Readiness::PassedOn => match self.slab[slot].passage.as_deref() {
-                Some(Passage::Open(_)) => self.forward(engine, slot, space),
-                Some(Passage::Recalled(..)) => self.return_session(engine, slot, space),
-                _ => {}
-            },
-            Readiness::AwaitsSession => self.receive_session(engine, slot, space),
+/// Gives its turn to a connection that has a passage and runs no request. `space` is a buffer for one read.
+pub(crate) fn attend_passage(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    space: &mut [u8],
+) {
+    if engine.shared.mirror.is_some() {
+        greet_primary(connections, engine, slot);
+    } else {
+        greet_member(connections, engine, slot);
+    }
+    match connections.slab[slot].session.readiness {
+        Readiness::PassedOn => match connections.slab[slot].attachment.passage.as_deref() {
+            Some(Passage::Open(_)) => forward(connections, engine, slot, space),
+            Some(Passage::Recalled(..)) => return_session(connections, engine, slot, space),
             _ => {}
-        }
+        },
+        Readiness::AwaitsSession => receive_session(connections, engine, slot, space),
+        _ => {}
     }
+}
 
-    /// Keeps the replies of an unbound session from waiting for changes that this thread has made for others, such as
-    /// the removal of expired keys. A primary without a majority would never commit those.
-    #[inline]
-    pub(crate) fn spare_unbound(&self, engine: &Engine, slot: usize) {
-        if matches!(self.slab[slot].session.binding(), Binding::Unbound | Binding::Refused(_)) {
-            let _ = engine.shared.store.journal().take_awaited();
-        }
+/// Keeps the replies of an unbound session from waiting for changes that this thread has made for others, such as
+/// the removal of expired keys. A primary without a majority would never commit those.
+#[inline]
+pub(crate) fn spare_unbound(connections: &Connections, engine: &Engine, slot: usize) {
+    if matches!(connections.slab[slot].session.binding(), Binding::Unbound | Binding::Refused(_)) {
+        let _ = engine.shared.store.journal().take_awaited();
     }
 }
 

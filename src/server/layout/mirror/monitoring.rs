@@ -8,46 +8,44 @@ use std::mem;
 use crate::execute::engine::Engine;
 use crate::layout::passage::Side;
 use crate::monitor::requests::show_line;
-use crate::worker::connections::Connections;
+use crate::worker::service::Connections;
 use annulus_command::monitor::{Origin, write_gap};
 use annulus_core::config::passing::TRUNK_QUEUED_BYTES_HIGH;
 use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::protocol::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
 use annulus_core::space::Space;
 
-impl Connections {
-    /// Queues what the other ends of the trunks must know for monitors, at the end of a turn.
-    #[inline]
-    pub(super) fn relay_monitoring(&mut self, engine: &mut Engine) {
-        for (_, trunk) in &mut self.passing.trunks {
-            if let Side::Primary(inbound) = &mut trunk.side
-                && inbound.is_monitored != engine.shared.monitors.has_own()
-                && trunk.kills.is_some()
-                && engine.shared.programs.protocol.get() >= ProtocolVersions::V25
-            {
-                inbound.is_monitored = !inbound.is_monitored;
-                trunk.end.send(&TrunkFrame::Monitored(inbound.is_monitored));
-            }
-        }
-        if !engine.publishing.relayed_lines.is_empty() {
-            self.relay_lines(&mem::take(&mut engine.publishing.relayed_lines));
+/// Queues what the other ends of the trunks must know for monitors, at the end of a turn.
+#[inline]
+pub(super) fn relay_monitoring(connections: &mut Connections, engine: &mut Engine) {
+    for (_, trunk) in &mut connections.service.passing.trunks {
+        if let Side::Primary(inbound) = &mut trunk.side
+            && inbound.is_monitored != engine.shared.monitors.has_own()
+            && trunk.kills.is_some()
+            && engine.shared.programs.protocol.get() >= ProtocolVersions::V25
+        {
+            inbound.is_monitored = !inbound.is_monitored;
+            trunk.end.send(&TrunkFrame::Monitored(inbound.is_monitored));
         }
     }
+    if !engine.publishing.relayed_lines.is_empty() {
+        relay_lines(connections, &mem::take(&mut engine.publishing.relayed_lines));
+    }
+}
 
-    #[cold]
-    fn relay_lines(&mut self, lines: &[Vec<u8>]) {
-        let Some((end, _)) = self.passing.outbound() else { return };
-        let mut dropped = 0;
-        for line in lines {
-            if line.len() > PAYLOAD_BYTES_MAX || end.multiplexer().unsent().len() > TRUNK_QUEUED_BYTES_HIGH {
-                dropped += 1;
-            } else {
-                end.send(&TrunkFrame::Shown { dropped: mem::take(&mut dropped), line });
-            }
+#[cold]
+fn relay_lines(connections: &mut Connections, lines: &[Vec<u8>]) {
+    let Some((end, _)) = connections.service.passing.outbound() else { return };
+    let mut dropped = 0;
+    for line in lines {
+        if line.len() > PAYLOAD_BYTES_MAX || end.multiplexer().unsent().len() > TRUNK_QUEUED_BYTES_HIGH {
+            dropped += 1;
+        } else {
+            end.send(&TrunkFrame::Shown { dropped: mem::take(&mut dropped), line });
         }
-        if dropped > 0 {
-            end.send(&TrunkFrame::Shown { dropped, line: &[] });
-        }
+    }
+    if dropped > 0 {
+        end.send(&TrunkFrame::Shown { dropped, line: &[] });
     }
 }
 

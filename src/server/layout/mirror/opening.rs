@@ -11,17 +11,21 @@ use mio::Token;
 
 use super::{OPENING, PASSAGES, tolerate_full_buffers};
 use crate::execute::engine::Engine;
+use crate::layout::mirror::arriving::encode_passed;
+use crate::layout::mirror::idle_timeout::send_idle_timeout;
+use crate::layout::mirror::kills::send_kept_kills;
+use crate::layout::mirror::trunks::{add_trunk, next_trunk_token};
 use crate::layout::passage::{Opening, Outbound, Passage, Side, Upstream};
 use crate::machine::process::spares_files_and_links;
 use crate::machine::sockets::{Registry, TcpStream};
 use crate::net::link::{LinkError, Wire};
 use crate::net::stream::Stream;
-use crate::net::transport::Transport;
+use crate::net::trunk::Transport;
+use crate::reactor::connection::BOTH_WAYS;
 use crate::session::readiness::Readiness;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::mirror::{PrimaryAddress, WorkerRole};
-use crate::worker::accept::BOTH_WAYS;
-use crate::worker::connections::Connections;
+use crate::worker::service::Connections;
 use annulus_cluster::link::GrantedLease;
 use annulus_core::config::link::HANDSHAKE_TIMEOUT;
 use annulus_core::message::topology::ProtocolVersions;
@@ -93,170 +97,180 @@ impl Opening {
     }
 }
 
-impl Connections {
-    /// Sees to it that a follower's worker has a trunk. It needs one without clients too, to learn of kills.
-    pub(super) fn keep_trunk(&mut self, engine: &Engine, registry: &Registry) {
-        let (WorkerRole::Passes(primary), Some(cluster)) = (self.passing.role, &engine.shared.cluster) else {
-            return;
-        };
-        let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
-        if self.passing.outbound().is_some() || is_stopping || !has_trunks(engine, primary) {
-            return;
-        }
-        if engine.now < self.passing.retry_at {
-            self.passing.attend_by(self.passing.retry_at);
-        } else if let Err(error) = self.open_trunk(engine, cluster, registry, primary) {
-            self.pause_after(engine.now, &error);
-        }
+/// Sees to it that a follower's worker has a trunk. It needs one without clients too, to learn of kills.
+pub(super) fn keep_trunk(connections: &mut Connections, engine: &Engine, registry: &Registry) {
+    let (WorkerRole::Passes(primary), Some(cluster)) =
+        (connections.service.passing.role, &engine.shared.cluster)
+    else {
+        return;
+    };
+    let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
+    if connections.service.passing.outbound().is_some() || is_stopping || !has_trunks(engine, primary) {
+        return;
     }
+    if engine.now < connections.service.passing.retry_at {
+        connections.service.passing.attend_by(connections.service.passing.retry_at);
+    } else if let Err(error) = open_trunk(connections, engine, cluster, registry, primary) {
+        pause_after(connections, engine.now, &error);
+    }
+}
 
-    fn open_trunk(
-        &mut self,
-        engine: &Engine,
-        cluster: &ClusterHandle,
-        registry: &Registry,
-        primary: PrimaryAddress,
-    ) -> Result<(), LinkError> {
-        let mut opening = match self.passing.opening.take() {
-            Some(opening) => opening,
-            None => Box::new(Opening::begin(engine.now, cluster, primary, registry, Token(OPENING))?),
-        };
-        if !opening.is_welcomed(cluster)? {
-            if engine.now >= opening.deadline {
-                return Err(LinkError::Kernel(ErrorKind::TimedOut.into()));
+fn open_trunk(
+    connections: &mut Connections,
+    engine: &Engine,
+    cluster: &ClusterHandle,
+    registry: &Registry,
+    primary: PrimaryAddress,
+) -> Result<(), LinkError> {
+    let mut opening = match connections.service.passing.opening.take() {
+        Some(opening) => opening,
+        None => Box::new(Opening::begin(engine.now, cluster, primary, registry, Token(OPENING))?),
+    };
+    if !opening.is_welcomed(cluster)? {
+        if engine.now >= opening.deadline {
+            return Err(LinkError::Kernel(ErrorKind::TimedOut.into()));
+        }
+        connections.service.passing.attend_by(opening.deadline);
+        connections.service.passing.opening = Some(opening);
+        return Ok(());
+    }
+    let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, engine.now);
+    registry.deregister(stream.socket())?;
+    registry.register(stream.socket(), next_trunk_token(connections), BOTH_WAYS)?;
+    let outbound = Outbound {
+        primary,
+        knocked: now,
+        admitted: None,
+        lease: GrantedLease::default(),
+        gathers: None,
+        monitor_relay: None,
+        idle_timeout_s: None,
+    };
+    let key = add_trunk(connections, stream, Side::Follower(outbound));
+    connections.service.passing.trunks[key].end.send(&TrunkFrame::Knock(now));
+    send_kept_kills(connections, engine, key);
+    send_idle_timeout(connections, engine);
+    Ok(())
+}
+
+/// Passes on a client that has waited `since` then, or knocks for it. Returns whether it is passed on.
+pub(super) fn pass_on_trunk(
+    connections: &mut Connections,
+    engine: &Engine,
+    slot: usize,
+    since: Timestamp,
+    is_overdue: bool,
+) -> bool {
+    let is_admitted = is_admitted(connections, engine, since, is_overdue);
+    if let Some((end, outbound)) = connections.service.passing.outbound().filter(|_| is_admitted) {
+        let (circuit, primary) = (end.open(slot), outbound.primary);
+        pass_on(connections, engine, slot, Transport::Circuit(circuit), primary);
+    }
+    is_admitted
+}
+
+/// Whether the primary takes a client that has waited `since` then. If not, it is asked.
+pub(super) fn is_admitted(
+    connections: &mut Connections,
+    engine: &Engine,
+    since: Timestamp,
+    is_overdue: bool,
+) -> bool {
+    let Some((end, outbound)) = connections.service.passing.outbound() else { return false };
+    // If the heartbeats go on, the primary's worker is only busy, and the client waits for it as a direct one does.
+    let is_heard = || engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.status().is_ready);
+    let is_admitted = outbound.admitted.is_some_and(|knock| since <= knock || is_overdue && is_heard());
+    seeded_bug!(PassedWithoutAdmission => let is_admitted = true);
+    if !is_admitted && outbound.knocked < since {
+        outbound.knocked = engine.now.max(since);
+        end.send(&TrunkFrame::Knock(outbound.knocked));
+    }
+    is_admitted
+}
+
+/// Sees to it that a connection to `primary` is being opened for a client, or will be after a pause.
+pub(super) fn open_passage(
+    connections: &mut Connections,
+    engine: &Engine,
+    registry: &Registry,
+    slot: usize,
+    primary: PrimaryAddress,
+) {
+    let Some(cluster) = &engine.shared.cluster else { return };
+    match connections.slab[slot].attachment.passage.as_deref() {
+        Some(Passage::Opening(opening)) if engine.now < opening.deadline => {
+            connections.service.passing.attend_by(opening.deadline);
+        }
+        Some(_) => {
+            fail_opening(connections, engine.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into()))
+        }
+        None if engine.now < connections.service.passing.retry_at => {
+            connections.service.passing.attend_by(connections.service.passing.retry_at)
+        }
+        None => match Opening::begin(engine.now, cluster, primary, registry, Token(PASSAGES + slot)) {
+            Ok(opening) => {
+                connections.service.passing.attend_by(opening.deadline);
+                connections.slab[slot].attachment.passage =
+                    Some(Box::new(Passage::Opening(Box::new(opening))));
             }
-            self.passing.attend_by(opening.deadline);
-            self.passing.opening = Some(opening);
-            return Ok(());
-        }
-        let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, engine.now);
-        registry.deregister(stream.socket())?;
-        registry.register(stream.socket(), self.next_trunk_token(), BOTH_WAYS)?;
-        let outbound = Outbound {
-            primary,
-            knocked: now,
-            admitted: None,
-            lease: GrantedLease::default(),
-            gathers: None,
-            monitor_relay: None,
-            idle_timeout_s: None,
-        };
-        let key = self.add_trunk(stream, Side::Follower(outbound));
-        self.passing.trunks[key].end.send(&TrunkFrame::Knock(now));
-        self.send_kept_kills(engine, key);
-        self.send_idle_timeout(engine);
-        Ok(())
+            Err(error) => fail_opening(connections, engine.now, slot, &error.into()),
+        },
     }
+}
 
-    /// Passes on a client that has waited `since` then, or knocks for it. Returns whether it is passed on.
-    pub(super) fn pass_on_trunk(
-        &mut self,
-        engine: &Engine,
-        slot: usize,
-        since: Timestamp,
-        is_overdue: bool,
-    ) -> bool {
-        let is_admitted = self.is_admitted(engine, since, is_overdue);
-        if let Some((end, outbound)) = self.passing.outbound().filter(|_| is_admitted) {
-            let (circuit, primary) = (end.open(slot), outbound.primary);
-            self.pass_on(engine, slot, Transport::Circuit(circuit), primary);
-        }
-        is_admitted
+/// Goes on with the handshake for a client, and passes the client on when that is complete.
+pub(super) fn greet_primary(connections: &mut Connections, engine: &Engine, slot: usize) {
+    let (connection, shared) = (&mut connections.slab[slot], &engine.shared);
+    let (Some(Passage::Opening(opening)), Some(cluster)) =
+        (connection.attachment.passage.as_deref_mut(), &shared.cluster)
+    else {
+        return;
+    };
+    if connection.session.closing || shared.run.stopping.load(Ordering::Relaxed) {
+        return connections.service.passing.attend_by(engine.now);
     }
-
-    /// Whether the primary takes a client that has waited `since` then. If not, it is asked.
-    pub(super) fn is_admitted(&mut self, engine: &Engine, since: Timestamp, is_overdue: bool) -> bool {
-        let Some((end, outbound)) = self.passing.outbound() else { return false };
-        // If the heartbeats go on, the primary's worker is only busy, and the client waits for it as a direct one does.
-        let is_heard = || engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.status().is_ready);
-        let is_admitted = outbound.admitted.is_some_and(|knock| since <= knock || is_overdue && is_heard());
-        seeded_bug!(PassedWithoutAdmission => let is_admitted = true);
-        if !is_admitted && outbound.knocked < since {
-            outbound.knocked = engine.now.max(since);
-            end.send(&TrunkFrame::Knock(outbound.knocked));
-        }
-        is_admitted
+    match opening.is_welcomed(cluster) {
+        Ok(true) => {}
+        Ok(false) => return,
+        Err(error) => return fail_opening(connections, engine.now, slot, &error),
     }
+    let Some(Passage::Opening(opening)) = connection.attachment.passage.take().map(|passage| *passage) else {
+        return;
+    };
+    let Opening { wire, primary, .. } = *opening;
+    let Some(mut stream) = wire.into_stream() else {
+        return fail_opening(connections, engine.now, slot, &LinkError::Hasty);
+    };
+    tolerate_full_buffers(&mut stream);
+    pass_on(connections, engine, slot, Transport::Socket(stream), primary);
+}
 
-    /// Sees to it that a connection to `primary` is being opened for a client, or will be after a pause.
-    pub(super) fn open_passage(
-        &mut self,
-        engine: &Engine,
-        registry: &Registry,
-        slot: usize,
-        primary: PrimaryAddress,
-    ) {
-        let Some(cluster) = &engine.shared.cluster else { return };
-        match self.slab[slot].passage.as_deref() {
-            Some(Passage::Opening(opening)) if engine.now < opening.deadline => {
-                self.passing.attend_by(opening.deadline);
-            }
-            Some(_) => self.fail_opening(engine.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into())),
-            None if engine.now < self.passing.retry_at => self.passing.attend_by(self.passing.retry_at),
-            None => match Opening::begin(engine.now, cluster, primary, registry, Token(PASSAGES + slot)) {
-                Ok(opening) => {
-                    self.passing.attend_by(opening.deadline);
-                    self.slab[slot].passage = Some(Box::new(Passage::Opening(Box::new(opening))));
-                }
-                Err(error) => self.fail_opening(engine.now, slot, &error.into()),
-            },
-        }
-    }
+pub(in crate::layout) fn pass_on(
+    connections: &mut Connections,
+    engine: &Engine,
+    slot: usize,
+    transport: Transport,
+    primary: PrimaryAddress,
+) {
+    connections.leave_task(engine.now, slot);
+    let connection = &mut connections.slab[slot];
+    let session = encode_passed(connection, engine);
+    connection.attachment.passage = Some(Box::new(Passage::Open(Upstream::new(transport, primary, session))));
+    connection.session.readiness = Readiness::PassedOn;
+}
 
-    /// Goes on with the handshake for a client, and passes the client on when that is complete.
-    pub(super) fn greet_primary(&mut self, engine: &Engine, slot: usize) {
-        let (connection, shared) = (&mut self.slab[slot], &engine.shared);
-        let (Some(Passage::Opening(opening)), Some(cluster)) =
-            (connection.passage.as_deref_mut(), &shared.cluster)
-        else {
-            return;
-        };
-        if connection.session.closing || shared.run.stopping.load(Ordering::Relaxed) {
-            return self.passing.attend_by(engine.now);
-        }
-        match opening.is_welcomed(cluster) {
-            Ok(true) => {}
-            Ok(false) => return,
-            Err(error) => return self.fail_opening(engine.now, slot, &error),
-        }
-        let Some(Passage::Opening(opening)) = connection.passage.take().map(|passage| *passage) else {
-            return;
-        };
-        let Opening { wire, primary, .. } = *opening;
-        let Some(mut stream) = wire.into_stream() else {
-            return self.fail_opening(engine.now, slot, &LinkError::Hasty);
-        };
-        tolerate_full_buffers(&mut stream);
-        self.pass_on(engine, slot, Transport::Socket(stream), primary);
-    }
+fn fail_opening(connections: &mut Connections, now: Timestamp, slot: usize, error: &LinkError) {
+    connections.slab[slot].attachment.passage = None;
+    pause_after(connections, now, error);
+}
 
-    pub(in crate::layout) fn pass_on(
-        &mut self,
-        engine: &Engine,
-        slot: usize,
-        transport: Transport,
-        primary: PrimaryAddress,
-    ) {
-        self.leave_task(engine.now, slot);
-        let connection = &mut self.slab[slot];
-        let session = connection.encode_passed(engine);
-        connection.passage = Some(Box::new(Passage::Open(Upstream::new(transport, primary, session))));
-        connection.session.readiness = Readiness::PassedOn;
-    }
-
-    fn fail_opening(&mut self, now: Timestamp, slot: usize, error: &LinkError) {
-        self.slab[slot].passage = None;
-        self.pause_after(now, error);
-    }
-
-    fn pause_after(&mut self, now: Timestamp, error: &LinkError) {
-        self.passing.pause_opening(now);
-        let is_usual_in_failover = match error {
-            LinkError::Kernel(kernel) => error.is_goodbye() || kernel.kind() == ErrorKind::ConnectionRefused,
-            other => matches!(other, LinkError::Refused(LinkRefusal::OtherProcess)),
-        };
-        if !is_usual_in_failover && let WorkerRole::Passes(primary) = self.passing.role {
-            self.limited_log.log(now, "the primary", Some(primary.peers), error);
-        }
+fn pause_after(connections: &mut Connections, now: Timestamp, error: &LinkError) {
+    connections.service.passing.pause_opening(now);
+    let is_usual_in_failover = match error {
+        LinkError::Kernel(kernel) => error.is_goodbye() || kernel.kind() == ErrorKind::ConnectionRefused,
+        other => matches!(other, LinkError::Refused(LinkRefusal::OtherProcess)),
+    };
+    if !is_usual_in_failover && let WorkerRole::Passes(primary) = connections.service.passing.role {
+        connections.limited_log.log(now, "the primary", Some(primary.peers), error);
     }
 }

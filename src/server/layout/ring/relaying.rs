@@ -6,12 +6,14 @@
 use mio::Token;
 
 use crate::execute::engine::Engine;
+use crate::layout::mirror::opening::pass_on;
 use crate::layout::mirror::{PASSAGES, tolerate_full_buffers};
 use crate::layout::passage::{Opening, Passage};
-use crate::net::transport::Transport;
+use crate::net::trunk::Transport;
+use crate::reactor::task::{Poll, Task, WhenSilent};
 use crate::shared::mirror::PrimaryAddress;
-use crate::worker::connections::Connections;
-use crate::worker::task::{Poll, Task, TaskContext, WhenSilent};
+use crate::worker::service::{Connections, Features, TaskContext};
+use crate::worker::task_context::reply_plainly;
 use annulus_command::Dialect;
 use annulus_command::saving_error::SavingError;
 use annulus_core::message::trace::WaitReason;
@@ -26,12 +28,12 @@ impl Relay {
     }
 }
 
-impl Task for Relay {
+impl Task<Features> for Relay {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         context.watch_connection();
         let Some(client) = context.client() else { return Poll::Done };
         let now = context.engine.now;
-        let passage = &mut context.connections.slab[client.slot].passage;
+        let passage = &mut context.connections.slab[client.slot].attachment.passage;
         if let (Some(member), Some(cluster)) = (self.0.take(), &context.engine.shared.cluster) {
             let opening =
                 Opening::begin(now, cluster, member, context.registry, Token(PASSAGES + client.slot));
@@ -44,7 +46,7 @@ impl Task for Relay {
             return context.sleep_until(deadline, WaitReason::Cluster);
         }
         *passage = None;
-        context.answer(Dialect::Resp(RespVersion::Two), &Err(SavingError::MemberUnreached.into()))
+        reply_plainly(context, Dialect::Resp(RespVersion::Two), &Err(SavingError::MemberUnreached.into()))
     }
 
     fn uses_store(&self) -> bool {
@@ -56,29 +58,27 @@ impl Task for Relay {
     }
 }
 
-impl Connections {
-    /// Goes on with the handshake, and passes the client on when that is complete. A failure leaves no passage.
-    pub(in crate::layout) fn greet_member(&mut self, engine: &mut Engine, slot: usize) {
-        let connection = &mut self.slab[slot];
-        let (Some(Passage::Opening(opening)), Some(cluster)) =
-            (connection.passage.as_deref_mut(), &engine.shared.cluster)
-        else {
-            return;
-        };
-        match opening.is_welcomed(cluster) {
-            Ok(false) => return,
-            Ok(true) if !connection.session.closing && connection.session.is_authenticated() => {}
-            _ => connection.passage = None,
-        }
-        let Some(Passage::Opening(opening)) = connection.passage.take().map(|passage| *passage) else {
-            return;
-        };
-        let Opening { wire, primary: member, .. } = *opening;
-        let Some(mut stream) = wire.into_stream() else { return };
-        tolerate_full_buffers(&mut stream);
-        self.pass_on(engine, slot, Transport::Socket(stream), member);
-        let mut output = self.take_output(slot);
-        reply::ok(output.bytes());
-        self.send_unless_held(engine, slot, output);
+/// Goes on with the handshake, and passes the client on when that is complete. A failure leaves no passage.
+pub(in crate::layout) fn greet_member(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+    let connection = &mut connections.slab[slot];
+    let (Some(Passage::Opening(opening)), Some(cluster)) =
+        (connection.attachment.passage.as_deref_mut(), &engine.shared.cluster)
+    else {
+        return;
+    };
+    match opening.is_welcomed(cluster) {
+        Ok(false) => return,
+        Ok(true) if !connection.session.closing && connection.session.is_authenticated() => {}
+        _ => connection.attachment.passage = None,
     }
+    let Some(Passage::Opening(opening)) = connection.attachment.passage.take().map(|passage| *passage) else {
+        return;
+    };
+    let Opening { wire, primary: member, .. } = *opening;
+    let Some(mut stream) = wire.into_stream() else { return };
+    tolerate_full_buffers(&mut stream);
+    pass_on(connections, engine, slot, Transport::Socket(stream), member);
+    let mut output = connections.take_output(slot);
+    reply::ok(output.bytes());
+    connections.send_unless_held(engine, slot, output);
 }

@@ -7,19 +7,20 @@ use crate::execute::engine::Engine;
 use crate::execute::flushes;
 use crate::execute::programs::publish;
 use crate::execute::refusals::log_refusals;
-use crate::execute::replies::count_inner_errors;
-use crate::execute::replies::log_if_slow;
-use crate::execute::replies::prepare_reply;
+use crate::execute::replies::{count_inner_errors, log_if_slow, prepare_reply};
 use crate::machine::sockets::Registry;
+use crate::reactor::connection::{BySession, ConnectionId};
 use crate::ring::{Finished, KeptReply, Owner, PartReply, Recipient, ReplyTo, RingWorker};
+use crate::session::Session;
 use crate::session::last_write::LastWrite;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::{Stage, Watched};
-use crate::session::{ConnectionId, Session};
 use crate::shared::slow_log::disk_note;
+use crate::trace::attend::{trace_replies, trace_step};
+use crate::tracking::delivery::append_invalidations;
+use crate::tracking::requests::note_version;
 use crate::users::shared::Actor;
-use crate::worker::connection::BySession;
-use crate::worker::connections::Connections;
+use crate::worker::service::Connections;
 use annulus_command::counted::{is_write, operation_name};
 use annulus_command::spec::{CommandId, ProgramCommand, Subject, entry};
 use annulus_command::{CommandError, Reply};
@@ -64,9 +65,9 @@ pub(in crate::layout) fn run_turn(
     if finished.is_empty() && searching.is_empty() {
         return ring.give_back(finished, bytes);
     }
-    ring.take_contended().into_iter().for_each(|(client, step)| connections.trace_step(client, step));
-    if connections.tracer.is_some() {
-        connections.trace_replies(&finished);
+    ring.take_contended().into_iter().for_each(|(client, step)| trace_step(connections, client, step));
+    if connections.service.tracer.is_some() {
+        trace_replies(connections, &finished);
     }
     let is_there = |owner: &Owner| connections.slab.client(owner.client).is_some();
     let mut touched: Vec<usize> =
@@ -74,7 +75,7 @@ pub(in crate::layout) fn run_turn(
     for reply in &mut finished {
         let slot = reply.reply_to.client.slot;
         conclude(engine, connections, reply);
-        Connections::note_version(engine, reply);
+        note_version(engine, reply);
         count_content(&mut engine.recorder, reply);
         let slow = slow_request(engine, connections, reply);
         let told = deliver(connections, reply, &bytes[reply.short.clone()], engine.limits.output_bytes_max);
@@ -94,7 +95,7 @@ pub(in crate::layout) fn run_turn(
         let Some(connection) = connections.slab.get_mut(slot) else { continue };
         let (client, received, presence) =
             (connection.id(slot), connection.received_at, connection.presence());
-        if let Some(pending_replies) = &mut connection.pending_replies {
+        if let Some(pending_replies) = &mut connection.attachment.pending_replies {
             if pending_replies.is_given_up(presence, engine.now) {
                 connection.broken = true;
             } else {
@@ -102,7 +103,7 @@ pub(in crate::layout) fn run_turn(
                 ring.resume_multi_key(&engine.shared, &mut engine.budget, pending_replies, owner);
             }
         }
-        connections.append_invalidations(engine, slot);
+        append_invalidations(connections, engine, slot);
         connections.write(engine, slot);
         connections.settle(engine, slot);
     }
@@ -133,7 +134,7 @@ fn slow_request(engine: &Engine, connections: &Connections, reply: &Finished) ->
         return None;
     }
     let client = connections.slab.client(reply.reply_to.client)?;
-    let about = client.pending_replies.as_ref()?.about(sequence);
+    let about = client.attachment.pending_replies.as_ref()?.about(sequence);
     let disk_us = reply.reply_to.disk_ns(reply.decided) / 1000;
     let disk = if disk_us > 0 { disk_note(disk_us) } else { Vec::new() };
     let words = [operation_name(usize::from(operation)).into(), about, disk];
@@ -218,7 +219,7 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
     if connection.half_closed_since.is_some() {
         return false;
     }
-    let Some(pending_replies) = &mut connection.pending_replies else { return false };
+    let Some(pending_replies) = &mut connection.attachment.pending_replies else { return false };
     let mut output = match connection.output.take() {
         Some(output) => output,
         None => connections.spare_outputs.pop().unwrap_or_default(),

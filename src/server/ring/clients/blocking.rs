@@ -4,10 +4,10 @@
 //! connection, because most results are no reply.
 
 use crate::execute::engine::Engine;
+use crate::reactor::connection::ConnectionId;
 use crate::ring::RingWorker;
 use crate::ring::clients::programs::Tried;
 use crate::ring::clients::reply_to::{Owner, Recipient, ReplyTo};
-use crate::session::ConnectionId;
 use annulus_command::{CommandError, Dialect};
 use annulus_core::message::failure::{Cause, Failure};
 use annulus_core::types::{KeyHash, NodeNumber};

@@ -7,9 +7,9 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 
+use crate::reactor::connection::Presence;
 use crate::ring::clients::given::Given;
 use crate::ring::clients::key_operation::Part;
-use crate::session::Presence;
 use annulus_command::counted::operation_of;
 use annulus_command::owned::OwnedCommand;
 use annulus_command::{Command, Dialect, PerKey};

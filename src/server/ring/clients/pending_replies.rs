@@ -7,10 +7,10 @@
 use std::collections::VecDeque;
 
 use crate::net::output::Output;
+use crate::reactor::connection::Presence;
 use crate::ring::clients::multi_key::KeptRequest;
 use crate::ring::clients::reply_to::{KeptReply, OperationResult};
 use crate::ring::clients::window::Window;
-use crate::session::Presence;
 use crate::session::readiness::Until;
 use crate::shared::slow_log::shown;
 use annulus_command::{CommandError, Dialect, PerKey, refuse};

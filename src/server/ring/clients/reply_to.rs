@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::execute::replies::write_keys;
 use crate::net::output::Output;
-use crate::session::ConnectionId;
+use crate::reactor::connection::ConnectionId;
 use annulus_command::keyspace::scan::Listing;
 use annulus_command::string::versions;
 use annulus_command::{CommandError, Dialect, Read, Reply, begin_value, end_value, refuse, write_value};

@@ -8,13 +8,12 @@ use std::collections::BTreeSet;
 
 use slab::Slab;
 
+use crate::reactor::connection::{ConnectionId, Presence};
 use crate::ring::clients::reply_to::{KeptReply, Recipient, ReplyTo};
 use crate::ring::coordinating::operations::Operations;
 use crate::ring::coordinating::outbox::Outbox;
 use crate::ring::serving::pages::list;
 use crate::ring::serving::requests::next_message;
-use crate::session::ConnectionId;
-use crate::session::Presence;
 use crate::shared::Shared;
 use crate::shared::slots::ListedSlots;
 use annulus_cluster::scan::{ClusterPage, PageInProgress, ScanEntry, ScanPart, TooFew};

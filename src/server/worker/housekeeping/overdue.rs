@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex};
 
 use crate::execute::engine::Engine;
 use crate::machine::threads::lock;
-use crate::scheduler::commit::CommitState;
+use crate::reactor::scheduler::commit::CommitState;
+use crate::reactor::task::{Cancellation, Poll, Task};
 use crate::shared::Shared;
 use crate::shared::aside::{Aside, Lane};
-use crate::worker::connections::Connections;
-use crate::worker::task::{Cancellation, Poll, Task, TaskContext};
+use crate::worker::service::{Connections, Features, TaskContext};
 use annulus_core::config::store::FREED_AT_ONCE_MAX;
 use annulus_core::config::turn::SWEEP_SLOTS;
 use annulus_core::message::trace::WaitReason;
@@ -54,7 +54,7 @@ struct OverdueTask {
     result: OverdueJob,
 }
 
-impl Task for OverdueTask {
+impl Task<Features> for OverdueTask {
     fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
         let Some(done) = self.job.poll(&context.waker()) else { return Poll::Wait(WaitReason::Shard) };
         *lock(&self.result.0) = done;

@@ -8,17 +8,15 @@ use std::any::Any;
 use std::mem;
 use std::sync::Arc;
 
-use crate::execute::engine::Engine;
 use crate::net::output::Output;
-use crate::scheduler::commit::CommitState;
-use crate::scheduler::{Queue, TaskId};
-use crate::session::readiness::Readiness;
-use crate::session::{ConnectionId, Session};
-use crate::worker::connection::BySession;
-use crate::worker::connections::Connections;
-use crate::worker::task::{Cancellation, Host, Poll, Spawn, Task, TaskContext, culprit_of};
+use crate::reactor::connection::{BySession, ConnectionId};
+use crate::reactor::connections::Connections;
+use crate::reactor::scheduler::commit::CommitState;
+use crate::reactor::scheduler::{Queue, TaskId};
+use crate::reactor::service::{LoopContext, Service, SessionState};
+use crate::reactor::task::{Cancellation, Host, Poll, Spawn, Task, TaskContext};
 use annulus_core::config::work;
-use annulus_core::message::trace::{Culprit, WaitReason, Work};
+use annulus_core::message::trace::{Culprit, WaitReason};
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 use annulus_value::budget::Budget;
@@ -31,9 +29,9 @@ struct Waiting {
 }
 
 /// A task, and what its worker knows of it.
-pub(crate) struct Running {
+pub(crate) struct Running<S: Service> {
     /// `None` while it is polled, and when it was dropped before its end.
-    task: Option<Box<dyn Task>>,
+    task: Option<Box<dyn Task<S>>>,
     /// The id of the session that has sent its request; `None` for work of the node itself.
     session: Option<u64>,
     /// The connection that waits for it.
@@ -49,8 +47,8 @@ pub(crate) struct Running {
     message: Option<Box<dyn Any + Send>>,
 }
 
-impl Running {
-    fn new(spawn: Spawn, client: Option<ConnectionId>, reason: WaitReason, now: Timestamp) -> Self {
+impl<S: Service> Running<S> {
+    fn new(spawn: Spawn<S>, client: Option<ConnectionId>, reason: WaitReason, now: Timestamp) -> Self {
         Self {
             task: Some(spawn.task),
             session: client.map(|client| client.session),
@@ -91,54 +89,55 @@ impl Running {
     }
 
     /// Records the wait so far, and begins another.
-    fn end_wait(&mut self, engine: &mut Engine, reason: WaitReason, culprit: Option<Arc<Culprit>>) {
-        let ended = mem::replace(&mut self.waiting, Waiting { reason, since: engine.now, culprit });
-        if let Some(session) = self.session.filter(|_| ended.since < engine.now) {
-            engine.record_wait(session, ended.reason, ended.since..engine.now, ended.culprit.as_deref());
+    fn end_wait(&mut self, engine: &mut S::Engine, reason: WaitReason, culprit: Option<Arc<Culprit>>) {
+        let ended = mem::replace(&mut self.waiting, Waiting { reason, since: engine.now(), culprit });
+        if let Some(session) = self.session.filter(|_| ended.since < engine.now()) {
+            engine.record_wait(session, ended.reason, ended.since..engine.now(), ended.culprit.as_deref());
         }
     }
 }
 
-impl Connections {
+impl<S: Service> Connections<S> {
     /// Has a connection wait for the task that its request has become.
-    pub(crate) fn spawn_task(&mut self, engine: &Engine, slot: usize, spawn: Spawn) -> TaskId {
+    pub(crate) fn spawn_task(&mut self, engine: &S::Engine, slot: usize, spawn: Spawn<S>) -> TaskId {
         let connection = &mut self.slab[slot];
         connection.working_bytes = spawn.task.bytes();
         let id =
-            self.tasks.spawn(Running::new(spawn, Some(connection.id(slot)), WaitReason::Turn, engine.now));
-        connection.session.readiness.wait(Readiness::InTask(id, WaitReason::Turn));
+            self.tasks.spawn(Running::new(spawn, Some(connection.id(slot)), WaitReason::Turn, engine.now()));
+        assert!(!connection.session.waits(), "a connection that waits runs nothing");
+        connection.session.wait_for(id, WaitReason::Turn);
         id
     }
 
     /// Has the next request of a connection wait in its input. The task is first polled when it is woken.
     pub(crate) fn delay_request(
         &mut self,
-        engine: &Engine,
+        engine: &S::Engine,
         slot: usize,
-        task: impl Task,
+        task: impl Task<S>,
         reason: WaitReason,
         culprit: Option<Arc<Culprit>>,
     ) -> TaskId {
         let connection = &mut self.slab[slot];
-        let mut running = Running::new(*Spawn::new(task), Some(connection.id(slot)), reason, engine.now);
+        let mut running = Running::new(*Spawn::new(task), Some(connection.id(slot)), reason, engine.now());
         running.waiting.culprit = culprit;
         let id = self.tasks.insert(running);
-        connection.session.readiness.wait(Readiness::InTask(id, reason));
-        assert!(connection.session.readiness.is_before_request(), "no request has begun");
+        assert!(!connection.session.waits(), "a connection that waits runs nothing");
+        connection.session.wait_for(id, reason);
         id
     }
 
     /// Adds a task for which no client waits.
-    pub(crate) fn spawn_background(&mut self, engine: &Engine, task: impl Task) {
-        self.tasks.spawn(Running::new(*Spawn::new(task), None, WaitReason::Turn, engine.now));
+    pub(crate) fn spawn_background(&mut self, engine: &S::Engine, task: impl Task<S>) {
+        self.tasks.spawn(Running::new(*Spawn::new(task), None, WaitReason::Turn, engine.now()));
     }
 
     /// The task with this id, if it has this type and is not being polled.
-    pub(crate) fn task<T: Task>(&self, id: TaskId) -> Option<&T> {
+    pub(crate) fn task<T: Task<S>>(&self, id: TaskId) -> Option<&T> {
         (self.tasks.get(id)?.task.as_deref()? as &dyn Any).downcast_ref()
     }
 
-    pub(crate) fn task_mut<T: Task>(&mut self, id: TaskId) -> Option<&mut T> {
+    pub(crate) fn task_mut<T: Task<S>>(&mut self, id: TaskId) -> Option<&mut T> {
         (self.tasks.get_mut(id)?.task.as_deref_mut()? as &mut dyn Any).downcast_mut()
     }
 
@@ -162,7 +161,7 @@ impl Connections {
 
     /// Wakes the task of a connection, if it watches that.
     pub(crate) fn on_connection_event(&mut self, slot: usize) {
-        if let Some(id) = self.slab[slot].session.readiness.task()
+        if let Some(id) = self.slab[slot].session.task()
             && self.tasks.get(id).is_some_and(|running| running.watches_connection)
         {
             self.tasks.wake(id);
@@ -172,47 +171,43 @@ impl Connections {
     /// Polls the tasks of a queue, within a budget. New ones are all polled, because others may rely on what their
     /// first poll registers; they do no long work when the budget is spent.
     #[inline]
-    pub(super) fn run_tasks(&mut self, host: &mut Host<'_>, queue: Queue) {
+    pub(super) fn run_tasks(&mut self, host: &mut Host<'_, S>, queue: Queue) {
         if self.tasks.queued(queue) > 0 {
             self.run_queue(host, queue);
         }
     }
 
     #[inline(never)]
-    fn run_queue(&mut self, host: &mut Host<'_>, queue: Queue) {
+    fn run_queue(&mut self, host: &mut Host<'_, S>, queue: Queue) {
         let left = self.task_budgets[queue as usize].take().unwrap_or(Budget::new(work::STEPS));
-        let budget = mem::replace(&mut host.engine.budget, left);
-        // No task goes on under rules that have been replaced.
-        self.adopt_users(host.engine);
+        let budget = mem::replace(host.engine.budget(), left);
+        S::before_tasks(self, host.engine);
         for _ in 0..self.tasks.queued(queue) {
-            if host.engine.budget.is_spent() && !matches!(queue, Queue::New) {
+            if host.engine.budget().is_spent() && !matches!(queue, Queue::New) {
                 break;
             }
             let Some(id) = self.tasks.pop(queue) else { break };
-            host.engine.budget.charge(work::STEPS_PER_POLL);
+            host.engine.budget().charge(work::STEPS_PER_POLL);
             self.poll_task(host, id);
         }
-        let left = mem::replace(&mut host.engine.budget, budget);
+        let left = mem::replace(host.engine.budget(), budget);
         self.task_budgets[queue as usize] = Some(left).filter(|_| !self.tasks.is_empty());
-        host.engine.ends_turn = false;
+        S::after_tasks(host.engine);
     }
 
-    /// Polls a task at once, unless it has ended. A feature does that where the order of a turn's steps matters.
-    pub(crate) fn poll_task(&mut self, host: &mut Host<'_>, id: TaskId) {
+    /// Polls a task at once, unless it has ended. The service does that where the order of a turn's steps matters.
+    pub(crate) fn poll_task(&mut self, host: &mut Host<'_, S>, id: TaskId) {
         let Some(running) = self.tasks.get_mut(id) else { return };
         let Some(mut task) = running.task.take() else { return self.end_task(host.engine, id) };
         let (message, was_cancelled) = (running.message.take(), running.is_cancelled);
         let client = running.client;
-        let begun = host.engine.time.glance();
+        let begun = host.engine.clock().glance();
         let Host { engine, layout, registry } = host;
         let mut context =
-            TaskContext { engine, layout, registry, connections: self, id, culprit: None, message };
+            TaskContext::<S> { engine, layout, registry, connections: self, id, culprit: None, message };
         let poll = task.poll(&mut context);
         let culprit = context.culprit;
-        engine.lap_if_long(begun..engine.time.glance(), |engine| {
-            let connection = client.and_then(|client| self.slab.client(client));
-            culprit_of(engine, connection, task.request()).unwrap_or_else(|| Work::Other.into())
-        });
+        S::after_poll(self, engine, client, &*task, begun);
         let Poll::Wait(reason) = poll else { return self.end_task(engine, id) };
         let running = self.tasks.get_mut(id).expect("only its poll ends a task");
         running.task = Some(task);
@@ -238,7 +233,7 @@ impl Connections {
         let bytes = task.bytes();
         if let Some(client) = running.client {
             let connection = self.slab.client_mut(client).expect("a closed connection has left its task");
-            connection.session.readiness = Readiness::InTask(id, running.waiting.reason);
+            connection.session.wait_for(id, running.waiting.reason);
             if mem::replace(&mut connection.working_bytes, bytes) != bytes {
                 self.charge(client.slot);
             }
@@ -260,13 +255,15 @@ impl Connections {
     }
 
     /// Forgets a task. If it has not replied, its connection goes on with its next request, or is closed.
-    fn end_task(&mut self, engine: &mut Engine, id: TaskId) {
-        let client = self.release_connection(engine.now, id);
+    fn end_task(&mut self, engine: &mut S::Engine, id: TaskId) {
+        let client = self.release_connection(engine.now(), id);
         let Some(mut running) = self.tasks.remove(id) else { return };
         running.end_wait(engine, WaitReason::Turn, None);
         self.buffered_bytes -= running.orphaned_bytes;
         if let Some(client) = client {
-            self.slab[client.slot].session.closing |= running.is_cancelled;
+            if running.is_cancelled {
+                self.slab[client.slot].session.begin_closing();
+            }
             self.queue(client.slot);
         }
     }
@@ -275,8 +272,8 @@ impl Connections {
     fn release_connection(&mut self, now: Timestamp, id: TaskId) -> Option<ConnectionId> {
         let client = self.tasks.get_mut(id)?.client.take()?;
         let connection = self.slab.client_mut(client).expect("a closed connection has left its task");
-        let readiness = mem::take(&mut connection.session.readiness);
-        assert_eq!(readiness.task(), Some(id), "the client of a task waits for it");
+        assert_eq!(connection.session.task(), Some(id), "the client of a task waits for it");
+        connection.session.resume();
         connection.working_bytes = 0;
         // A client that has waited was not idle.
         connection.active_at = now;
@@ -285,27 +282,27 @@ impl Connections {
 
     pub(super) fn reply_for_task(
         &mut self,
-        engine: &mut Engine,
+        engine: &mut S::Engine,
         id: TaskId,
-        write: impl FnOnce(&mut Engine, &mut Session, &mut Output),
+        write: impl FnOnce(&mut S::Engine, &mut S::Session, &mut Output),
     ) {
-        let Some(client) = self.release_connection(engine.now, id) else { return };
+        let Some(client) = self.release_connection(engine.now(), id) else { return };
         let is_silent = self.tasks.get(id).is_some_and(Running::is_silent);
         let mut output = self.take_output(client.slot);
         let connection = &mut self.slab[client.slot];
-        engine.peer = connection.peer;
+        engine.set_peer(connection.peer);
         if is_silent {
             write(engine, &mut connection.session, &mut Output::default());
         } else {
             write(engine, &mut connection.session, &mut output);
         }
-        self.confirming.confirm_late(engine, &mut connection.session, client.slot);
+        S::after_late_reply(self, engine, client.slot);
         self.send(engine, client.slot, output);
         self.settle(engine, client.slot);
     }
 
     /// Takes a task away before its end, so that it can go on elsewhere. Its connection is ready again.
-    pub(crate) fn take_task(&mut self, now: Timestamp, id: TaskId) -> Option<Spawn> {
+    pub(crate) fn take_task(&mut self, now: Timestamp, id: TaskId) -> Option<Spawn<S>> {
         self.release_connection(now, id);
         let running = self.tasks.get_mut(id)?;
         let spawn = Spawn { task: running.task.take()?, is_silent: running.is_silent };
@@ -315,7 +312,7 @@ impl Connections {
 
     /// Separates a connection from its task, if it has one. The task gives no reply, and goes on only if it must.
     pub(crate) fn leave_task(&mut self, now: Timestamp, slot: usize) {
-        let Some(id) = self.slab[slot].session.readiness.task() else { return };
+        let Some(id) = self.slab[slot].session.task() else { return };
         self.on_connection_event(slot);
         self.release_connection(now, id);
         self.charge(slot);
@@ -323,7 +320,7 @@ impl Connections {
     }
 
     /// Lets a task begin nothing more. Returns `false` if a helper has begun its commit.
-    pub(crate) fn cancel_task(&mut self, engine: &Engine, id: TaskId) -> bool {
+    pub(crate) fn cancel_task(&mut self, engine: &S::Engine, id: TaskId) -> bool {
         seeded_bug!(ClosedClientKeepsTask => return true);
         let Some(running) = self.tasks.get_mut(id) else { return true };
         running.is_cancelled = true;
@@ -341,8 +338,8 @@ impl Connections {
                     self.drop_task(id);
                 }
                 if let Some(client) = client {
-                    self.leave_task(engine.now, client.slot);
-                    self.slab[client.slot].session.closing = true;
+                    self.leave_task(engine.now(), client.slot);
+                    self.slab[client.slot].session.begin_closing();
                     self.queue(client.slot);
                 }
             }
@@ -351,7 +348,7 @@ impl Connections {
     }
 
     /// Cancels all tasks that `chosen` accepts.
-    pub(crate) fn cancel_tasks(&mut self, engine: &Engine, chosen: impl Fn(&Running) -> bool) {
+    pub(crate) fn cancel_tasks(&mut self, engine: &S::Engine, chosen: impl Fn(&Running<S>) -> bool) {
         let ids: Vec<TaskId> = self.tasks.iter().filter(|(_, it)| chosen(it)).map(|(id, _)| id).collect();
         for id in ids {
             self.cancel_task(engine, id);
@@ -359,9 +356,9 @@ impl Connections {
     }
 
     /// Has a connection closed behind its replies, and cancels its task.
-    pub(crate) fn close_behind_replies(&mut self, engine: &Engine, slot: usize) {
-        self.slab[slot].session.closing = true;
-        if let Some(id) = self.slab[slot].session.readiness.task() {
+    pub(crate) fn close_behind_replies(&mut self, engine: &S::Engine, slot: usize) {
+        self.slab[slot].session.begin_closing();
+        if let Some(id) = self.slab[slot].session.task() {
             self.cancel_task(engine, id);
         }
         self.queue(slot);

@@ -3,15 +3,15 @@
 //! Invariant: steps run in the order in which their bytes were noticed. A connection counts as queued while it waits
 //! here, so further events give it no second place, and it costs the turns in between nothing.
 
-use crate::execute::engine::Engine;
 use crate::net::handshakes::HandshakeBudget;
-use crate::worker::connection::BySession;
-use crate::worker::connections::Connections;
+use crate::reactor::connection::BySession;
+use crate::reactor::connections::Connections;
+use crate::reactor::service::{LoopContext, Service};
 
-impl Connections {
+impl<S: Service> Connections<S> {
     /// Lets a connection wait for the next step of its handshake.
     #[cold]
-    pub(super) fn defer_handshake(&mut self, slot: usize) {
+    pub(crate) fn defer_handshake(&mut self, slot: usize) {
         let connection = &mut self.slab[slot];
         connection.queued = true;
         self.handshakes.push_back(connection.id(slot));
@@ -19,8 +19,8 @@ impl Connections {
 
     /// Takes the steps for which this turn has time.
     #[cold]
-    pub(super) fn step_handshakes(&mut self, engine: &Engine) {
-        let mut budget = HandshakeBudget::for_clients(engine.time.now().nanos_since(engine.now));
+    pub(super) fn step_handshakes(&mut self, engine: &S::Engine) {
+        let mut budget = HandshakeBudget::for_clients(engine.clock().now().nanos_since(engine.now()));
         while budget.admits_step()
             && let Some(client) = self.handshakes.pop_front()
         {

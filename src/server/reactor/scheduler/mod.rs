@@ -2,7 +2,7 @@
 //!
 //! Invariant: a task is in at most one queue, and has at most one timer. A wake-up for a task that has ended does
 //! nothing, so whoever keeps a waker need not take it back. This knows nothing of what a task does:
-//! [`worker::tasks`](crate::worker::tasks) polls them.
+//! [`worker::tasks`](crate::reactor::tasks) polls them.
 //!
 //! ```text
 //! new ─────────────────────────────┐

@@ -8,26 +8,21 @@ use std::any::Any;
 use std::sync::Arc;
 use std::task::Waker;
 
-use crate::execute::engine::Engine;
-use crate::layout::Layout;
 use crate::machine::sockets::Registry;
 use crate::net::output::Output;
-use crate::scheduler::TaskId;
-use crate::scheduler::commit::CommitState;
-use crate::session::{ConnectionId, Presence, Session};
-use crate::shared::messages::Requester;
-use crate::worker::connection::{BySession, Connection};
-use crate::worker::connections::Connections;
-use annulus_command::{CommandError, Dialect, refuse};
+use crate::reactor::connection::{BySession, Connection, ConnectionId, Presence};
+use crate::reactor::connections::Connections;
+use crate::reactor::scheduler::TaskId;
+use crate::reactor::scheduler::commit::CommitState;
+use crate::reactor::service::{LoopContext, Service};
 use annulus_core::config::work::STEPS_PER_REPLY;
 use annulus_core::message::trace::{Culprit, WaitReason};
-use annulus_core::protocol::resp::reply;
 use annulus_core::types::Timestamp;
 
 /// The rest of a request, or other work of a worker that must wait.
-pub(crate) trait Task: Any + Send {
+pub(crate) trait Task<S: Service>: Any + Send {
     /// Goes on as far as it can within the engine's budget.
-    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll;
+    fn poll(&mut self, context: &mut TaskContext<'_, S>) -> Poll;
 
     /// Bytes of memory that it holds.
     fn bytes(&self) -> usize {
@@ -35,7 +30,7 @@ pub(crate) trait Task: Any + Send {
     }
 
     /// Lets nothing begin that has not begun, because the node closes the connection.
-    fn cancel(&mut self, _engine: &Engine) -> Cancellation {
+    fn cancel(&mut self, _engine: &S::Engine) -> Cancellation {
         Cancellation::Dropped
     }
 
@@ -84,7 +79,7 @@ pub(crate) enum Cancellation {
     Continues,
 }
 
-/// What `CLIENT REPLY` makes of a task.
+/// What becomes of a task whose client wants no reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WhenSilent {
     /// It runs, and its reply is discarded.
@@ -95,13 +90,13 @@ pub(crate) enum WhenSilent {
 }
 
 /// A task that a request has asked for.
-pub(crate) struct Spawn {
-    pub(super) task: Box<dyn Task>,
+pub(crate) struct Spawn<S: Service> {
+    pub(super) task: Box<dyn Task<S>>,
     pub(crate) is_silent: bool,
 }
 
-impl Spawn {
-    pub(crate) fn new(task: impl Task) -> Box<Self> {
+impl<S: Service> Spawn<S> {
+    pub(crate) fn new(task: impl Task<S>) -> Box<Self> {
         Box::new(Self { task: Box::new(task), is_silent: false })
     }
 
@@ -113,45 +108,45 @@ impl Spawn {
     }
 
     /// The task, if it has this type.
-    pub(crate) fn task_mut<T: Task>(&mut self) -> Option<&mut T> {
+    pub(crate) fn task_mut<T: Task<S>>(&mut self) -> Option<&mut T> {
         (&mut *self.task as &mut dyn Any).downcast_mut()
     }
 
-    pub(crate) fn into_task<T: Task>(self) -> Option<Box<T>> {
+    pub(crate) fn into_task<T: Task<S>>(self) -> Option<Box<T>> {
         (self.task as Box<dyn Any>).downcast().ok()
     }
 }
 
 /// The parts of a worker that its tasks use, apart from its connections.
-pub(crate) struct Host<'w> {
-    pub(crate) engine: &'w mut Engine,
-    pub(crate) layout: &'w mut Layout,
+pub(crate) struct Host<'w, S: Service> {
+    pub(crate) engine: &'w mut S::Engine,
+    pub(crate) layout: &'w mut S::Layout,
     pub(crate) registry: &'w Registry,
 }
 
 /// The state of one poll.
-pub(crate) struct TaskContext<'w> {
-    pub(crate) engine: &'w mut Engine,
-    pub(crate) layout: &'w mut Layout,
+pub(crate) struct TaskContext<'w, S: Service> {
+    pub(crate) engine: &'w mut S::Engine,
+    pub(crate) layout: &'w mut S::Layout,
     pub(crate) registry: &'w Registry,
-    pub(crate) connections: &'w mut Connections,
+    pub(crate) connections: &'w mut Connections<S>,
     pub(crate) id: TaskId,
     /// The request that causes the wait which this poll returns, if one does.
     pub(crate) culprit: Option<Arc<Culprit>>,
     pub(super) message: Option<Box<dyn Any + Send>>,
 }
 
-impl TaskContext<'_> {
+impl<S: Service> TaskContext<'_, S> {
     /// The connection that waits for this task, if there is one.
     pub(crate) fn client(&self) -> Option<ConnectionId> {
         self.connections.client_of(self.id)
     }
 
-    pub(crate) fn connection(&self) -> Option<&Connection> {
+    pub(crate) fn connection(&self) -> Option<&Connection<S>> {
         self.connections.slab.client(self.client()?)
     }
 
-    pub(crate) fn connection_mut(&mut self) -> Option<&mut Connection> {
+    pub(crate) fn connection_mut(&mut self) -> Option<&mut Connection<S>> {
         let client = self.client()?;
         self.connections.slab.client_mut(client)
     }
@@ -163,11 +158,6 @@ impl TaskContext<'_> {
     /// Takes the message that was [sent](Connections::send_to_task) to this task, if it has this type.
     pub(crate) fn take_message<M: Any>(&mut self) -> Option<M> {
         self.message.take()?.downcast().ok().map(|message| *message)
-    }
-
-    /// This task as the one that waits for the answer of another thread.
-    pub(crate) const fn requester(&self, is_provisional: bool) -> Requester {
-        Requester { worker: self.connections.index, task: self.id, count: None, is_provisional }
     }
 
     /// A waker that any thread may call.
@@ -200,30 +190,10 @@ impl TaskContext<'_> {
     }
 
     /// Ends the task with the reply that `write` appends, unless the connection is gone.
-    pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Engine, &mut Session, &mut Output)) -> Poll {
+    pub(crate) fn reply(&mut self, write: impl FnOnce(&mut S::Engine, &mut S::Session, &mut Output)) -> Poll {
         // Each reply costs a write to a socket.
-        self.engine.budget.charge(STEPS_PER_REPLY);
+        self.engine.budget().charge(STEPS_PER_REPLY);
         self.connections.reply_for_task(self.engine, self.id, write);
         Poll::Done
     }
-
-    /// Ends the task with `OK`, a number or an error.
-    pub(crate) fn answer(&mut self, dialect: Dialect, outcome: &Result<Option<u32>, CommandError>) -> Poll {
-        self.reply(|_, _, output| match outcome {
-            Ok(None) => reply::ok(output.bytes()),
-            Ok(Some(count)) => reply::integer(output.bytes(), i64::from(*count)),
-            Err(error) => refuse(dialect, "", error, output.bytes()),
-        })
-    }
-}
-
-/// A request as the culprit of a wait. Without its words, its connection tells which command it was.
-pub(crate) fn culprit_of(
-    engine: &Engine,
-    connection: Option<&Connection>,
-    request: Option<(u16, Vec<Vec<u8>>)>,
-) -> Option<Culprit> {
-    let last_command = || Some((connection?.session.details.command?.0, Vec::new()));
-    let (operation, words) = request.or_else(last_command)?;
-    Some(engine.shared.culprit(operation, &words, connection.map(|it| (&it.session, it.peer))))
 }

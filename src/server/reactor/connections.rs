@@ -12,44 +12,31 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::io::Write;
 use std::mem;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use mio::Token;
 use slab::Slab;
 
-use crate::blocking::worker::BlockedClients;
-use crate::channels::worker::WorkerChannels;
-use crate::execute::engine::Engine;
-use crate::layout::confirming::Confirming;
-use crate::layout::passage::Passing;
-use crate::monitor::worker::WorkerMonitors;
+use crate::machine::sockets::Registry;
 use crate::net::input::Input;
 use crate::net::link::LimitedLog;
 use crate::net::output::Output;
-use crate::scheduler::{Scheduler, WaitList};
-use crate::session::{ConnectionId, Presence, Protocol};
-use crate::shared::Shared;
-use crate::shared::messages::ToWorker;
-use crate::trace::worker::Tracer;
-use crate::tracking::worker::WorkerTracking;
-use crate::users::worker::WorkerUsers;
-use crate::worker::census_rounds::Censuses;
-use crate::worker::connection::{BySession, Connection, Received};
-use crate::worker::held_replies::HeldReplies;
-use crate::worker::tasks::Running;
-use annulus_command::{CommandError, Dialect, refuse};
+use crate::net::transport::Transport;
+use crate::reactor::connection::{
+    BOTH_WAYS, BySession, Connection, ConnectionId, FIRST_CONNECTION, Presence, Received,
+};
+use crate::reactor::scheduler::Scheduler;
+use crate::reactor::service::{LoopContext, Overload, Service, SessionState};
+use crate::reactor::tasks::Running;
 use annulus_core::config::turn;
-use annulus_core::message::RequestId;
 use annulus_core::metrics::ErrorKind;
-use annulus_core::protocol::resp::RespVersion;
-use annulus_core::tls::KEYS;
+use annulus_core::types::Timestamp;
 use annulus_value::budget::Budget;
 
 /// The connections of a worker.
-pub(crate) struct Connections {
+pub(crate) struct Connections<S: Service> {
     /// Index of the worker.
     pub(crate) index: usize,
-    pub(crate) slab: Slab<Connection>,
+    pub(crate) slab: Slab<Connection<S>>,
     /// Connections with work in this turn.
     pub(crate) active: Vec<usize>,
     /// Connections with work for the next turn.
@@ -69,36 +56,18 @@ pub(crate) struct Connections {
     pub(super) buffered_bytes: usize,
     /// Bytes written in this turn.
     written_bytes: usize,
-    /// Those whose replies wait until changes are saved.
-    pub(crate) held: HeldReplies,
-    pub(crate) tasks: Scheduler<Running>,
+    pub(crate) tasks: Scheduler<Running<S>>,
     /// What each queue of tasks has left of this turn, once it has run.
     pub(super) task_budgets: [Option<Budget>; 3],
-    /// The tasks that wait for the end of CLIENT PAUSE.
-    pub(super) held_back: WaitList,
-    pub(super) censuses: Censuses,
-    pub(crate) confirming: Confirming,
-    pub(crate) users: WorkerUsers,
-    pub(crate) channels: WorkerChannels,
-    pub(crate) tracking: WorkerTracking,
-    pub(crate) monitors: WorkerMonitors,
-    pub(crate) blocked: BlockedClients,
-    /// Present while connections of this worker are traced.
-    pub(crate) tracer: Option<Box<Tracer>>,
-    pub(crate) passing: Passing,
+    /// What the service keeps about all of them.
+    pub(crate) service: S,
     /// Log lines about closed connections.
     pub(crate) limited_log: LimitedLog,
 }
 
-impl Connections {
-    pub(super) fn new(index: usize, shared: &Arc<Shared>) -> Self {
-        let shared = Arc::downgrade(shared);
-        let signal = move || {
-            if let Some(shared) = shared.upgrade() {
-                // If the mailbox is full, the next housekeeping finds the wake-ups.
-                let _ = shared.mailboxes[index].send(ToWorker::Woken);
-            }
-        };
+impl<S: Service> Connections<S> {
+    /// Any thread may call `signal`, which must have the loop call [`Scheduler::receive_wakes`].
+    pub(crate) fn new(index: usize, service: S, signal: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             index,
             slab: Slab::new(),
@@ -110,19 +79,9 @@ impl Connections {
             spare_outputs: Vec::new(),
             buffered_bytes: 0,
             written_bytes: 0,
-            held: HeldReplies::default(),
             tasks: Scheduler::new(signal),
             task_budgets: Default::default(),
-            held_back: WaitList::default(),
-            censuses: Censuses::default(),
-            confirming: Confirming::default(),
-            users: WorkerUsers::default(),
-            channels: WorkerChannels::default(),
-            tracking: WorkerTracking::default(),
-            monitors: WorkerMonitors::default(),
-            blocked: BlockedClients::default(),
-            tracer: None,
-            passing: Passing::default(),
+            service,
             limited_log: LimitedLog::default(),
         }
     }
@@ -154,8 +113,16 @@ impl Connections {
         }
     }
 
+    /// Gives a connection a part in the turn that has just begun.
+    #[inline]
+    pub(crate) fn activate(&mut self, slot: usize) {
+        if !mem::replace(&mut self.slab[slot].queued, true) {
+            self.active.push(slot);
+        }
+    }
+
     /// Writes the unsent output of a connection.
-    pub(crate) fn write(&mut self, engine: &mut Engine, slot: usize) {
+    pub(crate) fn write(&mut self, engine: &mut S::Engine, slot: usize) {
         let connection = &mut self.slab[slot];
         if let Some(output) = connection.output.take() {
             self.send(engine, slot, output);
@@ -166,15 +133,14 @@ impl Connections {
 
     /// Writes `output` to a connection, and keeps the unsent rest.
     #[inline]
-    pub(crate) fn send(&mut self, engine: &mut Engine, slot: usize, output: Box<Output>) {
-        self.spare_unbound(engine, slot);
-        self.hold(engine, slot);
+    pub(crate) fn send(&mut self, engine: &mut S::Engine, slot: usize, output: Box<Output>) {
+        S::before_send(self, engine, slot);
         self.send_unless_held(engine, slot, output);
     }
 
     /// Writes the part of `output` that waits for no commit, and keeps the rest.
     #[inline]
-    pub(crate) fn send_unless_held(&mut self, engine: &mut Engine, slot: usize, mut output: Box<Output>) {
+    pub(crate) fn send_unless_held(&mut self, engine: &mut S::Engine, slot: usize, mut output: Box<Output>) {
         let connection = &mut self.slab[slot];
         let free_bytes = if connection.unsaved > 0 { output.hold(connection.unsaved) } else { usize::MAX };
         // Short replies are always sent.
@@ -185,8 +151,8 @@ impl Connections {
                 connection.writable = written >= bytes_max;
                 self.written_bytes += written;
                 if written > 0 {
-                    connection.active_at = engine.now;
-                    engine.recorder.totals.bytes_written += written as u64;
+                    connection.active_at = engine.now();
+                    engine.recorder().totals.bytes_written += written as u64;
                 }
                 if output.waiting_bytes() > 0 {
                     connection.output = Some(output);
@@ -204,16 +170,16 @@ impl Connections {
 
     /// Updates a connection after its turn: closes it, charges its buffers, or queues it again.
     #[inline]
-    pub(crate) fn settle(&mut self, engine: &mut Engine, slot: usize) {
+    pub(crate) fn settle(&mut self, engine: &mut S::Engine, slot: usize) {
         let connection = &mut self.slab[slot];
         let flushed = connection.waiting_bytes() == 0;
-        let ended = |connection: &Connection| {
+        let ended = |connection: &Connection<S>| {
             connection.finished && flushed && !(connection.has_requests() || connection.awaits_answer())
         };
         if connection.broken || ended(connection) {
             return self.close(engine, slot);
         }
-        if connection.session.closing && flushed && !connection.session.readiness.waits() {
+        if connection.session.is_closing() && flushed && !connection.session.waits() {
             return self.half_close(engine, slot);
         }
         let held_bytes = connection.held_bytes();
@@ -227,9 +193,9 @@ impl Connections {
         }
         // Usually both are empty.
         let has_more = if flushed && connection.input.is_empty() {
-            connection.readable && !connection.session.readiness.waits()
+            connection.readable && !connection.session.waits()
         } else {
-            connection.has_more(&engine.limits)
+            connection.has_more(engine.limits())
         };
         if has_more {
             connection.queued = true;
@@ -237,32 +203,22 @@ impl Connections {
         }
     }
 
-    /// Settles a connection that runs no request now. The event may matter to its task.
-    #[inline(never)]
-    pub(super) fn settle_waiting(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
-        if self.slab[slot].passage.is_some() {
-            self.attend_passage(engine, slot, space);
-        }
-        self.on_connection_event(slot);
-        self.settle(engine, slot);
-    }
-
     /// Reads input of a connection whose requests are not executed now: it is kept, or discarded if the connection is
     /// closing.
     #[cold]
-    pub(super) fn read_ahead(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+    pub(crate) fn read_ahead(&mut self, engine: &mut S::Engine, slot: usize, space: &mut [u8]) {
         let connection = &mut self.slab[slot];
-        let closing = connection.session.closing;
-        if !closing && connection.input.len() >= engine.limits.request_bytes_max {
+        let closing = connection.session.is_closing();
+        if !closing && connection.input.len() >= engine.limits().request_bytes_max {
             let answered = !connection.awaits_answer();
             return if answered { self.refuse_more(engine, slot) } else { self.settle(engine, slot) };
         }
         if connection.readable {
             let Received::Bytes(count) = connection.receive(space) else { return self.close(engine, slot) };
-            engine.recorder.totals.bytes_read += count as u64;
+            engine.recorder().totals.bytes_read += count as u64;
             // Discarded input does not reset the timeout: the client must read.
             if count > 0 && !closing {
-                (connection.active_at, connection.received_at) = (engine.now, engine.now);
+                (connection.active_at, connection.received_at) = (engine.now(), engine.now());
                 connection.input.extend(&space[..count]);
             }
         }
@@ -271,7 +227,7 @@ impl Connections {
 
     /// Refuses further requests of a client that does not read replies, and closes its connection when it has read the
     /// error.
-    fn refuse_more(&mut self, engine: &mut Engine, slot: usize) {
+    fn refuse_more(&mut self, engine: &mut S::Engine, slot: usize) {
         let connection = &mut self.slab[slot];
         let why = format!(
             "it sends without reading: {} bytes of requests and {} bytes of replies wait",
@@ -279,45 +235,45 @@ impl Connections {
             connection.waiting_bytes()
         );
         connection.input = Input::default();
-        connection.session.closing = true;
+        connection.session.begin_closing();
         let mut output = connection.output.take().unwrap_or_default();
-        refuse_connection(connection.session.protocol, &CommandError::RepliesUnread, output.bytes());
+        S::refuse(&connection.session, Overload::RepliesUnread, output.bytes());
         connection.output = Some(output);
         self.note_cut(engine, slot, &why);
-        engine.recorder.error(ErrorKind::Overloaded, None);
+        engine.recorder().error(ErrorKind::Overloaded, None);
         self.settle(engine, slot);
     }
 
     /// Counts and logs a closed connection with the reason.
-    pub(crate) fn note_cut(&mut self, engine: &mut Engine, slot: usize, why: &str) {
-        engine.recorder.totals.connections_cut += 1;
-        self.limited_log.log_client(engine.now, "closed", self.slab[slot].peer, &why);
+    pub(crate) fn note_cut(&mut self, engine: &mut S::Engine, slot: usize, why: &str) {
+        engine.recorder().totals.connections_cut += 1;
+        self.limited_log.log_client(engine.now(), "closed", self.slab[slot].peer, &why);
     }
 
     /// Closes connections while those of all workers exceed the memory limit.
     #[inline]
-    pub(super) fn bound_buffers(&mut self, engine: &mut Engine) {
-        engine.shared.clients.buffers.report(self.index, self.buffered_bytes);
-        if self.buffered_bytes > engine.limits.buffered_bytes_max && self.holds_too_much(engine) {
+    pub(super) fn bound_buffers(&mut self, engine: &mut S::Engine) {
+        engine.buffers().report(self.index, self.buffered_bytes);
+        if self.buffered_bytes > engine.limits().buffered_bytes_max && self.holds_too_much(engine) {
             self.cut(engine);
         }
     }
 
-    fn holds_too_much(&self, engine: &Engine) -> bool {
-        let account = &engine.shared.clients.buffers;
+    fn holds_too_much(&self, engine: &S::Engine) -> bool {
+        let account = engine.buffers();
         account.report(self.index, self.buffered_bytes);
         account.exceeds(self.index)
     }
 
     #[cold]
-    fn cut(&mut self, engine: &mut Engine) {
+    fn cut(&mut self, engine: &mut S::Engine) {
         self.share_charges();
         // The requests of clients that have hung up come first.
         self.cancel_tasks(engine, |running| running.is_request() && running.client().is_none());
         while self.holds_too_much(engine) {
             let holders = self.slab.iter().filter(|(_, connection)| connection.charged_bytes > 0);
             let greatest = holders
-                .max_by_key(|(_, connection)| (connection.charged_bytes, Reverse(connection.session.id)))
+                .max_by_key(|(_, connection)| (connection.charged_bytes, Reverse(connection.session.id())))
                 .map(|(slot, _)| slot);
             match greatest {
                 Some(slot) => self.cut_one(engine, slot),
@@ -340,19 +296,18 @@ impl Connections {
     }
 
     /// Closes a connection, and sends the reason if the client cannot take it for another reply.
-    fn cut_one(&mut self, engine: &mut Engine, slot: usize) {
-        let limit = engine.shared.clients.buffers.bytes_max();
+    fn cut_one(&mut self, engine: &mut S::Engine, slot: usize) {
+        let limit = engine.buffers().bytes_max();
         let held = self.slab[slot].charged_bytes;
         let why =
             format!("its buffers held {held} bytes, the most of all, beyond the limit of {limit} for all");
         self.note_cut(engine, slot, &why);
-        engine.recorder.error(ErrorKind::Overloaded, None);
+        engine.recorder().error(ErrorKind::Overloaded, None);
         let connection = &self.slab[slot];
         // Requests in progress may take effect, so an error would be wrong.
         if connection.waiting_bytes() == 0 && !connection.awaits_answer() {
-            let protocol = connection.session.protocol;
             let mut output = self.take_output(slot);
-            refuse_connection(protocol, &CommandError::BuffersFull, output.bytes());
+            S::refuse(&self.slab[slot].session, Overload::BuffersFull, output.bytes());
             self.slab[slot].output = Some(output);
             self.write(engine, slot);
             if self.slab[slot].waiting_bytes() == 0 && !self.slab[slot].broken {
@@ -364,7 +319,7 @@ impl Connections {
     }
 
     /// Computes the charge for shared values again: other holders may have released them.
-    pub(super) fn charge_anew(&mut self, slot: usize) {
+    pub(crate) fn charge_anew(&mut self, slot: usize) {
         let Some(connection) = self.slab.get_mut(slot) else { return };
         let Some(output) = connection.output.as_mut().filter(|output| output.shared_bytes() > 0) else {
             return;
@@ -382,13 +337,13 @@ impl Connections {
     }
 
     /// Closes the sending side to a client that has all its replies, and waits for the client to close.
-    pub(super) fn half_close(&mut self, engine: &Engine, slot: usize) {
-        self.leave_features(engine, slot);
+    pub(super) fn half_close(&mut self, engine: &S::Engine, slot: usize) {
+        S::on_closing(self, engine, slot);
         let connection = &mut self.slab[slot];
         self.buffered_bytes -= mem::take(&mut connection.charged_bytes);
         connection.input = Input::default();
-        connection.half_closed_since = Some(engine.now);
-        if connection.may_close(engine.now) || connection.shut_down().is_err() {
+        connection.half_closed_since = Some(engine.now());
+        if connection.may_close(engine.now()) || connection.shut_down().is_err() {
             return self.close(engine, slot);
         }
         connection.readable = true;
@@ -396,14 +351,14 @@ impl Connections {
     }
 
     /// Discards input of a closing connection, until the client closes too.
-    pub(super) fn drain(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+    pub(crate) fn drain(&mut self, engine: &mut S::Engine, slot: usize, space: &mut [u8]) {
         let connection = &mut self.slab[slot];
         if connection.readable {
             match connection.receive(space) {
                 Received::Bytes(count) if !connection.finished => {
-                    engine.recorder.totals.bytes_read += count as u64;
+                    engine.recorder().totals.bytes_read += count as u64;
                     if count > 0 {
-                        connection.active_at = engine.now;
+                        connection.active_at = engine.now();
                     }
                 }
                 _ => return self.close(engine, slot),
@@ -415,68 +370,84 @@ impl Connections {
     }
 
     /// Closes a connection. Its task is cancelled, unless the client itself has hung up.
-    pub(crate) fn close(&mut self, engine: &Engine, slot: usize) {
-        if let Some(task) = self.slab[slot].session.readiness.task() {
+    pub(crate) fn close(&mut self, engine: &S::Engine, slot: usize) {
+        if let Some(task) = self.slab[slot].session.task() {
             if !self.slab[slot].broken {
                 self.cancel_task(engine, task);
             }
-            self.leave_task(engine.now, slot);
+            self.leave_task(engine.now(), slot);
         }
-        self.leave_features(engine, slot);
+        S::on_closing(self, engine, slot);
         // Closing the descriptor also removes it from the poll.
+        let connection = self.remove(slot);
+        S::on_closed(self, engine, &connection);
+    }
+
+    /// Takes a connection out of this loop as it is.
+    pub(crate) fn remove(&mut self, slot: usize) -> Connection<S> {
         let connection = self.slab.remove(slot);
-        let Connection { stream, session, peer, .. } = &connection;
-        // A client leaves out a certificate that this node could not verify, and then sees nothing but `NOAUTH`.
-        if stream.is_encrypted()
-            && connection.passage.is_none()
-            && !session.is_authenticated()
-            && !session.login.has_logged_in
-            && session.protocol != Protocol::Unknown
-        {
-            let why = match stream.is_certified() {
-                true if stream.client_names().is_empty() => "its certificate logs in no user".into(),
-                true => format!("its certificate names no enabled user, only {:?}", stream.client_names()),
-                false => format!(
-                    "it showed no certificate; one with a key such as P-521 is left out, so use {KEYS}"
-                ),
-            };
-            self.limited_log.log_client(engine.now, "did not log in", *peer, &why);
-        }
         self.buffered_bytes -= connection.charged_bytes;
-        engine.shared.clients.loads[self.index].fetch_sub(1, Ordering::Relaxed);
-        if connection.stream.own().is_none() {
-            engine.shared.clients.passed.fetch_sub(1, Ordering::Relaxed);
+        connection
+    }
+
+    /// Adds a connection that another loop has served, and gives it a turn. Returns its slot.
+    pub(crate) fn adopt(&mut self, connection: Connection<S>) -> usize {
+        let slot = self.slab.insert(connection);
+        self.unwatched.push(self.slab[slot].id(slot));
+        self.queue(slot);
+        slot
+    }
+
+    /// Has the poll watch the adopted connections, and report when the sockets that have become full have room again.
+    #[inline]
+    pub(super) fn update_poll(&mut self, engine: &S::Engine, registry: &Registry) {
+        if !self.unwatched.is_empty() || !self.congested.is_empty() {
+            self.register_changes(engine, registry);
         }
+    }
+
+    #[cold]
+    fn register_changes(&mut self, engine: &S::Engine, registry: &Registry) {
+        for client in mem::take(&mut self.unwatched) {
+            if self.slab.client_mut(client).is_some_and(|it| it.watch(registry, client.slot).is_err()) {
+                self.close(engine, client.slot);
+            }
+        }
+        while let Some(slot) = self.congested.pop() {
+            let transport = self.slab.get_mut(slot).map(|connection| &mut connection.stream);
+            let Some(Transport::Socket(stream)) = transport else { continue };
+            if registry.reregister(stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS).is_err() {
+                self.close(engine, slot);
+            }
+        }
+    }
+
+    /// The time at which a connection or a task can go on without an event, if any can.
+    #[inline]
+    pub(crate) fn due_at(&self) -> Option<Timestamp> {
+        if self.queued.is_empty() && self.handshakes.is_empty() {
+            self.tasks.due_at()
+        } else {
+            Some(Timestamp::default())
+        }
+    }
+
+    /// The memory that is charged for the connections, and for the tasks that have none.
+    pub(crate) const fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
     }
 
     /// Closes a connection that cannot be read. A client that TLS has refused sees only an alert, so the log says why.
     #[cold]
-    pub(super) fn close_failed(&mut self, engine: &Engine, slot: usize, error: &std::io::Error) {
+    pub(crate) fn close_failed(&mut self, engine: &S::Engine, slot: usize, error: &std::io::Error) {
         if error.kind() == std::io::ErrorKind::InvalidData {
-            self.limited_log.log_client(engine.now, "TLS failed with", self.slab[slot].peer, error);
+            self.limited_log.log_client(engine.now(), "TLS failed with", self.slab[slot].peer, error);
         }
         self.close(engine, slot);
-    }
-
-    /// Closes the connections of all clients. The outcomes of their requests are unknown to them.
-    pub(super) fn close_all(&mut self, engine: &Engine) {
-        self.take_arrivals(engine);
-        let slots: Vec<usize> = self.slab.iter().map(|(slot, _)| slot).collect();
-        tracing::warn!("closed {} client connections: this node was replaced", slots.len());
-        slots.into_iter().for_each(|slot| self.close(engine, slot));
     }
 
     /// The state of a client that waits.
     pub(crate) fn presence(&self, client: ConnectionId) -> Presence {
         self.slab.client(client).map_or(Presence::Gone, Connection::presence)
     }
-}
-
-/// Encodes the error that the node has no room for a client's requests.
-pub(crate) fn refuse_connection(protocol: Protocol, error: &CommandError, out: &mut Vec<u8>) {
-    let dialect = match protocol {
-        Protocol::Native => Dialect::Native(RequestId(0)),
-        Protocol::Resp | Protocol::Unknown => Dialect::Resp(RespVersion::Two),
-    };
-    refuse(dialect, "", error, out);
 }
