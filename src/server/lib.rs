@@ -82,7 +82,7 @@ pub use machine::process::raise_open_files_for;
 pub use machine::simulated;
 use machine::{huge_pages, purge};
 use mirror::Mirroring;
-use net::link::LinkBuffers;
+use net::link::account::LinkBuffers;
 pub use net::listener::try_address;
 #[doc(hidden)]
 pub use net::mailbox::Mailbox;
@@ -436,6 +436,7 @@ fn share(
         },
         programs: Default::default(),
         answer_script: admin::in_script::answer_script,
+        answer_member: admin::member::answer_member,
         freeing: Freeing::new(count, config.owns_process),
         helpers: Helpers::new(count),
         saving: saving(config, membership),

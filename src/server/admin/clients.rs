@@ -11,9 +11,7 @@ use crate::execute::query::Query;
 use crate::session::client_filter::{ClientFilter, FilterUse};
 use crate::session::{Replies, Session};
 use crate::shared::client_pause::Paused;
-use crate::tracking;
 use crate::tracking::session::redirection;
-use crate::users;
 use crate::users::shared::LoginReply;
 use annulus_command::admin_error::AdminError;
 use annulus_command::error::{CommandError, WrongWord, capitals};
@@ -121,7 +119,7 @@ pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 
 /// Replies if user and password are right, or no password is needed. Otherwise the reply comes later.
 fn log_in(context: &mut Context<'_>, user: &[u8], password: &[u8], reply: LoginReply) {
-    match users::execute::log_in(context.engine, context.session, user, password, reply) {
+    match crate::users::execute::log_in(context.engine, context.session, user, password, reply) {
         Ok(reply) => answer_login(context.engine, context.session, context.out.bytes(), reply),
         Err(task) => context.task = Some(task),
     }
@@ -312,9 +310,11 @@ pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
             context.engine.shared.end_client_pause(Timestamp(u64::MAX));
             reply::ok(context.out.bytes());
         }
-        Asked::Caching => tracking::commands::cache(context, &arguments[2])?,
-        Asked::Tracking => tracking::commands::track(context, arguments)?,
-        Asked::TrackingInfo => context.reply(&tracking::commands::describe(context.session.tracking())),
+        Asked::Caching => crate::tracking::commands::cache(context, &arguments[2])?,
+        Asked::Tracking => crate::tracking::commands::track(context, arguments)?,
+        Asked::TrackingInfo => {
+            context.reply(&crate::tracking::commands::describe(context.session.tracking()))
+        }
     }
     Ok(())
 }

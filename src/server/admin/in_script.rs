@@ -4,9 +4,9 @@
 //! dropped. So INFO lacks the counters that only the workers have.
 
 use crate::admin::{info, saving};
-use crate::channels;
 use crate::machine::clock::Clock;
 use crate::shared::Shared;
+use crate::shared::saving::saved_at_s;
 use annulus_command::CommandError;
 use annulus_command::program_error::ProgramError;
 use annulus_command::spec::NodeCommand;
@@ -23,9 +23,9 @@ pub(crate) fn answer_script(
     match command {
         NodeCommand::Info => reply::verbatim(out, resp, &info::for_script(shared, clock, &arguments)),
         NodeCommand::Messages => {
-            return channels::commands::describe_to(shared, &arguments, reply_bytes_max, out);
+            return crate::channels::commands::describe_to(shared, &arguments, reply_bytes_max, out);
         }
-        NodeCommand::LastSave => reply::integer(out, saving::saved_at_s(shared, clock) as i64),
+        NodeCommand::LastSave => reply::integer(out, saved_at_s(shared, clock) as i64),
         NodeCommand::WaitAof => {
             saving::check_waitaof(shared, &arguments)?;
             // No disk has the program's writes yet.

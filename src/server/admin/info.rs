@@ -7,10 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::admin::role::{Role, shows_replicas};
-use crate::admin::saving::owes_snapshot;
-use crate::execute::context::Context;
 use crate::execute::engine::Engine;
-use crate::execute::query::Query;
 use crate::machine::clock::Clock;
 use crate::machine::log_queue::dropped_lines;
 use crate::machine::memory;
@@ -19,12 +16,12 @@ use crate::shared::Shared;
 use crate::shared::cluster::ClusterTime;
 use crate::shared::description::own_state;
 use crate::shared::description::survey::durability_in_effect;
+use crate::shared::saving::owes_snapshot;
 use annulus_cluster::background::{Background, ClientTurns, Job, JobProgress};
-use annulus_command::CommandError;
 use annulus_command::Reply;
 use annulus_command::counted::operation_name;
 use annulus_command::error::small_letters;
-use annulus_core::config::{Durability, work};
+use annulus_core::config::Durability;
 use annulus_core::message::description::{
     ClusterNode, FollowerDescription, MirrorDescription, ReplicaSetDescription, RoundsDescription,
 };
@@ -32,7 +29,6 @@ use annulus_core::message::topology::RedisMode;
 use annulus_core::message::{self, Counter, OperationStats, Outcome, RequestId, Stats};
 use annulus_core::metrics::{ErrorKind, Histograms, Latencies, Recorder, Stage};
 use annulus_core::protocol::client::encode_response;
-use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::Timestamp;
@@ -42,24 +38,6 @@ use redis_fields::{Fields, Sizes};
 
 /// The Redis version whose commands are supported. Clients use it to choose their commands.
 pub(crate) const COMPATIBLE_VERSION: &str = annulus_command::REDIS_VERSION;
-
-pub(super) fn ask(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let sections = named_sections(arguments);
-    if needs(&sections) == Needs::Node {
-        sample(context.engine);
-        let text = info(context.engine, &context.engine.recorder, &sections, context.session.id);
-        reply::verbatim(context.out.bytes(), context.session.resp, &text);
-        // It waits for the commit log as DBSIZE does. Other forms of INFO must be answered while the disk hangs.
-        if context.engine.has_all_keys && sections == ["keyspace"] {
-            context.engine.shared.store.journal().note_all_seen();
-        }
-        context.engine.budget.charge(work::STEPS_PER_ANSWER);
-        context.engine.ends_turn |= context.engine.budget.is_spent();
-    } else {
-        context.ask(Query::Info { sections, session: context.session.id });
-    }
-    Ok(())
-}
 
 /// What the sections are made from.
 struct Facts<'a> {
@@ -76,7 +54,7 @@ type Section = fn(&mut String, &Facts<'_>);
 
 /// What a section is made from; each includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Needs {
+pub(crate) enum Needs {
     /// What all workers share.
     Node,
     /// The counters of each worker.
@@ -113,7 +91,7 @@ fn chosen(sections: &[String]) -> impl Iterator<Item = (&'static str, Needs, Sec
         .filter(move |(name, needs, _)| all || defaults && *needs <= Needs::Counters || has(name))
 }
 
-fn needs(sections: &[String]) -> Needs {
+pub(crate) fn needs(sections: &[String]) -> Needs {
     chosen(sections).map(|(_, needs, _)| needs).max().unwrap_or(Needs::Node)
 }
 
@@ -134,7 +112,7 @@ pub(super) fn for_script(shared: &Shared, time: Clock, arguments: &Arguments<'_>
     text_of(&Facts { shared, now: time.now(), time, merged: None, session: None }, &named_sections(arguments))
 }
 
-fn named_sections(arguments: &Arguments<'_>) -> Vec<String> {
+pub(crate) fn named_sections(arguments: &Arguments<'_>) -> Vec<String> {
     arguments.iter_from(1, 1).take(32).map(small_letters).collect()
 }
 

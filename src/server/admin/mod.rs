@@ -27,7 +27,6 @@ pub(crate) mod unknown;
 
 use crate::execute::client_line::record_subcommand;
 use crate::execute::context::Context;
-use crate::{capture, channels, monitor, users};
 use annulus_command::CommandError;
 use annulus_command::spec::NodeCommand;
 use annulus_core::protocol::resp::request::Arguments;
@@ -45,11 +44,11 @@ pub(crate) fn run(
 ) -> Result<(), CommandError> {
     record_subcommand(context.session, context.id, arguments);
     match command {
-        NodeCommand::Acl => users::commands::acl(context, arguments),
+        NodeCommand::Acl => crate::users::commands::acl(context, arguments),
         NodeCommand::Auth => clients::auth(context, arguments),
         NodeCommand::BgRewrite => saving::bgrewriteaof(context),
         NodeCommand::BgSave => saving::bgsave(context, arguments),
-        NodeCommand::Capture => capture::commands::capture(context, arguments),
+        NodeCommand::Capture => crate::capture::commands::capture(context, arguments),
         NodeCommand::Client => clients::client(context, arguments),
         NodeCommand::Cluster => audit::cluster(context, arguments, cluster::cluster),
         NodeCommand::Command => command_docs::command(context, arguments),
@@ -58,24 +57,24 @@ pub(crate) fn run(
         NodeCommand::Consistency => clients::consistency(context, arguments),
         NodeCommand::Echo => clients::echo(context, arguments),
         NodeCommand::Hello => clients::hello(context, arguments),
-        NodeCommand::Info => info::ask(context, arguments),
+        NodeCommand::Info => node::info(context, arguments),
         NodeCommand::LastSave => saving::lastsave(context),
         NodeCommand::Latency => crate::trace::commands::latency(context, arguments),
         NodeCommand::Lolwut => node::lolwut(context),
-        NodeCommand::Messages => channels::commands::run(context, arguments),
+        NodeCommand::Messages => crate::channels::commands::run(context, arguments),
         NodeCommand::Module => module::module(context, arguments),
-        NodeCommand::Monitor => monitor::commands::monitor(context, arguments),
+        NodeCommand::Monitor => crate::monitor::commands::monitor(context, arguments),
         NodeCommand::Ping => clients::ping(context, arguments),
         NodeCommand::Quit => clients::quit(context, arguments),
         NodeCommand::Readonly => clients::choose_only_reads(context, arguments),
-        NodeCommand::Replconf => capture::commands::replconf(context, arguments),
+        NodeCommand::Replconf => crate::capture::commands::replconf(context, arguments),
         NodeCommand::Reset => clients::reset(context, arguments),
         NodeCommand::Role => node::role(context, arguments),
         NodeCommand::Save => saving::save(context),
         NodeCommand::Select => clients::select(context, arguments),
         NodeCommand::Shutdown => saving::shutdown(context, arguments),
         NodeCommand::Slowlog => slow_commands::slowlog(context, arguments),
-        NodeCommand::Sync => capture::commands::sync(context),
+        NodeCommand::Sync => crate::capture::commands::sync(context),
         NodeCommand::Time => node::time(context, arguments),
         NodeCommand::Wait => node::wait(context, arguments),
         NodeCommand::WaitAof => saving::waitaof(context, arguments),

@@ -1,11 +1,14 @@
 //! Commands about the node: TIME, WAIT, ROLE and LOLWUT.
 
+use crate::admin::info::{self, Needs, named_sections, needs, sample};
 use crate::admin::role::Role;
 use crate::execute::context::Context;
+use crate::execute::query::Query;
 use crate::shared::mirror::MirrorHandle;
 use annulus_command::error::CommandError;
 use annulus_command::parse::integer;
 use annulus_command::{Reply, string};
+use annulus_core::config::work;
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::types::Level;
@@ -63,5 +66,23 @@ pub(super) fn lolwut(context: &mut Context<'_>) -> Result<(), CommandError> {
         false => concat!("Annulus ver. ", env!("CARGO_PKG_VERSION"), "\n").into(),
     };
     reply::verbatim(context.out.bytes(), context.session.resp, &text);
+    Ok(())
+}
+
+pub(super) fn info(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let sections = named_sections(arguments);
+    if needs(&sections) == Needs::Node {
+        sample(context.engine);
+        let text = info::info(context.engine, &context.engine.recorder, &sections, context.session.id);
+        reply::verbatim(context.out.bytes(), context.session.resp, &text);
+        // It waits for the commit log as DBSIZE does. Other forms of INFO must be answered while the disk hangs.
+        if context.engine.has_all_keys && sections == ["keyspace"] {
+            context.engine.shared.store.journal().note_all_seen();
+        }
+        context.engine.budget.charge(work::STEPS_PER_ANSWER);
+        context.engine.ends_turn |= context.engine.budget.is_spent();
+    } else {
+        context.ask(Query::Info { sections, session: context.session.id });
+    }
     Ok(())
 }

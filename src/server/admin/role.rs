@@ -12,20 +12,20 @@ use annulus_core::message::endpoint::Endpoint;
 use annulus_core::message::topology::{ModeSetting, Standing};
 
 /// A role in the terms of Redis. An offset is the number of the last group of changes.
-pub(super) enum Role {
+pub(crate) enum Role {
     Master { offset: u64, replicas: Vec<(Endpoint, FollowerStatus)> },
     Replica { offset: u64, master: Option<Endpoint>, is_in_step: bool, is_copying: bool },
 }
 
 /// Whether the node belongs to a mirror that shows a primary with replicas.
-pub(super) fn shows_replicas(shared: &Shared) -> bool {
+pub(crate) fn shows_replicas(shared: &Shared) -> bool {
     let cluster = shared.mirror.as_ref().and(shared.cluster.as_ref());
     cluster.is_some_and(|it| it.snapshot().topology.settings.redis_mode == ModeSetting::Replicated)
 }
 
 impl Role {
     /// The role for the session with this id, or without one that of this node.
-    pub(super) fn of(shared: &Shared, session: Option<u64>) -> Self {
+    pub(crate) fn of(shared: &Shared, session: Option<u64>) -> Self {
         let (Some(cluster), Some(mirror), true) = (&shared.cluster, &shared.mirror, shows_replicas(shared))
         else {
             return Self::Master { offset: 0, replicas: Vec::new() };
@@ -56,12 +56,12 @@ impl Role {
     }
 
     /// Its name in the reply to HELLO.
-    pub(super) const fn name(&self) -> &'static str {
+    pub(crate) const fn name(&self) -> &'static str {
         if let Self::Master { .. } = self { "master" } else { "replica" }
     }
 
     /// The reply to ROLE.
-    pub(super) fn reply(&self) -> Reply<'static> {
+    pub(crate) fn reply(&self) -> Reply<'static> {
         match self {
             Self::Master { offset, replicas } => {
                 let replica = |(address, status): &(Endpoint, FollowerStatus)| {
@@ -85,7 +85,7 @@ impl Role {
     }
 
     /// The first lines of INFO replication.
-    pub(super) fn fields(&self) -> Vec<(String, String)> {
+    pub(crate) fn fields(&self) -> Vec<(String, String)> {
         let field = |name: &str, value: &dyn ToString| (name.to_owned(), value.to_string());
         let (mut fields, offset, replicas) = match self {
             Self::Master { offset, replicas } => (vec![field("role", &"master")], offset, &replicas[..]),

@@ -7,11 +7,13 @@ use std::sync::atomic::Ordering;
 
 use crate::admin::snapshot_wait::SnapshotWait;
 use crate::execute::context::Context;
-use crate::machine::clock::Clock;
 use crate::session::last_write::LastWrite;
 use crate::session::transaction::Stage;
 use crate::shared::Shared;
 use crate::shared::description::survey::durability_in_effect;
+use crate::shared::saving::owes_snapshot;
+use crate::shared::saving::saved_at_s;
+use crate::shared::saving::saves;
 use annulus_command::error::capitals;
 use annulus_command::parse::integer;
 use annulus_command::saving_error::SavingError;
@@ -20,15 +22,6 @@ use annulus_command::{CommandError, Reply};
 use annulus_core::config::Durability;
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::Arguments;
-
-fn saves(shared: &Shared) -> bool {
-    shared.saving.wanted() != Durability::None
-}
-
-/// Whether a snapshot that a client has asked for has not ended yet.
-pub(super) fn owes_snapshot(shared: &Shared) -> bool {
-    saves(shared) && shared.saving.requests.are_pending()
-}
 
 /// Asks for a snapshot, and returns the number of the request.
 fn ask(shared: &Shared) -> Result<u64, SavingError> {
@@ -69,14 +62,6 @@ pub(super) fn bgsave(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
 
 pub(super) fn bgrewriteaof(context: &mut Context<'_>) -> Result<(), CommandError> {
     save_beside(context, "append only file rewriting", SavingError::RewriteInProgress)
-}
-
-/// The Unix time of the last snapshot, in seconds. As in Redis, the start counts as one.
-pub(super) fn saved_at_s(shared: &Shared, clock: Clock) -> u64 {
-    match shared.saving.snapshots.load(Ordering::Relaxed) {
-        0 => shared.run.started_at(clock).0 / 1000,
-        _ => shared.saving.snapshot_at_s.load(Ordering::Relaxed),
-    }
 }
 
 pub(super) fn lastsave(context: &mut Context<'_>) -> Result<(), CommandError> {

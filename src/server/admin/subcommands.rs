@@ -1,7 +1,6 @@
 //! Finds the table of a command's subcommands, for code that must know their arities without running them.
 
 use crate::admin::{clients, cluster, command_docs, config, module, slow_commands};
-use crate::{channels, users};
 use annulus_command::arities::arities_of;
 use annulus_command::spec::Spec;
 use annulus_core::protocol::resp::request::Arguments;
@@ -10,7 +9,7 @@ use annulus_program::scripts::SCRIPT;
 /// The number of words of a subcommand that a node has; if negative, the minimum.
 pub(super) fn arity(command: &Spec, subcommand: &[u8]) -> Option<i8> {
     let table = match command.name {
-        "acl" => users::commands::ACL_ARITIES,
+        "acl" => crate::users::commands::ACL_ARITIES,
         "client" => clients::CLIENT_ARITIES,
         "cluster" => cluster::CLUSTER_ARITIES,
         "command" => command_docs::COMMAND_ARITIES,
@@ -18,7 +17,7 @@ pub(super) fn arity(command: &Spec, subcommand: &[u8]) -> Option<i8> {
         "config" => config::CONFIG_ARITIES,
         "latency" => crate::trace::commands::LATENCY_ARITIES,
         "module" => module::MODULE_ARITIES,
-        "pubsub" => channels::commands::PUBSUB_ARITIES,
+        "pubsub" => crate::channels::commands::PUBSUB_ARITIES,
         "script" => &SCRIPT,
         "slowlog" => slow_commands::SLOWLOG_ARITIES,
         other => arities_of(other)?,

@@ -5,7 +5,6 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::blocking::shared::notices::Destination;
 use crate::blocking::task::BlockedCommand;
 use crate::execute::attempt::Attempt;
 use crate::execute::commit::{Manner, carry_out};
@@ -14,6 +13,7 @@ use crate::execute::engine::Engine;
 use crate::execute::preparation::prepare_admitted;
 use crate::execute::replies::count_error;
 use crate::execute::stop::Stop;
+use crate::layout::Layout;
 use crate::session::Session;
 use crate::session::transaction::Watches;
 use annulus_command::CommandError;
@@ -23,18 +23,9 @@ use annulus_command::spec::{CommandId, entry};
 use annulus_command::words::Words;
 use annulus_core::config::blocking::WAITED_KEYS_MAX;
 use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::types::NodeNumber;
 use annulus_program::wait::{Wait, WaitedKey};
 use annulus_program::waiter::Waiter;
 use annulus_program::{Outcome, Program};
-
-impl Engine {
-    /// The destination of notices for this worker.
-    pub(crate) fn own_destination(&self) -> Destination {
-        let node = self.shared.ring().map_or(NodeNumber(0), |cluster| cluster.own.node);
-        (node, self.publishing.worker as u16)
-    }
-}
 
 /// Begins a command that can block.
 pub(crate) fn begin(
@@ -114,4 +105,18 @@ pub(crate) fn try_here(
             Ok(Tried::Waits(Box::new(Attempt::of_program(engine, program, Watches::new(), obstacle))))
         }
     }
+}
+
+/// Makes the try of a blocked client. Returns the index of the key that it has looked at, and its result; or `None`
+/// if [`Layout::take_tried`] will.
+pub(crate) fn make_try(
+    layout: &mut Layout,
+    engine: &mut Engine,
+    session: &Session,
+    wait: &mut Wait,
+) -> Option<(usize, Result<Tried, CommandError>)> {
+    let Layout::Ring(ring) = layout else { return Some((0, try_here(engine, session, wait))) };
+    let program = next_try(engine, session, wait);
+    let error = ring.begin_try(engine, wait.waiter, wait.looked_at(), program).err()?;
+    Some((wait.looked_at(), Err(error)))
 }

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 
 use crate::blocking::delivery::leave;
 use crate::blocking::execute::Tried;
+use crate::blocking::execute::make_try;
 use crate::execute::attempt::Attempt;
 use crate::execute::engine::Engine;
 use crate::execute::replies::{fail, log_if_slow};
@@ -139,7 +140,7 @@ impl BlockedCommand {
         }
         self.is_passed_over = false;
         self.tried_at = context.engine.time.now();
-        match context.layout.make_try(context.engine, session, &mut self.wait)? {
+        match make_try(context.layout, context.engine, session, &mut self.wait)? {
             (_, Ok(Tried::Waits(attempt))) => self.attempt = Some(attempt),
             (looked_at, Ok(Tried::Ended(outcome))) => self.note(context.engine, looked_at, Ok(outcome)),
             (looked_at, Err(error)) => self.note(context.engine, looked_at, Err(error)),

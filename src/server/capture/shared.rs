@@ -2,7 +2,11 @@
 //!
 //! Invariant: a count that has ended never goes on, and no two counts of a process have the same id.
 
+use std::sync::Arc;
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+
+use crate::session::Session;
+use crate::shared::Shared;
 
 #[derive(Default)]
 pub(crate) struct WriteCount(Mutex<State>);
@@ -40,13 +44,13 @@ impl WriteCount {
     }
 
     /// Begins a count, in place of an earlier one.
-    pub(super) fn begin(&self, owner: Weak<()>) {
+    pub(crate) fn begin(&self, owner: Weak<()>) {
         let mut state = self.lock();
         *state = State { begun: state.begun + 1, is_on: true, writes: 0, owner };
     }
 
     /// Returns whether a count was on.
-    pub(super) fn end(&self) -> bool {
+    pub(crate) fn end(&self) -> bool {
         std::mem::take(&mut self.lock().is_on)
     }
 
@@ -54,7 +58,7 @@ impl WriteCount {
     ///
     /// The tool makes writes that are counted only while it keeps the owner's connection. After that, one write is all
     /// that it must know of, so an abandoned move does not slow the node down for good.
-    pub(super) fn add(&self, own_count: Option<u64>) -> bool {
+    pub(crate) fn add(&self, own_count: Option<u64>) -> bool {
         let mut state = self.lock();
         if !state.is_on || own_count == state.id() {
             return false;
@@ -62,5 +66,25 @@ impl WriteCount {
         state.writes += 1;
         state.is_on = state.owner.strong_count() > 0;
         !state.is_on
+    }
+}
+
+impl Shared {
+    pub(crate) fn begin_write_count(&self, session: &mut Session) {
+        self.write_count.begin(Arc::downgrade(session.capture.count_owner.insert(Arc::default())));
+        self.users.review_sessions();
+    }
+
+    pub(crate) fn end_write_count(&self) {
+        if self.write_count.end() {
+            self.users.review_sessions();
+        }
+    }
+
+    pub(crate) fn count_write(&self, session: &Session) {
+        let has_ended = self.write_count.add(session.capture.own_count);
+        if has_ended {
+            self.users.review_sessions();
+        }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use crate::control::file::MetadataFile;
 use crate::control::lines::Lines;
 use crate::machine::clock::{Clock, pause};
-use crate::net::link::LimitedLog;
+use crate::net::link::limited_log::LimitedLog;
 use crate::shared::Shared;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::events::ClusterEvent;

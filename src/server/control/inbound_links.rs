@@ -8,7 +8,9 @@ use mio::{Interest, Token};
 use slab::Slab;
 
 use crate::machine::sockets::{Event, Registry};
-use crate::net::link::{LimitedLog, LinkError, Wire};
+use crate::net::link::LinkError;
+use crate::net::link::Wire;
+use crate::net::link::limited_log::LimitedLog;
 use crate::net::stream::Stream;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::events::ClusterEvent;

@@ -9,7 +9,6 @@ mod chronicle;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use crate::admin::member::answer_member;
 use crate::control::core::Core;
 use crate::control::lines::Source;
 use crate::shared::census::{Census, ClusterSearch, Sought, Wanted, copy_of};
@@ -95,7 +94,7 @@ impl Inspection {
                 core.lines.send_message(source, &answer);
             }
             ControlMessage::AskMember { id, question } if core.shared.mirror.is_some() => {
-                let answer = answer_member(&core.shared, core.clock.now(), &question);
+                let answer = (core.shared.answer_member)(&core.shared, core.clock.now(), &question);
                 core.lines.send_message(source, &ControlMessage::MemberAnswers { id, answer });
             }
             ControlMessage::KeyFound { id, .. }

@@ -14,7 +14,8 @@ use crate::control::clock_bound::judge_report;
 use crate::control::core::Core;
 use crate::control::lines::Source;
 use crate::machine::sockets::{Event, Registry};
-use crate::net::link::{Link, LinkEvent};
+use crate::net::link::Link;
+use crate::net::link::LinkEvent;
 use annulus_cluster::membership::Liveness;
 use annulus_cluster::rate_limit::RateLimit;
 use annulus_core::config::control::{

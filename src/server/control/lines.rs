@@ -9,7 +9,10 @@ use mio::Token;
 
 use crate::control::inbound_links::InboundLinks;
 use crate::machine::sockets::{Event, Registry};
-use crate::net::link::{Link, LinkError, LinkEvent, Wire};
+use crate::net::link::Link;
+use crate::net::link::LinkError;
+use crate::net::link::LinkEvent;
+use crate::net::link::Wire;
 use crate::shared::cluster::ClusterHandle;
 use annulus_cluster::link::{ReceivedMessage, Staged};
 use annulus_core::config::wire::CONTROL_BYTES_MAX;

@@ -9,14 +9,17 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use crate::blocking::shared::notices::Destination;
 use crate::blocking::shared::notices::Notices;
 use crate::channels::execute::Publishing;
 use crate::execute::client_waits::ClientWaits;
 use crate::execute::stop::Stop;
 use crate::execute::workbench::Workbench;
 use crate::machine::clock::Clock;
-use crate::net::link::LinkBuffers;
+use crate::net::link::account::LinkBuffers;
 use crate::reactor::service::LoopContext;
+use crate::session::Session;
+use crate::session::binding::Binding;
 use crate::session::transaction::QueueLimit;
 use crate::shared::Shared;
 use crate::shared::key_samples::KeySamples;
@@ -38,6 +41,7 @@ use annulus_core::message::trace::{Culprit, WaitReason, Work};
 use annulus_core::metrics::Recorder;
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::space::Space;
+use annulus_core::types::NodeNumber;
 use annulus_core::types::{KeyHash, Level, Timestamp, WallTime};
 use annulus_store::accessor::{Accessor, Precedence, WouldBlock};
 use annulus_store::{Patience, Shareable};
@@ -297,6 +301,20 @@ impl Engine {
         let now = self.clock.wall();
         let uses = self.keys().uses((hash, key), now)?;
         Ok((self.shared.frequent_keys.frequency(hash, uses.unwrap_or(0), now), uses.is_some()))
+    }
+
+    /// The destination of notices for this worker.
+    pub(crate) fn own_destination(&self) -> Destination {
+        let node = self.shared.ring().map_or(NodeNumber(0), |cluster| cluster.own.node);
+        (node, self.publishing.worker as u16)
+    }
+
+    /// The session of a new connection. It has this binding unless the node is a member of a mirror.
+    pub(crate) fn new_session(&self, binding: Binding) -> Session {
+        let id = self.shared.clients.next_id.fetch_add(1, Ordering::Relaxed);
+        let mut session = Session::new(id, self.now, false, !self.has_all_keys);
+        session.set_binding(if self.shared.mirror.is_some() { Binding::Unbound } else { binding });
+        session
     }
 
     /// Resets the counters and latencies.

@@ -15,26 +15,26 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{Level, Timestamp};
 
 /// Replies that wait until all members hold a group.
-pub(super) struct ForAll {
-    pub(super) client: ConnectionId,
-    pub(super) group: u64,
+pub(crate) struct ForAll {
+    pub(crate) client: ConnectionId,
+    pub(crate) group: u64,
     /// From this time on, a missing member closes the connection: its replies are written, and would report a success.
-    pub(super) until: Timestamp,
+    pub(crate) until: Timestamp,
     /// Since when they wait only for the members beyond a majority.
-    pub(super) committed_at: Option<Timestamp>,
+    pub(crate) committed_at: Option<Timestamp>,
 }
 
 /// A worker's part in the commits of a mirror.
 #[derive(Default)]
 pub(crate) struct Confirming {
     /// The last group that this worker has asked to be sent.
-    pub(super) sent: u64,
+    pub(crate) sent: u64,
     /// The first group that its replies wait for, and when the commit of that is late, if groups are paced.
-    pub(super) first: Option<u64>,
-    pub(super) late_at: Option<Timestamp>,
-    pub(super) for_all: Vec<ForAll>,
+    pub(crate) first: Option<u64>,
+    pub(crate) late_at: Option<Timestamp>,
+    pub(crate) for_all: Vec<ForAll>,
     /// By their slots, the connections whose held replies lack only a lease, and a time after their last request.
-    pub(super) for_lease: BTreeMap<usize, (ConnectionId, Timestamp)>,
+    pub(crate) for_lease: BTreeMap<usize, (ConnectionId, Timestamp)>,
     /// Whether that is true of the requests that were just confirmed.
     lacks_only_lease: bool,
 }

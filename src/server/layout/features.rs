@@ -2,33 +2,15 @@
 //!
 //! Only a ring needs anything: in a mirror all such clients are on the primary.
 
-use crate::blocking::execute::{Tried as TriedHere, next_try, try_here};
 use crate::execute::engine::Engine;
 use crate::layout::{Layout, Tried};
 use crate::ring::RingWorker;
-use crate::session::Session;
 use annulus_cluster::link::StreamSender;
-use annulus_command::CommandError;
 use annulus_core::metrics::Recorder;
 use annulus_core::types::{Epoch, KeyHash, NodeNumber};
-use annulus_program::wait::Wait;
 use annulus_store::Changes;
 
 impl Layout {
-    /// Makes the try of a blocked client. Returns the index of the key that it has looked at, and its result; or `None`
-    /// if [`Self::take_tried`] will.
-    pub(crate) fn make_try(
-        &mut self,
-        engine: &mut Engine,
-        session: &Session,
-        wait: &mut Wait,
-    ) -> Option<(usize, Result<TriedHere, CommandError>)> {
-        let Self::Ring(ring) = self else { return Some((0, try_here(engine, session, wait))) };
-        let program = next_try(engine, session, wait);
-        let error = ring.begin_try(engine, wait.waiter, wait.looked_at(), program).err()?;
-        Some((wait.looked_at(), Err(error)))
-    }
-
     /// Takes the tries that have ended at the replicas of their keys.
     pub(crate) fn take_tried(&mut self, engine: &mut Engine) -> Vec<Tried> {
         self.ring_mut().map_or_else(Vec::new, |ring| ring.take_tried(engine))

@@ -23,7 +23,7 @@ use annulus_core::config::passing::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RE
 use annulus_core::protocol::handshake::Handshake;
 use annulus_core::types::Timestamp;
 
-pub(super) const NEVER: Timestamp = Timestamp(u64::MAX);
+pub(crate) const NEVER: Timestamp = Timestamp(u64::MAX);
 
 /// A connection's part in passing a client on.
 pub(crate) enum Passage {
@@ -45,33 +45,33 @@ pub(crate) enum Passage {
 /// What a worker knows of the primary, and its clients that depend on it.
 pub(crate) struct Passing {
     /// The role that the worker acts on, and the number of the change that brought it.
-    pub(super) role: WorkerRole,
-    pub(super) change: u64,
+    pub(crate) role: WorkerRole,
+    pub(crate) change: u64,
     /// When the worker has begun to act on it.
-    pub(super) role_since: Timestamp,
+    pub(crate) role_since: Timestamp,
     /// The bytes of the bulky sessions that it has handed back since.
-    pub(super) bulky_bytes: usize,
+    pub(crate) bulky_bytes: usize,
     /// The number of the last change that has closed the bound connections.
-    pub(super) closed_in: u64,
+    pub(crate) closed_in: u64,
     /// Whether the worker has yet to report that it has carried out this change.
-    pub(super) is_adopting: bool,
+    pub(crate) is_adopting: bool,
     /// Whether commands of bound sessions may be under way.
-    pub(super) has_served: bool,
+    pub(crate) has_served: bool,
     /// The tasks of the connections whose next request waits for a primary.
-    pub(super) waiting: WaitList,
+    pub(crate) waiting: WaitList,
     /// The clients whose passage this node or their primary is ending.
-    pub(super) ending: Vec<ConnectionId>,
+    pub(crate) ending: Vec<ConnectionId>,
     /// The clients whose sessions wait for the next primary.
-    pub(super) held: Vec<ConnectionId>,
-    pub(super) trunks: Slab<Trunk>,
+    pub(crate) held: Vec<ConnectionId>,
+    pub(crate) trunks: Slab<Trunk>,
     /// The connection that becomes this worker's trunk to the primary.
-    pub(super) opening: Option<Box<Opening>>,
+    pub(crate) opening: Option<Box<Opening>>,
     /// The number of the last kill that the worker has applied and sent on.
-    pub(super) last_kill: u64,
+    pub(crate) last_kill: u64,
     /// No connection to the primary is opened before this time, because one has failed.
-    pub(super) retry_at: Timestamp,
+    pub(crate) retry_at: Timestamp,
     /// When the worker attends to all this without an event.
-    pub(super) next_at: Timestamp,
+    pub(crate) next_at: Timestamp,
 }
 
 impl Default for Passing {
@@ -103,7 +103,7 @@ impl Passing {
     }
 
     /// Whether this worker may change the store on its own account.
-    pub(super) fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         self.role == WorkerRole::Serves
     }
 
@@ -118,16 +118,16 @@ impl Passing {
     }
 
     /// Whether the present step of a hand-over has waited long enough for single connections.
-    pub(super) fn is_overdue(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
         now >= self.role_since.after(CONNECTION_WAIT_MAX)
     }
 
-    pub(super) fn attend_by(&mut self, at: Timestamp) {
+    pub(crate) fn attend_by(&mut self, at: Timestamp) {
         self.next_at = self.next_at.min(at);
     }
 
     /// The trunk on which a follower passes further clients on.
-    pub(super) fn outbound(&mut self) -> Option<(&TrunkEnd, &mut Outbound)> {
+    pub(crate) fn outbound(&mut self) -> Option<(&TrunkEnd, &mut Outbound)> {
         self.trunks.iter_mut().find_map(|(_, trunk)| match &mut trunk.side {
             Side::Follower(outbound) if !outbound.lease.is_withdrawn() => Some((&trunk.end, outbound)),
             _ => None,
@@ -135,81 +135,81 @@ impl Passing {
     }
 
     /// Delays the next connection to the primary, because one has failed.
-    pub(super) fn pause_opening(&mut self, now: Timestamp) {
+    pub(crate) fn pause_opening(&mut self, now: Timestamp) {
         self.retry_at = now.after(RETRY_INTERVAL);
         self.attend_by(if self.waiting.is_empty() { now.after(IDLE_RETRY_INTERVAL) } else { self.retry_at });
     }
 }
 
 /// The link that carries all passed clients between one worker of a follower and one of the primary.
-pub(super) struct Trunk {
-    pub(super) end: TrunkEnd,
-    pub(super) peer: Option<SocketAddr>,
-    pub(super) side: Side,
+pub(crate) struct Trunk {
+    pub(crate) end: TrunkEnd,
+    pub(crate) peer: Option<SocketAddr>,
+    pub(crate) side: Side,
     /// The kills that the other end has not answered; `None` until the first knock, before which a primary is silent.
-    pub(super) kills: Option<VecDeque<SentKill>>,
+    pub(crate) kills: Option<VecDeque<SentKill>>,
 }
 
 /// Which end of a trunk this node is.
-pub(super) enum Side {
+pub(crate) enum Side {
     Follower(Outbound),
     Primary(Inbound),
 }
 
-pub(super) struct Outbound {
-    pub(super) primary: PrimaryAddress,
+pub(crate) struct Outbound {
+    pub(crate) primary: PrimaryAddress,
     /// The last knock that was sent, and the last one that was answered.
-    pub(super) knocked: Timestamp,
-    pub(super) admitted: Option<Timestamp>,
+    pub(crate) knocked: Timestamp,
+    pub(crate) admitted: Option<Timestamp>,
     /// It is withdrawn when this node begins to end the trunk.
-    pub(super) lease: GrantedLease,
+    pub(crate) lease: GrantedLease,
     /// The term for whose sessions the primary waits, until it is answered.
-    pub(super) gathers: Option<u64>,
+    pub(crate) gathers: Option<u64>,
     /// It is there while the primary has a monitor.
-    pub(super) monitor_relay: Option<MonitorRelay>,
+    pub(crate) monitor_relay: Option<MonitorRelay>,
     /// The timeout of idle clients that the primary was last sent.
-    pub(super) idle_timeout_s: Option<u64>,
+    pub(crate) idle_timeout_s: Option<u64>,
 }
 
-pub(super) struct Inbound {
-    pub(super) follower: Handshake,
+pub(crate) struct Inbound {
+    pub(crate) follower: Handshake,
     /// Whether the topology log still had that process when the last probe was due.
-    pub(super) is_present: bool,
+    pub(crate) is_present: bool,
     /// The last knock, until it is answered.
-    pub(super) knock: Option<Timestamp>,
-    pub(super) lease: HeldLease,
+    pub(crate) knock: Option<Timestamp>,
+    pub(crate) lease: HeldLease,
     /// The last term for whose sessions the follower was asked, and its answer until all of them have arrived.
-    pub(super) gathers: u64,
-    pub(super) gathered: Option<(u64, (u16, u16))>,
+    pub(crate) gathers: u64,
+    pub(crate) gathered: Option<(u64, (u16, u16))>,
     /// The questions for CLIENT LIST that the follower has not answered.
-    pub(super) listings: VecDeque<Arc<Listing>>,
+    pub(crate) listings: VecDeque<Arc<Listing>>,
     /// Whether the follower was told that this node has a monitor.
-    pub(super) is_monitored: bool,
+    pub(crate) is_monitored: bool,
     /// The follower's timeout of idle clients, where 0 means never; `None` if its release does not send it.
-    pub(super) idle_timeout_s: Option<u64>,
+    pub(crate) idle_timeout_s: Option<u64>,
     /// Until when replies for its clients may be on their way.
-    pub(super) used_until: Timestamp,
-    pub(super) _place: TrunkPlace,
+    pub(crate) used_until: Timestamp,
+    pub(crate) _place: TrunkPlace,
 }
 
-pub(super) struct SentKill {
-    pub(super) number: u64,
-    pub(super) kill: Arc<Kill>,
+pub(crate) struct SentKill {
+    pub(crate) number: u64,
+    pub(crate) kill: Arc<Kill>,
     /// Whether the reply to the command waits for the answer.
-    pub(super) is_awaited: bool,
+    pub(crate) is_awaited: bool,
 }
 
 /// A connection to the primary whose handshake is not answered yet.
 pub(crate) struct Opening {
-    pub(super) wire: Wire,
-    pub(super) primary: PrimaryAddress,
+    pub(crate) wire: Wire,
+    pub(crate) primary: PrimaryAddress,
     /// When it is given up.
-    pub(super) deadline: Timestamp,
+    pub(crate) deadline: Timestamp,
 }
 
 /// The state of the direction towards the primary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Sending {
+pub(crate) enum Sending {
     Open,
     /// No further byte of the client is sent, and the primary has yet to learn that.
     Closing,
@@ -217,7 +217,7 @@ pub(super) enum Sending {
 }
 
 /// How far a primary has given a session back.
-pub(super) enum Recall {
+pub(crate) enum Recall {
     None,
     /// Its last replies are arriving.
     Asked,
@@ -227,27 +227,27 @@ pub(super) enum Recall {
 
 /// A follower's way to the primary for one client.
 pub(crate) struct Upstream {
-    pub(super) stream: Transport,
-    pub(super) primary: PrimaryAddress,
+    pub(crate) stream: Transport,
+    pub(crate) primary: PrimaryAddress,
     /// The unsent part of the encoded session, which precedes the client's bytes.
-    pub(super) session: Vec<u8>,
-    pub(super) sending: Sending,
+    pub(crate) session: Vec<u8>,
+    pub(crate) sending: Sending,
     /// Whether the socket may have bytes to read.
-    pub(super) readable: bool,
+    pub(crate) readable: bool,
     /// Whether the primary has closed, so that a short read does not mean that the socket is empty.
-    pub(super) read_closed: bool,
+    pub(crate) read_closed: bool,
     /// If this node ends the passage, since when the primary has been silent.
-    pub(super) silent_since: Option<Timestamp>,
-    pub(super) recall: Recall,
+    pub(crate) silent_since: Option<Timestamp>,
+    pub(crate) recall: Recall,
     /// The bytes that have arrived since the recall.
-    pub(super) recalled_bytes: usize,
+    pub(crate) recalled_bytes: usize,
 }
 
 /// While a trunk has this, all workers of the follower make lines.
-pub(super) struct MonitorRelay(Arc<Shared>);
+pub(crate) struct MonitorRelay(Arc<Shared>);
 
 impl MonitorRelay {
-    pub(super) fn new(shared: &Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
         shared.monitors.relays.fetch_add(1, Ordering::Relaxed);
         shared.users.review_sessions();
         Self(Arc::clone(shared))

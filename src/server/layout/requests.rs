@@ -1,7 +1,5 @@
 //! Where the requests of a session run: on this node's store, at the replicas of their keys, or on a primary.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 
 use crate::execute::engine::Engine;
@@ -15,16 +13,6 @@ use crate::shared::mirror::WorkerRole;
 use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::service::{Attachment, Connection};
 use annulus_core::types::KeyHash;
-
-impl Engine {
-    /// The session of a new connection. It has this binding unless the node is a member of a mirror.
-    pub(crate) fn new_session(&self, binding: Binding) -> Session {
-        let id = self.shared.clients.next_id.fetch_add(1, Ordering::Relaxed);
-        let mut session = Session::new(id, self.now, false, !self.has_all_keys);
-        session.set_binding(if self.shared.mirror.is_some() { Binding::Unbound } else { binding });
-        session
-    }
-}
 
 impl Layout {
     /// Reads the clock, if the following requests will wait for their replicas.

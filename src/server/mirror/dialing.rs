@@ -9,7 +9,8 @@ use mio::{Interest, Token};
 
 use crate::machine::sockets::{Event, Registry, TcpStream};
 use crate::mirror::host::Host;
-use crate::net::link::{LinkError, Wire};
+use crate::net::link::LinkError;
+use crate::net::link::Wire;
 use crate::net::stream::Stream;
 use crate::shared::callers::detach;
 use crate::shared::mirror::PrimaryAddress;

@@ -73,3 +73,13 @@ fn may_monitor(session: &Session) -> bool {
     forbidden_of_command(user, MONITOR, &words.arguments(), session.database(), session.context.level, budget)
         .is_none()
 }
+
+/// Gives a line to those monitors of this node whose samples have `lot`.
+pub(crate) fn show_line(engine: &mut Engine, lot: u32, write: impl Fn(&mut Vec<u8>)) {
+    let wake = |worker| {
+        engine.wake_for_messages([worker]);
+        engine.publishing.set_due(true);
+    };
+    let bytes = engine.shared.monitors.show(lot, write, wake);
+    engine.charge_value(bytes);
+}

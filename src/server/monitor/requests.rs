@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 
 use crate::execute::engine::Engine;
 use crate::execute::preparation::obstacle;
+use crate::monitor::delivery::show_line;
 use crate::monitor::session::ShownTransaction;
 use crate::session::Session;
 use crate::session::transaction::Stage;
@@ -170,14 +171,4 @@ fn show(engine: &mut Engine, lot: u32, database: Space, write: impl Fn(&mut Vec<
         engine.publishing.relayed_lines.push(line);
     }
     show_line(engine, lot, |out| write(out, origin));
-}
-
-/// Gives a line to those monitors of this node whose samples have `lot`.
-pub(crate) fn show_line(engine: &mut Engine, lot: u32, write: impl Fn(&mut Vec<u8>)) {
-    let wake = |worker| {
-        engine.wake_for_messages([worker]);
-        engine.publishing.set_due(true);
-    };
-    let bytes = engine.shared.monitors.show(lot, write, wake);
-    engine.charge_value(bytes);
 }

@@ -18,7 +18,7 @@ use slab::Slab;
 
 use crate::machine::sockets::Registry;
 use crate::net::input::Input;
-use crate::net::link::LimitedLog;
+use crate::net::link::limited_log::LimitedLog;
 use crate::net::output::Output;
 use crate::net::transport::Transport;
 use crate::reactor::connection::{

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 
 use crate::machine::clock::Clock;
-use crate::net::link::LinkBuffers;
+use crate::net::link::account::LinkBuffers;
 use crate::net::transport::VirtualSocket;
 use crate::reactor::connection::{Connection, ConnectionId};
 use crate::reactor::connections::Connections;

@@ -2,7 +2,6 @@
 
 use crate::session::Session;
 use crate::session::transaction::Stage;
-use crate::tracking;
 
 /// The letters of a connection's state.
 pub(crate) fn flags(session: &Session, is_unix: bool) -> String {
@@ -13,7 +12,7 @@ pub(crate) fn flags(session: &Session, is_unix: bool) -> String {
         (session.stage() == Stage::Queuing, 'x'),
         (session.readiness.is_blocked(), 'b'),
     ];
-    let marks = marks.into_iter().chain(tracking::session::marks(session.tracking())).chain([
+    let marks = marks.into_iter().chain(crate::tracking::session::marks(session.tracking())).chain([
         (is_unix, 'U'),
         (switches.only_reads, 'r'),
         (switches.no_evict, 'e'),

@@ -9,7 +9,8 @@ use std::sync::atomic::Ordering;
 use mio::{Interest, Token};
 
 use crate::machine::sockets::{Registry, TcpStream};
-use crate::net::link::{LinkError, Wire};
+use crate::net::link::LinkError;
+use crate::net::link::Wire;
 use crate::net::stream::Stream;
 use crate::shared::cluster::ClusterHandle;
 use crate::shared::messages::{ToControl, ToLayout, ToWorker};

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use crate::net::link::LinkBuffers;
+use crate::net::link::account::LinkBuffers;
 use crate::net::mailbox::Mailbox;
 use crate::shared::background::BackgroundBudget;
 use crate::shared::events::{ClusterEvent, ClusterEvents};

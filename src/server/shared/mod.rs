@@ -45,7 +45,7 @@ use crate::channels::shared::Channels;
 use crate::machine::clock::Clock;
 use crate::machine::threads;
 use crate::monitor::shared::Monitors;
-use crate::net::link::LinkBuffers;
+use crate::net::link::account::LinkBuffers;
 use crate::net::mailbox::Mailbox;
 use crate::trace::shared::Traces;
 use crate::trace::stalls::Stalls;
@@ -58,6 +58,8 @@ use annulus_core::config::work::{FLUSHED_BYTES_FREED_AT_ONCE, FREED_AT_ONCE_MAX}
 use annulus_core::config::{Limits, UnixConfig};
 use annulus_core::message::address::Address;
 use annulus_core::message::description::Cluster;
+use annulus_core::message::member::MemberAnswer;
+use annulus_core::message::member::MemberQuestion;
 use annulus_core::message::notification::EventClasses;
 use annulus_core::message::topology::{RedisMode, UserTable};
 use annulus_core::message::trace::Culprit;
@@ -74,6 +76,9 @@ use saving::Saving;
 
 /// Answers a script's command about the node. That code is in a layer above the one that evaluates scripts.
 type AnswerScript = fn(&Shared, Clock, Question<'_>, &mut Vec<u8>) -> Result<usize, CommandError>;
+
+/// Answers what another member of a mirror asks for its client. That code is in a layer above the control thread.
+type AnswerMember = fn(&Shared, Timestamp, &MemberQuestion) -> MemberAnswer;
 
 /// Where clients reach the node, and what all their connections share.
 pub(crate) struct Clients {
@@ -146,6 +151,7 @@ pub(crate) struct Shared {
     pub(crate) helpers: aside::Helpers,
     pub(crate) programs: programs::Programs,
     pub(crate) answer_script: AnswerScript,
+    pub(crate) answer_member: AnswerMember,
     pub(crate) saving: Saving,
     pub(crate) background: Arc<BackgroundBudget>,
     pub(crate) kills: kills::Kills,

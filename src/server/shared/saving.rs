@@ -6,9 +6,11 @@
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
+use crate::machine::clock::Clock;
 use crate::machine::reserve::FREE_BYTES_UNKNOWN;
 use crate::machine::threads::Thread;
 use crate::net::mailbox::Mailbox;
+use crate::shared::Shared;
 use crate::shared::messages::ToWorker;
 use crate::shared::snapshot_requests::SnapshotRequests;
 use annulus_cluster::kept_values::KeptValues;
@@ -302,4 +304,21 @@ impl Saving {
     pub(crate) fn ends(&self) -> bool {
         self.ends.load(Ordering::SeqCst)
     }
+}
+
+/// Whether a snapshot that a client has asked for has not ended yet.
+pub(crate) fn owes_snapshot(shared: &Shared) -> bool {
+    saves(shared) && shared.saving.requests.are_pending()
+}
+
+/// The Unix time of the last snapshot, in seconds. As in Redis, the start counts as one.
+pub(crate) fn saved_at_s(shared: &Shared, clock: Clock) -> u64 {
+    match shared.saving.snapshots.load(Ordering::Relaxed) {
+        0 => shared.run.started_at(clock).0 / 1000,
+        _ => shared.saving.snapshot_at_s.load(Ordering::Relaxed),
+    }
+}
+
+pub(crate) fn saves(shared: &Shared) -> bool {
+    shared.saving.wanted() != Durability::None
 }

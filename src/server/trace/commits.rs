@@ -1,18 +1,15 @@
-//! Records the waits of replies for their commit: for the log, for a mirror's followers, or for a ring's replicas.
+//! Records the waits of replies for their commit: for the log, or for a mirror's followers.
 //!
 //! Invariant: a short wait is only counted, unless its connection is traced. A member is named only if its own answer
 //! has ended the wait, or was late.
 
 use crate::execute::engine::Engine;
 use crate::reactor::connection::ConnectionId;
-use crate::ring::{Finished, ReplyTo};
 use crate::trace::attend::trace_step;
-use crate::trace::waits::{Origin, Wait};
+use crate::trace::waits::Wait;
 use crate::worker::service::Connections;
-use annulus_command::spec::{COMMANDS, Subject};
 use annulus_core::config::trace::LONG_WAIT_NS_MIN;
 use annulus_core::message::trace::{ConnectionStep, WaitReason};
-use annulus_core::metrics::Timing;
 use annulus_core::types::{NodeNumber, Timestamp};
 
 /// Records that the replies of a client have waited until this turn for the commit of a group.
@@ -81,43 +78,4 @@ fn record_held_replies(
         );
     }
     engine.add_wait(Wait { member, ..Wait::new(client.session, reason, time) });
-}
-
-impl Engine {
-    /// Records the waits of a ring's requests, which all have this timing.
-    #[inline]
-    pub(crate) fn record_ring_waits(&mut self, alike: &[Finished], timing: &Timing) {
-        if timing.disk_ns + timing.replicas_ns >= LONG_WAIT_NS_MIN {
-            return self.attribute_ring_waits(alike, timing);
-        }
-        self.recorder.wait_times.add(WaitReason::Log, timing.disk_ns, alike.len() as u64);
-        self.recorder.wait_times.add(WaitReason::Replicas, timing.replicas_ns, alike.len() as u64);
-    }
-
-    #[cold]
-    fn attribute_ring_waits(&mut self, alike: &[Finished], timing: &Timing) {
-        let parties = |it: &Finished| (it.reply_to.client, it.reply_to.awaited, it.reply_to.begun);
-        for pipelined in alike.chunk_by(|one, next| parties(one) == parties(next)) {
-            let reply_to = &pipelined[0].reply_to;
-            let wait = |reason, time| Wait {
-                count: pipelined.len() as u64,
-                ..Wait::new(reply_to.client.session, reason, time)
-            };
-            // Only the lengths of the two parts are known. As in the trace, the disk comes first.
-            let saved_at = Timestamp(reply_to.begun.0 + timing.disk_ns);
-            self.add_wait(wait(WaitReason::Log, reply_to.begun..saved_at));
-            let wait = wait(WaitReason::Replicas, saved_at..Timestamp(saved_at.0 + timing.replicas_ns));
-            self.add_wait(match may_work_long(reply_to) {
-                true => Wait { origin: Origin::OwnWork, ..wait },
-                false => Wait { member: reply_to.awaited, ..wait },
-            });
-        }
-    }
-}
-
-/// Whether a request is a scan, a script or a transaction. Its time is then mostly its own work, for which the replica
-/// that has answered last is not to blame.
-fn may_work_long(reply_to: &ReplyTo) -> bool {
-    let subject = COMMANDS.get(usize::from(reply_to.operation)).map(|spec| spec.subject);
-    reply_to.level.is_none() || matches!(subject, Some(Subject::Program(_)))
 }

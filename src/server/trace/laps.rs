@@ -5,7 +5,6 @@
 //! call, so a worker *watches* it only while it traces, and for a while after each stall.
 
 use std::mem;
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,17 +12,12 @@ use std::time::Duration;
 use crate::execute::engine::Engine;
 use crate::machine::clock::thread_time;
 use crate::machine::simulate;
-use crate::session::Session;
-use crate::shared::Shared;
 use crate::trace::stalls::{Cause, Waiting};
-use annulus_command::counted::{operation_name, tells_secrets};
-use annulus_command::spec::COMMANDS;
-use annulus_command::words::Words;
 use annulus_core::config::trace::{
     ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, WATCH_AFTER_STALL,
     WORK_STRETCH_MAX,
 };
-use annulus_core::message::trace::{Culprit, TraceRecord, UsedKey, Work, WorkerAbsence};
+use annulus_core::message::trace::{Culprit, TraceRecord, Work, WorkerAbsence};
 use annulus_core::types::Timestamp;
 
 /// The state of a worker.
@@ -182,42 +176,4 @@ impl Laps {
         let used_ns = (self.cpu_time.saturating_sub(before).as_nanos() as u64).saturating_sub(interval_ns);
         (took_ns >= self.long_ns).then(|| used_ns >= interval_ns.max(took_ns / WORK_STRETCH_MAX))
     }
-}
-
-impl Shared {
-    /// Whether a lap or a wait is long enough to be kept among the stalls.
-    pub(super) fn is_stall(&self, time: &Range<Timestamp>) -> bool {
-        let threshold = self.settings.stall_threshold();
-        !threshold.is_zero() && Duration::from_nanos(time.end.nanos_since(time.start)) >= threshold
-    }
-
-    /// A request as a culprit. Its `words` are those of the slow log, and its `sender` may have left.
-    #[cold]
-    pub(crate) fn culprit(
-        &self,
-        operation: u16,
-        words: &[Vec<u8>],
-        sender: Option<(&Session, Option<SocketAddr>)>,
-    ) -> Culprit {
-        let name = sender.map(|(session, _)| &session.details.name).filter(|name| !name.is_empty());
-        let key = first_key(operation, words).filter(|_| !tells_secrets(operation));
-        Culprit {
-            work: Work::Command,
-            command: Some(operation_name(operation.into()).into()),
-            // Without its session, the database of a key is not known.
-            key: key.zip(sender).map(|(name, (it, _))| UsedKey { database: it.database().number(), name }),
-            client: sender.map(|(_, peer)| self.clients.origin_of(peer).to_string()),
-            client_name: name.map(|name| String::from_utf8_lossy(name).into()),
-        }
-    }
-}
-
-fn first_key(operation: u16, words: &[Vec<u8>]) -> Option<Vec<u8>> {
-    let Some(spec) = COMMANDS.get(usize::from(operation)) else { return words.get(1).cloned() };
-    // AT and its level may stand before the command.
-    let words = &words[words.iter().position(|word| word.eq_ignore_ascii_case(spec.name.as_bytes()))?..];
-    let mut own = Words::default();
-    words.iter().for_each(|word| own.push(word));
-    let place = spec.fits(words.len()).then(|| spec.key_places(&own.arguments()).next())??;
-    words.get(place).cloned()
 }

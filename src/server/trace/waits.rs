@@ -13,7 +13,7 @@ use annulus_core::types::{NodeNumber, Timestamp};
 
 /// Who is responsible for a wait.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     /// Something else has held the request up. Only such waits rank a stall.
     Imposed,
     /// The request's own work has taken so long. It is listed among the stalls, like any slow command.
@@ -23,21 +23,21 @@ pub(super) enum Origin {
 }
 
 /// A wait of some requests of one connection.
-pub(super) struct Wait<'c> {
-    pub(super) session: u64,
-    pub(super) reason: WaitReason,
-    pub(super) time: Range<Timestamp>,
-    pub(super) origin: Origin,
-    pub(super) culprit: Option<&'c Culprit>,
+pub(crate) struct Wait<'c> {
+    pub(crate) session: u64,
+    pub(crate) reason: WaitReason,
+    pub(crate) time: Range<Timestamp>,
+    pub(crate) origin: Origin,
+    pub(crate) culprit: Option<&'c Culprit>,
     /// The follower or replica that they have waited for.
-    pub(super) member: Option<NodeNumber>,
+    pub(crate) member: Option<NodeNumber>,
     /// The number of the requests.
-    pub(super) count: u64,
+    pub(crate) count: u64,
 }
 
 impl Wait<'_> {
     /// An imposed wait of one request, for which nobody is named.
-    pub(super) const fn new(session: u64, reason: WaitReason, time: Range<Timestamp>) -> Self {
+    pub(crate) const fn new(session: u64, reason: WaitReason, time: Range<Timestamp>) -> Self {
         Self { session, reason, time, origin: Origin::Imposed, culprit: None, member: None, count: 1 }
     }
 
@@ -72,7 +72,7 @@ impl Engine {
     }
 
     #[inline]
-    pub(super) fn add_wait(&mut self, wait: Wait<'_>) {
+    pub(crate) fn add_wait(&mut self, wait: Wait<'_>) {
         let waited_ns = wait.time.end.nanos_since(wait.time.start);
         if waited_ns < LONG_WAIT_NS_MIN {
             self.recorder.wait_times.add(wait.reason, waited_ns, wait.count);

@@ -4,7 +4,6 @@ use crate::execute::engine::Engine;
 use crate::session::Session;
 use crate::session::readiness::Readiness;
 use crate::worker::client::first_user;
-use crate::worker::client_pause::release_held_back;
 use crate::worker::service::Connections;
 use annulus_core::seeded_bug::seeded_bug;
 
@@ -77,4 +76,9 @@ fn adopt_changed_users(connections: &mut Connections, engine: &Engine) {
     let affected = connections.slab.iter().filter(|(_, connection)| has_work(&connection.session));
     let affected: Vec<usize> = affected.map(|(slot, _)| slot).collect();
     affected.into_iter().for_each(|slot| connections.queue(slot));
+}
+
+/// Has all requests that are held back judged anew.
+pub(crate) fn release_held_back(connections: &mut Connections) {
+    connections.tasks.wake_all(&mut connections.service.held_back);
 }

@@ -17,7 +17,8 @@ use crossbeam::utils::CachePadded;
 
 use crate::machine::clock::Clock;
 use crate::machine::threads::{self, Thread};
-use crate::net::link::{LimitedLog, client_name};
+use crate::net::link::limited_log::LimitedLog;
+use crate::net::link::limited_log::client_name;
 use crate::shared::messages::Requester;
 use crate::users::password::{Account, NodePassword, PasswordKey, WrongPasswords};
 use crate::users::shared::login_queue::LoginQueue;

@@ -15,6 +15,7 @@ use crate::shared::Shared;
 use crate::users::password::Account;
 use crate::users::shared::{Refusal, Users};
 use crate::worker::service::Connection;
+use crate::worker::service::Connections;
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::config::{Limits, work};
 use annulus_core::message::RequestId;
@@ -153,4 +154,11 @@ pub(crate) fn refuse_connection(protocol: Protocol, error: &CommandError, out: &
         Protocol::Resp | Protocol::Unknown => Dialect::Resp(RespVersion::Two),
     };
     refuse(dialect, "", error, out);
+}
+
+/// Ends the subscriptions, the tracking and the monitoring of a connection that is being closed.
+pub(crate) fn leave_features(connections: &mut Connections, engine: &Engine, slot: usize) {
+    connections.service.channels.forget(engine, slot);
+    connections.service.tracking.forget(engine, slot);
+    connections.service.monitors.forget(engine, slot);
 }

@@ -156,11 +156,6 @@ pub(super) fn hold_back(connections: &mut Connections, engine: &Engine, slot: us
     connections.service.held_back.add(id);
 }
 
-/// Has all requests that are held back judged anew.
-pub(crate) fn release_held_back(connections: &mut Connections) {
-    connections.tasks.wake_all(&mut connections.service.held_back);
-}
-
 /// Ends a pause whose time is over, looks at the room in the log, and has the waiting clients checked.
 pub(super) fn attend_client_pause(connections: &mut Connections, engine: &Engine) {
     engine.shared.end_client_pause(engine.now);

@@ -3,6 +3,7 @@
 //! Invariant: a command gets one reply, or becomes a task that ends with the reply. It is counted as itself, also after
 //! AT, and is logged if it took long.
 
+use crate::admin;
 use crate::admin::unknown::note_transaction;
 use crate::blocking::task::BlockedCommand;
 use crate::execute::context::{Context, LocalContext};
@@ -17,7 +18,6 @@ use crate::shared::slow_log::{cut, excerpt};
 use crate::worker::command_task::CommandTask;
 use crate::worker::service::Spawn;
 use crate::worker::transactions::refusal;
-use crate::{admin, blocking};
 use annulus_command::blocking::Shape;
 use annulus_command::counted::operation_name;
 use annulus_command::level::Leveled;
@@ -93,7 +93,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::Program(command) => programs::run(context, arguments, command),
         Subject::Collection(_) => match Shape::of(spec, arguments) {
-            Some(shape) => blocking::execute::begin(context, arguments, shape),
+            Some(shape) => crate::blocking::execute::begin(context, arguments, shape),
             None => programs::run_alone(context, arguments),
         },
         Subject::AtLevel => run_at_level(context, arguments),

@@ -9,7 +9,6 @@
 use crate::blocking::delivery::exchange_notices;
 use crate::channels::attend::{answer_delayed, attend_channels};
 use crate::channels::delivery::send_messages;
-use crate::execute::engine::Engine;
 use crate::monitor::delivery::send_monitor_lines;
 use crate::shared::messages::ToWorker;
 use crate::tracking::attend::{follow_changes, prepare_tracking};
@@ -43,11 +42,4 @@ pub(super) fn attend_features(connections: &mut Connections, host: &mut Host<'_>
     }
     let is_waiting = has_paused || has_lines || connections.service.channels.is_waiting();
     engine.publishing.set_due(has_more || is_waiting || engine.shared.store.is_followed());
-}
-
-/// Ends the subscriptions, the tracking and the monitoring of a connection that is being closed.
-pub(crate) fn leave_features(connections: &mut Connections, engine: &Engine, slot: usize) {
-    connections.service.channels.forget(engine, slot);
-    connections.service.tracking.forget(engine, slot);
-    connections.service.monitors.forget(engine, slot);
 }

@@ -9,32 +9,32 @@ use annulus_core::metrics::HeldRequests;
 use annulus_core::types::Timestamp;
 
 /// A connection whose replies wait for a group.
-pub(super) struct HeldTurn {
-    pub(super) client: ConnectionId,
+pub(crate) struct HeldTurn {
+    pub(crate) client: ConnectionId,
     /// The requests that it has just run, if that is why it waits.
-    pub(super) requests: Option<Waiting>,
+    pub(crate) requests: Option<Waiting>,
 }
 
 /// What is needed to record the latency of the requests that a connection has run in one turn.
-pub(super) struct Waiting {
+pub(crate) struct Waiting {
     /// When they were read, and when they had run.
-    pub(super) read_at: Timestamp,
-    pub(super) held_at: Timestamp,
+    pub(crate) read_at: Timestamp,
+    pub(crate) held_at: Timestamp,
     /// Number of their entries in [`HeldReplies::counted`].
-    pub(super) counted: usize,
+    pub(crate) counted: usize,
     /// Their entries in the slow log.
-    pub(super) logged: Range<u64>,
+    pub(crate) logged: Range<u64>,
     /// The operation that stands for them otherwise, and the length of its key.
-    pub(super) about: Option<(u16, usize)>,
+    pub(crate) about: Option<(u16, usize)>,
 }
 
 /// The connections of a worker that wait.
 #[derive(Default)]
 pub(crate) struct HeldReplies {
-    pub(super) queue: UntilSaved<HeldTurn>,
+    pub(crate) queue: UntilSaved<HeldTurn>,
     /// Their requests and the beginnings of their keys, in the same order.
-    pub(super) counted: VecDeque<HeldRequests>,
-    pub(super) keys: VecDeque<u8>,
+    pub(crate) counted: VecDeque<HeldRequests>,
+    pub(crate) keys: VecDeque<u8>,
 }
 
 impl HeldReplies {

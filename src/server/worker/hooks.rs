@@ -4,16 +4,16 @@ use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
 use crate::layout::Layout;
-use crate::layout::mirror::spare_unbound;
 use crate::net::trunk::Circuit;
 use crate::reactor::connection::{BySession, ConnectionId};
 use crate::reactor::service::{Overload, Service};
 use crate::reactor::task::Task;
 use crate::session::{Protocol, Session};
 use crate::users::attend::adopt_users;
+use crate::worker::client::leave_features;
 use crate::worker::client::refuse_connection;
-use crate::worker::features::leave_features;
 use crate::worker::saving::hold_replies;
+use crate::worker::saving::spare_unbound;
 use crate::worker::service::{Attachment, Connection, Connections, Features};
 use crate::worker::task_context::culprit_of;
 use annulus_command::CommandError;

@@ -3,6 +3,8 @@
 //! Invariant: a connection runs nothing further, and is closed behind the reply to a command that has begun. A client
 //! that is passed on counts only on the node that has its present session.
 
+use std::sync::atomic::Ordering;
+
 use crate::execute::client_line;
 use crate::execute::engine::Engine;
 use crate::session::Session;
@@ -13,6 +15,7 @@ use crate::worker::service::{Connection, Connections};
 use annulus_command::{CommandError, Dialect, refuse};
 use annulus_core::metrics::ErrorKind;
 use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_core::seeded_bug::seeded_bug;
 
 pub(crate) fn matches_filter(connection: &Connection, engine: &Engine, filter: &ClientFilter) -> bool {
     let session = &connection.session;
@@ -75,4 +78,19 @@ pub(crate) fn answer_kill(
         }
         (false, _) => reply::ok(out),
     }
+}
+
+/// Gives up the command of a connection, and closes the connection behind its earlier replies.
+pub(crate) fn cut_off(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+    connections.note_cut(engine, slot, "its command has not ended in time for a change of the primary");
+    connections.leave_task(engine.now, slot);
+    connections.close_behind_replies(engine, slot);
+}
+
+/// Whether a session that has just arrived has escaped one of the kills after this one.
+pub(crate) fn has_escaped_kill(connections: &Connections, engine: &Engine, slot: usize, after: u64) -> bool {
+    seeded_bug!(PassedSessionEscapesKill => return false);
+    let missed = engine.shared.kills.between(after, engine.shared.kills.last());
+    let found = missed.iter().find(|(_, kill)| matches_filter(&connections.slab[slot], engine, &kill.filter));
+    found.inspect(|(_, kill)| _ = kill.closed[connections.index].fetch_add(1, Ordering::Relaxed)).is_some()
 }

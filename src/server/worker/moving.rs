@@ -7,7 +7,6 @@
 use std::sync::atomic::Ordering;
 
 use crate::execute::engine::Engine;
-use crate::layout::mirror::roles::catch_up_on_roles;
 use crate::machine::sockets::Registry;
 use crate::net::trunk::Transport;
 use crate::reactor::connection::{BySession, ConnectionId};
@@ -16,8 +15,9 @@ use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::shared::messages::ToWorker;
 use crate::shared::moves::Arrival;
+use crate::worker::client::leave_features;
 use crate::worker::client::new_connection;
-use crate::worker::features::leave_features;
+use crate::worker::killing::has_escaped_kill;
 use crate::worker::service::{Connection, Connections};
 use annulus_core::seeded_bug::seeded_bug;
 
@@ -106,5 +106,25 @@ pub(crate) fn take_arrivals(connections: &mut Connections, engine: &Engine) {
         catch_up_on_roles(connections, engine, slot, applied);
         seeded_bug!(MovedConnectionKeepsRules => continue);
         connections.service.users.review_again();
+    }
+}
+
+/// Applies the roles and kills to a connection that its former worker had not
+/// [applied](crate::layout::passage::Passing::applied) yet.
+pub(crate) fn catch_up_on_roles(
+    connections: &mut Connections,
+    engine: &Engine,
+    slot: usize,
+    (change, kill): (u64, u64),
+) {
+    let (passing, is_killed) =
+        (&connections.service.passing, has_escaped_kill(connections, engine, slot, kill));
+    let session = &mut connections.slab[slot].session;
+    session.closing |= is_killed || passing.closed_in > change && session.is_bound_to_primary();
+    match session.binding() {
+        _ if passing.change <= change => {}
+        Binding::Refused(_) => session.set_binding(Binding::Unbound),
+        Binding::Bound if !passing.serves() => session.set_binding(Binding::Draining),
+        _ => {}
     }
 }

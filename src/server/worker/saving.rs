@@ -5,50 +5,24 @@
 //! groups, and each leaves when its own group is saved. Without a commit log no reply waits.
 
 use crate::execute::engine::Engine;
-use crate::execute::native;
 use crate::execute::replies::log_if_slow;
 use crate::layout::confirming::Confirming;
-use crate::layout::mirror::waiting::runs_writes_here;
 use crate::reactor::connection::{BySession, ConnectionId};
+use crate::session::binding::Binding;
 use crate::session::readiness::{Readiness, Until};
-use crate::session::transaction::Stage;
-use crate::shared::client_pause::Paused;
 use crate::shared::slow_log::{disk_note, majority_note, shown};
 use crate::shared::until_saved::UntilSaved;
 use crate::trace::commits::record_commit_wait;
-use crate::worker::batch::{Kind, Ran, Request};
 use crate::worker::held_replies::{HeldReplies, HeldTurn, Waiting};
 use crate::worker::service::{Connection, Connections};
-use annulus_command::counted::{is_write, operation_name};
-use annulus_command::level::Leveled;
-use annulus_command::spec::{self, Subject};
+use annulus_command::counted::operation_name;
 use annulus_core::config::durability::HELD_TURNS_MAX;
-use annulus_core::config::link::LONG_VALUE_BYTES_MIN;
 use annulus_core::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use annulus_core::metrics::{HeldRequests, Timing};
-use annulus_core::protocol::resp::request::Arguments;
-use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::Timestamp;
 
-/// The operation and the first key of a request.
-fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
-    let (input, batch) = (&ran.input[request.start..], ran.batch);
-    let Kind::Command(id) = request.kind else {
-        let frame = Some(input).filter(|_| matches!(request.kind, Kind::Frame))?;
-        return native::described(frame, &batch.frame_limits).map(|(it, key)| (it, key.unwrap_or_default()));
-    };
-    let list = &batch.arguments[request.first_argument..request.end_argument];
-    let arguments = Arguments::new(input, &batch.scratch, list);
-    if matches!(spec::entry(id).subject, Subject::AtLevel) {
-        let leveled = Leveled::of(&arguments).ok()?;
-        return Some((leveled.id.0, leveled.key().unwrap_or_default()));
-    }
-    let key = spec::entry(id).keys.first.and_then(|first| arguments.get(first.get()));
-    Some((id.0, key.unwrap_or_default()))
-}
-
 /// Has the replies of a connection wait for what this thread has changed or seen; returns the new entry, if any.
-fn enqueue<'q>(
+pub(crate) fn enqueue<'q>(
     queue: &'q mut UntilSaved<HeldTurn>,
     confirming: &mut Confirming,
     engine: &Engine,
@@ -66,56 +40,6 @@ fn enqueue<'q>(
     // Earlier replies may still wait for all nodes, although their group is committed.
     *unsaved = queue.next_group(awaited).max(*unsaved);
     Some(queue.push(*unsaved, HeldTurn { client, requests: None }))
-}
-
-/// Has the replies to the requests that have just run wait for what they have changed or seen. `stopped_at` is the
-/// offset of the first one that did not run.
-#[inline]
-pub(super) fn hold_requests(
-    connections: &mut Connections,
-    engine: &mut Engine,
-    ran: &Ran<'_>,
-    stopped_at: Option<usize>,
-) {
-    if engine.shared.store.journal().is_on() {
-        hold_and_time(connections, engine, ran, stopped_at);
-    }
-}
-
-#[inline(never)]
-fn hold_and_time(
-    connections: &mut Connections,
-    engine: &mut Engine,
-    ran: &Ran<'_>,
-    stopped_at: Option<usize>,
-) {
-    let logged = engine.slow_log.take_new(connections.slab[ran.slot].peer);
-    connections.service.confirming.confirm(engine, &mut connections.slab[ran.slot].session, ran.slot);
-    let HeldReplies { queue, counted, keys } = &mut connections.service.held;
-    let Some(held) = enqueue(
-        queue,
-        &mut connections.service.confirming,
-        engine,
-        &mut connections.slab[ran.slot],
-        ran.slot,
-    ) else {
-        return engine.recorder.note_sent();
-    };
-    let others = counted.len();
-    engine.recorder.take_held(|requests| counted.push_back(requests));
-    let requests = ran.batch.requests[ran.requests.clone()].iter();
-    let requests = requests.take_while(|request| stopped_at.is_none_or(|at| request.start < at));
-    let mut all = requests.filter_map(|request| described(ran, request)).peekable();
-    let first = all.peek().copied();
-    let about = all.find(|(operation, _)| is_write(*operation)).or(first);
-    keys.extend(about.map_or(&[][..], |(_, key)| &key[..key.len().min(SLOW_ARGUMENT_BYTES_MAX)]));
-    held.requests = Some(Waiting {
-        read_at: engine.now,
-        held_at: engine.time.now(),
-        counted: counted.len() - others,
-        logged,
-        about: about.map(|(operation, key)| (operation, key.len())),
-    });
 }
 
 /// Has the replies of a connection wait for what this thread has changed or seen since the last call.
@@ -142,38 +66,6 @@ pub(super) fn bound_held(connections: &mut Connections, engine: &Engine, slot: u
     if (is_crowded || connection.is_full(&engine.limits)) && !connection.session.readiness.waits() {
         connection.session.readiness.wait(Readiness::BehindReplies(Until::Committed));
     }
-}
-
-/// While the journal is crowded, leaves the first long write and all later requests until the next commit. While
-/// it is behind, a write of any length waits. Returns the offset of that write; the requests end at `end`.
-#[cold]
-pub(super) fn hold_back_writes(
-    connections: &mut Connections,
-    engine: &Engine,
-    ran: &mut Ran<'_>,
-    end: usize,
-) -> Option<usize> {
-    seeded_bug!(BurstRefused => return None);
-    let journal = engine.shared.store.journal();
-    let session = &connections.slab[ran.slot].session;
-    // The rest of an EXEC has run already, and replicas have bounds of their own.
-    if !engine.has_all_keys || !session.is_authenticated() || session.stage() == Stage::Replying {
-        return None;
-    }
-    let requests = &ran.batch.requests[ran.requests.clone()];
-    let ends = requests.iter().skip(1).map(|next| next.start).chain([end]);
-    let must_wait = |(request, end): (&Request, usize)| {
-        (journal.is_behind() || end - request.start >= LONG_VALUE_BYTES_MIN)
-            && ran.weakest_pause(&engine.shared, session, request) == Some(Paused::Writes)
-    };
-    let at = requests.iter().zip(ends).position(must_wait)?;
-    if !runs_writes_here(connections, ran.slot) {
-        return None;
-    }
-    // The connection is then held, and so [`bound_held`] has it wait.
-    journal.wait_for(journal.last());
-    ran.requests.end = ran.requests.start + at;
-    Some(requests[at].start)
 }
 
 /// Records the latency of a request that has ended in a later turn than the one in which it `arrived`. If its reply
@@ -279,4 +171,13 @@ fn log_wait(connections: &mut Connections, engine: &mut Engine, slot: Option<usi
     engine.peer = client.peer;
     log_if_slow(engine, &client.session, operation, disk_us, words);
     engine.slow_log.close();
+}
+
+/// Keeps the replies of an unbound session from waiting for changes that this thread has made for others, such as
+/// the removal of expired keys. A primary without a majority would never commit those.
+#[inline]
+pub(crate) fn spare_unbound(connections: &Connections, engine: &Engine, slot: usize) {
+    if matches!(connections.slab[slot].session.binding(), Binding::Unbound | Binding::Refused(_)) {
+        let _ = engine.shared.store.journal().take_awaited();
+    }
 }

@@ -6,10 +6,10 @@
 use std::sync::atomic::Ordering;
 
 use super::Facts;
-use crate::admin::saving::{owes_snapshot, saved_at_s};
 use crate::execute::engine::Engine;
 use crate::machine::memory::machine_bytes;
 use crate::shared::client_pause::Paused;
+use crate::shared::saving::{owes_snapshot, saved_at_s};
 use annulus_command::counted::{is_write, operation_name};
 use annulus_core::config::Durability;
 use annulus_core::metrics::Totals;

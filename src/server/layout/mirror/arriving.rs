@@ -13,7 +13,7 @@ use mio::Token;
 
 use super::tolerate_full_buffers;
 use crate::execute::engine::Engine;
-use crate::layout::mirror::kills::{catch_up_on_kills, has_escaped_kill, last_answered_kill};
+use crate::layout::mirror::kills::{catch_up_on_kills, last_answered_kill};
 use crate::layout::mirror::resuming::resume_session;
 use crate::layout::mirror::trunks::{add_trunk, next_trunk_token};
 use crate::layout::passage::{Inbound, Passage, Side, Trunk};
@@ -30,6 +30,7 @@ use crate::shared::trunk_places::TrunkPlace;
 use crate::trace::attend::begin_trace;
 use crate::worker::accept::{connections_max_for, host_of};
 use crate::worker::client::{begin_session, credentials, new_connection, refuse_connection};
+use crate::worker::killing::has_escaped_kill;
 use crate::worker::service::{Attachment, Connection, Connections};
 use annulus_cluster::link::{Breach, HeldLease};
 use annulus_command::CommandError;
@@ -42,7 +43,7 @@ use annulus_core::types::Timestamp;
 
 /// Serves one client of a ring's node, or of a follower before protocol 24. It is counted for this worker.
 #[cold]
-pub(in crate::layout) fn serve_passed(
+pub(crate) fn serve_passed(
     connections: &mut Connections,
     engine: &mut Engine,
     registry: &Registry,
@@ -68,7 +69,7 @@ pub(in crate::layout) fn serve_passed(
 
 /// Serves a trunk that was welcomed.
 #[cold]
-pub(in crate::layout) fn serve_trunk(
+pub(crate) fn serve_trunk(
     connections: &mut Connections,
     registry: &Registry,
     (mut stream, follower): (Stream, Handshake),

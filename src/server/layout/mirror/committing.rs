@@ -20,7 +20,7 @@ use annulus_core::types::{Level, Timestamp};
 
 /// Has the groups sent that replies wait for, and asks to be woken when they are committed.
 #[inline(never)]
-pub(in crate::layout) fn ask_to_commit(
+pub(crate) fn ask_to_commit(
     connections: &mut Connections,
     engine: &mut Engine,
     mirroring: &Mirroring,

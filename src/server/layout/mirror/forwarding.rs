@@ -239,11 +239,7 @@ pub(super) fn forward_replies(
 }
 
 /// Begins to end all passages but those to the primary `kept`. The primary answers what it has got, and closes.
-pub(in crate::layout) fn end_passages(
-    connections: &mut Connections,
-    now: Timestamp,
-    kept: Option<PrimaryAddress>,
-) {
+pub(crate) fn end_passages(connections: &mut Connections, now: Timestamp, kept: Option<PrimaryAddress>) {
     connections.service.passing.opening.take_if(|opening| Some(opening.primary) != kept);
     if let Some((_, outbound)) =
         connections.service.passing.outbound().filter(|(_, it)| Some(it.primary) != kept)
@@ -269,7 +265,7 @@ pub(in crate::layout) fn end_passages(
 }
 
 /// Gives a turn to the passages that this node ends, since a silent primary causes no event.
-pub(in crate::layout) fn attend_ending(connections: &mut Connections, now: Timestamp) {
+pub(crate) fn attend_ending(connections: &mut Connections, now: Timestamp) {
     for client in mem::take(&mut connections.service.passing.ending) {
         let passage =
             connections.slab.client(client).and_then(|connection| connection.attachment.passage.as_deref());

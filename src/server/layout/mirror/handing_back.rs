@@ -28,7 +28,7 @@ use crate::session::moved::MovedSession;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
 use crate::shared::messages::ToWorker;
-use crate::worker::features::leave_features;
+use crate::worker::client::leave_features;
 use crate::worker::service::{Connection, Connections};
 use annulus_core::config::passing::{BULKY_SESSION_BYTES, BULKY_SESSIONS_BYTES_MAX};
 use annulus_core::message::topology::ProtocolVersions;

@@ -13,7 +13,7 @@ use annulus_core::message::topology::ProtocolVersions;
 use annulus_core::protocol::trunk::TrunkFrame;
 
 /// On a follower, sends the timeout to a primary that lacks it and can read it.
-pub(in crate::layout) fn send_idle_timeout(connections: &mut Connections, engine: &Engine) {
+pub(crate) fn send_idle_timeout(connections: &mut Connections, engine: &Engine) {
     let seconds = engine.shared.settings.idle_timeout().map_or(0, |timeout| timeout.as_secs());
     if let Some((end, outbound)) = connections.service.passing.outbound()
         && outbound.idle_timeout_s != Some(seconds)

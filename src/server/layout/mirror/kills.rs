@@ -14,7 +14,7 @@ use crate::net::link::LinkError;
 use crate::session::client_filter::ClientFilter;
 use crate::shared::kills::Kill;
 use crate::shared::messages::ToWorker;
-use crate::worker::killing::{kill_clients, matches_filter};
+use crate::worker::killing::kill_clients;
 use crate::worker::service::Connections;
 use annulus_core::protocol::trunk::TrunkFrame;
 use annulus_core::seeded_bug::seeded_bug;
@@ -119,12 +119,4 @@ pub(super) fn handle_killed(connections: &mut Connections, key: usize, count: u6
 pub(super) fn last_answered_kill(connections: &Connections, key: usize) -> u64 {
     let first = connections.service.passing.trunks[key].kills.iter().flatten().next();
     first.map_or(connections.service.passing.last_kill, |sent| sent.number - 1)
-}
-
-/// Whether a session that has just arrived has escaped one of the kills after this one.
-pub(super) fn has_escaped_kill(connections: &Connections, engine: &Engine, slot: usize, after: u64) -> bool {
-    seeded_bug!(PassedSessionEscapesKill => return false);
-    let missed = engine.shared.kills.between(after, engine.shared.kills.last());
-    let found = missed.iter().find(|(_, kill)| matches_filter(&connections.slab[slot], engine, &kill.filter));
-    found.inspect(|(_, kill)| _ = kill.closed[connections.index].fetch_add(1, Ordering::Relaxed)).is_some()
 }

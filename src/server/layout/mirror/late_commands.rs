@@ -6,6 +6,7 @@
 use crate::execute::engine::Engine;
 use crate::session::readiness::Readiness;
 use crate::session::transaction::Stage;
+use crate::worker::killing::cut_off;
 use crate::worker::service::{Connections, Running};
 use annulus_core::config::passing::LARGE_COMMAND_WAIT_MAX;
 use annulus_core::seeded_bug::seeded_bug;
@@ -36,11 +37,4 @@ pub(super) fn end_late_commands(connections: &mut Connections, engine: &mut Engi
             cut_off(connections, engine, slot);
         }
     }
-}
-
-/// Gives up the command of a connection, and closes the connection behind its earlier replies.
-pub(crate) fn cut_off(connections: &mut Connections, engine: &mut Engine, slot: usize) {
-    connections.note_cut(engine, slot, "its command has not ended in time for a change of the primary");
-    connections.leave_task(engine.now, slot);
-    connections.close_behind_replies(engine, slot);
 }

@@ -47,11 +47,7 @@ pub(crate) fn list_others(
 }
 
 /// On the primary, asks on each trunk of this worker.
-pub(in crate::layout) fn ask_for_lines(
-    connections: &mut Connections,
-    engine: &Engine,
-    listing: Arc<Listing>,
-) {
+pub(crate) fn ask_for_lines(connections: &mut Connections, engine: &Engine, listing: Arc<Listing>) {
     for (_, trunk) in &mut connections.service.passing.trunks {
         if let Side::Primary(inbound) = &mut trunk.side
             && engine.now < inbound.lease.until()

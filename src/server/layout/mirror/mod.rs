@@ -34,7 +34,6 @@ use crate::layout::passage::Passage;
 use crate::layout::ring::relaying::greet_member;
 use crate::machine::sockets::Event;
 use crate::net::stream::Stream;
-use crate::session::binding::Binding;
 use crate::session::readiness::Readiness;
 use crate::worker::service::Connections;
 use annulus_core::types::Timestamp;
@@ -88,15 +87,6 @@ pub(crate) fn attend_passage(
         },
         Readiness::AwaitsSession => receive_session(connections, engine, slot, space),
         _ => {}
-    }
-}
-
-/// Keeps the replies of an unbound session from waiting for changes that this thread has made for others, such as
-/// the removal of expired keys. A primary without a majority would never commit those.
-#[inline]
-pub(crate) fn spare_unbound(connections: &Connections, engine: &Engine, slot: usize) {
-    if matches!(connections.slab[slot].session.binding(), Binding::Unbound | Binding::Refused(_)) {
-        let _ = engine.shared.store.journal().take_awaited();
     }
 }
 

@@ -7,7 +7,7 @@ use std::mem;
 
 use crate::execute::engine::Engine;
 use crate::layout::passage::Side;
-use crate::monitor::requests::show_line;
+use crate::monitor::delivery::show_line;
 use crate::worker::service::Connections;
 use annulus_command::monitor::{Origin, write_gap};
 use annulus_core::config::passing::TRUNK_QUEUED_BYTES_HIGH;

@@ -18,7 +18,8 @@ use crate::layout::mirror::trunks::{add_trunk, next_trunk_token};
 use crate::layout::passage::{Opening, Outbound, Passage, Side, Upstream};
 use crate::machine::process::spares_files_and_links;
 use crate::machine::sockets::{Registry, TcpStream};
-use crate::net::link::{LinkError, Wire};
+use crate::net::link::LinkError;
+use crate::net::link::Wire;
 use crate::net::stream::Stream;
 use crate::net::trunk::Transport;
 use crate::reactor::connection::BOTH_WAYS;
@@ -49,7 +50,7 @@ pub(super) fn has_trunks(engine: &Engine, primary: PrimaryAddress) -> bool {
 }
 
 impl Opening {
-    pub(in crate::layout) fn begin(
+    pub(crate) fn begin(
         now: Timestamp,
         cluster: &ClusterHandle,
         primary: PrimaryAddress,
@@ -70,7 +71,7 @@ impl Opening {
     }
 
     /// Goes on with the handshake, and returns whether it is complete.
-    pub(in crate::layout) fn is_welcomed(&mut self, cluster: &ClusterHandle) -> Result<bool, LinkError> {
+    pub(crate) fn is_welcomed(&mut self, cluster: &ClusterHandle) -> Result<bool, LinkError> {
         let wire = &mut self.wire;
         if let Some(error) = wire.socket().take_error()? {
             return Err(error.into());
@@ -245,7 +246,7 @@ pub(super) fn greet_primary(connections: &mut Connections, engine: &Engine, slot
     pass_on(connections, engine, slot, Transport::Socket(stream), primary);
 }
 
-pub(in crate::layout) fn pass_on(
+pub(crate) fn pass_on(
     connections: &mut Connections,
     engine: &Engine,
     slot: usize,

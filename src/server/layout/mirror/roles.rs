@@ -7,7 +7,7 @@ use crate::blocking::delivery::wake_all_blocked;
 use crate::execute::engine::Engine;
 use crate::layout::mirror::forwarding::{attend_ending, end_passages};
 use crate::layout::mirror::handing_back::hand_back;
-use crate::layout::mirror::kills::{catch_up_on_kills, has_escaped_kill};
+use crate::layout::mirror::kills::catch_up_on_kills;
 use crate::layout::mirror::late_commands::end_late_commands;
 use crate::layout::mirror::opening::keep_trunk;
 use crate::layout::mirror::resuming::{attend_held, report_gathered};
@@ -16,7 +16,7 @@ use crate::session::binding::Binding;
 use crate::session::transaction::Stage;
 use crate::shared::mirror::{MirrorHandle, WorkerRole};
 use crate::tracking::moving::resume_tracking;
-use crate::worker::client_pause::release_held_back;
+use crate::users::attend::release_held_back;
 use crate::worker::held_replies::HeldReplies;
 use crate::worker::moving::take_arrivals;
 use crate::worker::service::{Connection, Connections, Host};
@@ -24,18 +24,14 @@ use annulus_core::config::passing::ADOPTION_INTERVAL;
 
 /// Whether the role has changed, a wait is over, or another worker has published a kill.
 #[inline]
-pub(in crate::layout) fn is_role_due(
-    connections: &Connections,
-    engine: &Engine,
-    mirror: &MirrorHandle,
-) -> bool {
+pub(crate) fn is_role_due(connections: &Connections, engine: &Engine, mirror: &MirrorHandle) -> bool {
     mirror.role_changes() != connections.service.passing.change
         || engine.now >= connections.service.passing.next_at
         || engine.shared.kills.last() != connections.service.passing.last_kill
 }
 
 #[cold]
-pub(in crate::layout) fn follow_role(
+pub(crate) fn follow_role(
     connections: &mut Connections,
     host: &mut Host<'_>,
     (role, change): (WorkerRole, u64),
@@ -90,26 +86,6 @@ fn is_busy(connections: &mut Connections, engine: &mut Engine) -> bool {
         WorkerRole::Drains => !is_quiet,
         WorkerRole::HandsBack(term) => hand_back(connections, engine, term, is_quiet) || !is_quiet,
         WorkerRole::Waits | WorkerRole::Passes(_) => runs_commands || !connections.service.blocked.is_empty(),
-    }
-}
-
-/// Applies the roles and kills to a connection that its former worker had not
-/// [applied](crate::layout::passage::Passing::applied) yet.
-pub(crate) fn catch_up_on_roles(
-    connections: &mut Connections,
-    engine: &Engine,
-    slot: usize,
-    (change, kill): (u64, u64),
-) {
-    let (passing, is_killed) =
-        (&connections.service.passing, has_escaped_kill(connections, engine, slot, kill));
-    let session = &mut connections.slab[slot].session;
-    session.closing |= is_killed || passing.closed_in > change && session.is_bound_to_primary();
-    match session.binding() {
-        _ if passing.change <= change => {}
-        Binding::Refused(_) => session.set_binding(Binding::Unbound),
-        Binding::Bound if !passing.serves() => session.set_binding(Binding::Draining),
-        _ => {}
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn add_trunk(connections: &mut Connections, mut stream: Stream, side:
 
 /// Handles the frames that have arrived, at the start of a turn.
 #[inline(never)]
-pub(in crate::layout) fn receive_trunks(connections: &mut Connections, engine: &mut Engine) {
+pub(crate) fn receive_trunks(connections: &mut Connections, engine: &mut Engine) {
     for key in 0..connections.service.passing.trunks.capacity() {
         let Some(trunk) = connections.service.passing.trunks.get(key) else { continue };
         let is_done = matches!(&trunk.side, Side::Follower(it) if it.lease.is_withdrawn())
@@ -167,7 +167,7 @@ fn lose_trunk(connections: &mut Connections, now: Timestamp, key: usize, error: 
 
 /// Sends what a turn has queued. Returns whether a trunk has more to read.
 #[inline(never)]
-pub(in crate::layout) fn end_turn_of_trunks(connections: &mut Connections, engine: &mut Engine) -> bool {
+pub(crate) fn end_turn_of_trunks(connections: &mut Connections, engine: &mut Engine) -> bool {
     relay_monitoring(connections, engine);
     flush_trunks(connections)
 }
@@ -189,7 +189,7 @@ fn flush_trunks(connections: &mut Connections) -> bool {
 
 /// On a node that stops and has no client left, returns whether the followers have read all replies. If the process
 /// ended before, their next frame would reset the trunk, and destroy the replies that are on their way.
-pub(in crate::layout) fn has_finished_trunks(connections: &mut Connections, now: Timestamp) -> bool {
+pub(crate) fn has_finished_trunks(connections: &mut Connections, now: Timestamp) -> bool {
     flush_trunks(connections);
     let mut are_finished = true;
     for (_, Trunk { end, side, .. }) in &connections.service.passing.trunks {

@@ -3,3 +3,4 @@
 pub(crate) mod outlook;
 pub(crate) mod relaying;
 pub(crate) mod replies;
+pub(crate) mod waits;

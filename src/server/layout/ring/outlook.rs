@@ -23,7 +23,7 @@ enum Way {
 /// Number of the latest requests of strings that are searched for the same key.
 const COMPARED_MAX: usize = 16;
 
-pub(in crate::layout) fn outlook(requests: &[Request]) -> Outlook {
+pub(crate) fn outlook(requests: &[Request]) -> Outlook {
     let (mut outlook, mut is_queuing) = (Outlook::default(), false);
     // The requests that would be in progress together.
     let mut together: Vec<(Way, Option<KeyHash>)> = Vec::new();

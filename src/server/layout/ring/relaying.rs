@@ -59,7 +59,7 @@ impl Task<Features> for Relay {
 }
 
 /// Goes on with the handshake, and passes the client on when that is complete. A failure leaves no passage.
-pub(in crate::layout) fn greet_member(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+pub(crate) fn greet_member(connections: &mut Connections, engine: &mut Engine, slot: usize) {
     let connection = &mut connections.slab[slot];
     let (Some(Passage::Opening(opening)), Some(cluster)) =
         (connection.attachment.passage.as_deref_mut(), &engine.shared.cluster)

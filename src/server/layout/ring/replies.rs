@@ -8,6 +8,7 @@ use crate::execute::flushes;
 use crate::execute::programs::publish;
 use crate::execute::refusals::log_refusals;
 use crate::execute::replies::{count_inner_errors, log_if_slow, prepare_reply};
+use crate::layout::ring::waits::record_ring_waits;
 use crate::machine::sockets::Registry;
 use crate::reactor::connection::{BySession, ConnectionId};
 use crate::ring::{Finished, KeptReply, Owner, PartReply, Recipient, ReplyTo, RingWorker};
@@ -34,14 +35,14 @@ fn record_timings(engine: &mut Engine, finished: &[Finished], now: Timestamp) {
     for alike in finished.chunk_by(|one, next| measured(one, now) == measured(next, now)) {
         if let Some((operation, level, timing)) = measured(&alike[0], now) {
             engine.recorder.record_many(operation, level, &timing, alike.len() as u64);
-            engine.record_ring_waits(alike, &timing);
+            record_ring_waits(engine, alike, &timing);
         }
     }
 }
 
 /// Runs the ring's part of a turn, and passes replies to the clients.
 #[inline(never)]
-pub(in crate::layout) fn run_turn(
+pub(crate) fn run_turn(
     ring: &mut RingWorker,
     engine: &mut Engine,
     connections: &mut Connections,

@@ -5,8 +5,8 @@
 //! is down holds no messages. An idle link of a worker sends heartbeats, so that an answer is always expected sooner or
 //! later. If the other node is silent for too long, the link is closed; that does not declare the node dead.
 
-mod account;
-mod limited_log;
+pub(crate) mod account;
+pub(crate) mod limited_log;
 mod wire;
 
 use std::io;
@@ -26,8 +26,6 @@ use annulus_core::protocol::peer::{Heartbeat, encode_heartbeat};
 use annulus_core::tls::{CurrentIdentity, Principal};
 use annulus_core::types::{NodeNumber, ProcessId, Timestamp};
 
-pub(crate) use account::LinkBuffers;
-pub(crate) use limited_log::{LimitedLog, client_name};
 pub(crate) use wire::Wire;
 
 /// The first token of links to other nodes, which are numbered by node.

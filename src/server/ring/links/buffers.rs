@@ -4,7 +4,9 @@
 //! the largest link. It refuses long messages that have not been started, and closes the link only if there are none.
 //! A collection may be longer than the limit, so one message of each worker that is longer than any string is exempt.
 
-use crate::net::link::{Link, LinkError, LinkEvent};
+use crate::net::link::Link;
+use crate::net::link::LinkError;
+use crate::net::link::LinkEvent;
 use crate::ring::RingWorker;
 use crate::shared::events::ClusterEvent;
 use annulus_core::config::settings::PEER_MESSAGES_MIN;

@@ -9,7 +9,8 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use crate::machine::sockets::Event;
-use crate::net::link::{LinkError, Wire};
+use crate::net::link::LinkError;
+use crate::net::link::Wire;
 use crate::ring::links::unsaved::{UnsavedAnswers, write_answer};
 use crate::ring::serving::lookahead::Lookahead;
 use crate::ring::serving::pages::list_for;

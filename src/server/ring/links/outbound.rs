@@ -9,7 +9,10 @@ use mio::Token;
 
 use crate::machine::clock::Clock;
 use crate::machine::sockets::Registry;
-use crate::net::link::{LINKS, Link, LinkError, LinkEvent};
+use crate::net::link::LINKS;
+use crate::net::link::Link;
+use crate::net::link::LinkError;
+use crate::net::link::LinkEvent;
 use crate::ring::clients::scans::ClusterScans;
 use crate::ring::coordinating::operations::Operations;
 use crate::ring::upkeep::anti_entropy::Rounds;

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use crate::execute::engine::Engine;
-use crate::net::link::{LinkError, LinkEvent};
+use crate::net::link::LinkError;
+use crate::net::link::LinkEvent;
 use crate::ring::RingWorker;
 use crate::ring::links::followers::Followers;
 use crate::ring::links::inbound_links::Carrier;

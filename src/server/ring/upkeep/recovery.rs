@@ -7,7 +7,7 @@ mod doubted;
 use std::sync::atomic::Ordering;
 
 use crate::machine::clock::Clock;
-use crate::net::link::LimitedLog;
+use crate::net::link::limited_log::LimitedLog;
 use crate::ring::RingWorker;
 use crate::ring::coordinating::operations::Operations;
 use crate::shared::cluster::ClusterHandle;

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 
 use crate::machine::log_queue::AUDIT_OF_CHANGE;
-use crate::net::link::client_name;
+use crate::net::link::limited_log::client_name;
 use annulus_command::CommandError;
 use annulus_core::metrics::ErrorKind;
 
