@@ -22,8 +22,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use super::options::LogFormat;
 use annulus_core::config::LogLevel;
+use annulus_machine::log_queue::AUDIT_OF_CHANGE;
 use annulus_server::log_level;
-use annulus_server::machine::log_queue::AUDIT_OF_CHANGE;
 use queue::Priority;
 
 /// How long a node that starts or ends waits for a program that does not read its output.

@@ -41,7 +41,7 @@ use annulus_core::message::settings::{CLUSTER_ROWS, NOTIFY_KEYSPACE_EVENTS};
 use annulus_core::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
 use annulus_core::tls::{ClientCertificates, Identity};
 use annulus_core::types::WORKERS_MAX;
-use annulus_server::machine::memory;
+use annulus_machine::memory;
 
 pub use error::OptionsError;
 

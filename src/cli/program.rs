@@ -23,7 +23,7 @@ use annulus_client::arguments::values::with_home_in_paths;
 use annulus_core::config::process::{RENEWAL_INTERVAL, other_descriptors};
 use annulus_core::config::{Config, HugePages};
 use annulus_core::message::topology::Denial;
-use annulus_server::machine::clock::pause;
+use annulus_machine::clock::pause;
 use annulus_server::{
     BeginError, OldValues, RunningNode, StartError, Stopper, raise_open_files_for, set_log_level,
 };

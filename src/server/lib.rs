@@ -1,8 +1,7 @@
-//! A node: starts its listeners and threads. `server` is the only module that does I/O.
+//! A node: starts its listeners and threads, and ties the crates of its parts together.
 //!
 //! Invariant: the caller that starts a node can stop it, and a stopping node answers the requests that it has read. If
-//! a worker fails, the whole node stops. `command` interprets requests, and decisions that need no I/O are made outside
-//! this module.
+//! a worker fails, the whole node stops.
 //!
 //! ```text
 //! clients --> worker 0..N-1   a mio loop each, on one port (SO_REUSEPORT); each connection has one
@@ -10,33 +9,14 @@
 //!                +-- connections handed to another worker, queries that need data from every worker
 //! ```
 
-mod admin;
-mod blocking;
-mod capture;
-mod channels;
-mod control;
-pub mod disk;
 mod embedded;
-mod execute;
 mod http;
-mod layout;
 mod listeners;
-pub mod machine;
-mod mirror;
-mod monitor;
-mod net;
 mod preflight;
-mod reactor;
-mod ring;
 mod sentinel;
-mod session;
-mod shared;
 mod start_error;
-mod trace;
-mod tracking;
 mod users;
 mod watchdog;
-mod worker;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -48,6 +28,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use annulus_cluster::topology::Leadership;
+use annulus_control::waiting::ClientPorts;
+use annulus_control::{Beginning, Control, FinalBound, Ports};
 use annulus_core::config::settings::NodeSettings;
 use annulus_core::config::{
     self, ClusterConfig, Config, CoordinatorConfig, HugePages, Limits, Password, StoreConfig, turn,
@@ -57,58 +39,54 @@ use annulus_core::message::consensus::VoterSet;
 use annulus_core::protocol::handshake::{Handshake, Purpose};
 use annulus_core::tls::CurrentIdentity;
 use annulus_core::types::{ProcessId, Timestamp, WriterId};
+use annulus_execute::engine::Engine;
+use annulus_machine::clock::Clock;
+use annulus_machine::sockets::{Poll, TcpListener, Waker};
+use annulus_machine::threads::{self, JoinHandle};
+use annulus_machine::{huge_pages, purge};
+use annulus_mirror::Mirroring;
+use annulus_reactor::acceptor::Listener;
+use annulus_reactor::event_loop::WAKER;
+use annulus_reactor::net::account::LinkBuffers;
+use annulus_ring::RingWorker;
+use annulus_shared::Shared;
+use annulus_shared::aside::Helpers;
+use annulus_shared::background::BackgroundBudget;
+use annulus_shared::cluster::{ClusterHandle, ClusterSnapshot};
+use annulus_shared::freeing::Freeing;
+use annulus_shared::messages::ToWorker;
+use annulus_shared::mirror::MirrorHandle;
+use annulus_shared::saving::Saving;
+use annulus_shared::session::passed::first_id;
+use annulus_shared::users::registry::UserRegistry;
 use annulus_store::Store;
-use machine::sockets::{Poll, TcpListener, Waker};
-use machine::threads::{self, JoinHandle};
-
-pub use admin::is_tuning;
 use annulus_store::defragmentation::PassPlanner;
-use control::waiting::ClientPorts;
-pub use control::{BeginError, MetadataFileError, NewClusterError, force_new_cluster};
-use control::{Beginning, Control, FinalBound, Ports};
-pub use control::{OldValues, read_metadata};
-pub use disk::{
-    Directory, PastState, PastValues, ValuesError, {adopt_values, read_values},
-};
-pub use embedded::{EmbeddedNode, NodeBuilder};
-use execute::engine::Engine;
+use annulus_worker::state::layout::Layout;
+use annulus_worker::turn::Worker;
 use http::HttpPort;
-use layout::Layout;
 use listeners::{among_workers, listen, listen_for_clients, listen_for_http, listen_for_sentinel};
-use machine::clock::Clock;
-pub use machine::log_level::{log_level, set_log_level};
-pub use machine::process::raise_open_files_for;
-#[cfg(all(feature = "simulation", debug_assertions))]
-pub use machine::simulated;
-use machine::{huge_pages, purge};
-use mirror::Mirroring;
-use net::link::account::LinkBuffers;
-pub use net::listener::try_address;
-#[doc(hidden)]
-pub use net::mailbox::Mailbox;
-#[doc(hidden)]
-pub use net::sync as mailbox_parts;
-pub use net::unix::try_path;
-pub use preflight::check_directory;
-use reactor::acceptor::Listener;
-use reactor::event_loop::WAKER;
-use ring::RingWorker;
 use sentinel::SentinelPort;
-use session::passed::first_id;
-use shared::Shared;
-use shared::aside::Helpers;
-use shared::background::BackgroundBudget;
-use shared::cluster::{ClusterHandle, ClusterSnapshot};
-use shared::freeing::Freeing;
-use shared::messages::ToWorker;
-use shared::mirror::MirrorHandle;
-use shared::saving::Saving;
-pub use start_error::StartError;
 use users::file::UserFile;
-pub use users::file::{UserFileError, read_users};
-use users::shared::UserRegistry;
 use users::thread::UserThread;
-use worker::Worker;
+
+pub use annulus_control::{BeginError, MetadataFileError, NewClusterError, force_new_cluster};
+pub use annulus_control::{OldValues, read_metadata};
+pub use annulus_disk::{Directory, PastState, PastValues, ValuesError, adopt_values, read_values};
+pub use annulus_machine::log_level::{log_level, set_log_level};
+pub use annulus_machine::process::raise_open_files_for;
+#[cfg(all(feature = "simulation", debug_assertions))]
+pub use annulus_machine::simulated;
+pub use annulus_reactor::net::listener::try_address;
+#[doc(hidden)]
+pub use annulus_reactor::net::mailbox::Mailbox;
+#[doc(hidden)]
+pub use annulus_reactor::net::sync as mailbox_parts;
+pub use annulus_reactor::net::unix::try_path;
+pub use annulus_worker::admin::is_tuning;
+pub use embedded::{EmbeddedNode, NodeBuilder};
+pub use preflight::check_directory;
+pub use start_error::StartError;
+pub use users::file::{UserFileError, read_users};
 
 /// A running node.
 pub struct RunningNode {
@@ -182,7 +160,7 @@ impl RunningNode {
         } else {
             let shared = Arc::clone(&node.shared);
             node.spawn("turns", move || {
-                shared::turn_observer::TurnObserver::default().run(&shared, time);
+                annulus_shared::statistics::turn_observer::TurnObserver::default().run(&shared, time);
                 Ok(())
             })?;
         }
@@ -206,8 +184,13 @@ impl RunningNode {
         }
         let (shared, accepts_loss) = (Arc::clone(&self.shared), config.accepts_loss);
         let (saving, durability) = (&shared.saving, shared.saving.wanted());
-        let opened = control::while_loading(clients, &saving.loaded_percent, || {
-            disk::open(&directory, &shared, disk::Remedies { has_replicas, accepts_loss }, time)
+        let opened = annulus_control::while_loading(clients, &saving.loaded_percent, || {
+            annulus_disk::open(
+                &directory,
+                &shared,
+                annulus_disk::Remedies { has_replicas, accepts_loss },
+                time,
+            )
         })?;
         if let Some(opened) = &opened {
             saving.set_loaded(opened.kept, opened.group);
@@ -215,14 +198,16 @@ impl RunningNode {
         saving.set_durability(durability, time.wall());
         saving.is_loading.store(false, Ordering::Relaxed);
         self.saver =
-            Some(self.thread("saver", move || disk::save_while_wanted(&shared, time, &directory, opened))?);
+            Some(self.thread("saver", move || {
+                annulus_disk::save_while_wanted(&shared, time, &directory, opened)
+            })?);
         Ok(())
     }
 
     fn begin_mirror(&mut self, time: Clock, poll: Poll, listeners: Vec<TcpListener>) -> io::Result<()> {
         let Some(cluster) = self.shared.cluster.clone() else { return Ok(()) };
         let heartbeats = Poll::new()?;
-        let waker = Waker::new(heartbeats.registry(), mirror::WAKER)?;
+        let waker = Waker::new(heartbeats.registry(), annulus_mirror::WAKER)?;
         let member = Arc::new(Mirroring::new(Arc::clone(&self.shared), cluster, time, waker));
         let same = Arc::clone(self.mirror.insert(Arc::clone(&member)));
         self.mirror_threads.push(self.thread("mirror", move || member.run(poll, listeners))?);
@@ -359,7 +344,7 @@ impl RunningNode {
             if self.shared.is_ready() {
                 return true;
             }
-            machine::clock::pause(config::control::READY_PAUSE);
+            annulus_machine::clock::pause(config::control::READY_PAUSE);
         }
         false
     }
@@ -407,7 +392,7 @@ fn share(
     let (count, cluster) = (config.workers.get(), membership.map(|(cluster, _)| Arc::clone(cluster)));
     let limits = &limits_in(config, cluster.as_deref());
     let hash_seed = cluster.as_ref().map(|cluster| cluster.snapshot().topology.hash_seed);
-    let hash_seed = hash_seed.or_else(|| disk::saved_hash_seed(data_dir(config)?));
+    let hash_seed = hash_seed.or_else(|| annulus_disk::saved_hash_seed(data_dir(config)?));
     let background = cluster.as_ref().map(|cluster| Arc::clone(&cluster.background));
     Shared {
         store: Store::new(&StoreConfig {
@@ -422,8 +407,8 @@ fn share(
         },
         settings: NodeSettings::new(limits),
         kept_settings: Default::default(),
-        run: shared::run::Run::new(),
-        clients: shared::Clients {
+        run: annulus_shared::run::Run::new(),
+        clients: annulus_shared::Clients {
             address,
             unix: config.unix,
             identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
@@ -431,28 +416,28 @@ fn share(
             pause: Default::default(),
             loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
             passed: AtomicUsize::new(0),
-            moves: shared::moves::Moves::new(count),
+            moves: annulus_shared::clients::moves::Moves::new(count),
             next_id: AtomicU64::new(mirror.as_ref().and(cluster.as_ref()).map_or(1, |it| first_id(&it.own))),
         },
         programs: Default::default(),
-        answer_script: admin::in_script::answer_script,
-        answer_member: admin::member::answer_member,
+        answer_script: annulus_worker::admin::in_script::answer_script,
+        answer_member: annulus_worker::admin::member::answer_member,
         freeing: Freeing::new(count, config.owns_process),
         helpers: Helpers::new(count),
         saving: saving(config, membership),
         background: background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count))),
         kills: Default::default(),
         trunk_places: Default::default(),
-        channels: channels::shared::Channels::new(count),
-        waiters: blocking::shared::Waiters::default(),
+        channels: annulus_shared::channels::Channels::new(count),
+        waiters: annulus_shared::waiters::Waiters::default(),
         time: Default::default(),
-        turns: Arc::new(shared::turns::Turns::new(count)),
-        traces: trace::shared::Traces::default(),
+        turns: Arc::new(annulus_shared::statistics::turns::Turns::new(count)),
+        traces: annulus_shared::statistics::traces::Traces::default(),
         stalls: Default::default(),
         frequent_keys: Default::default(),
-        tracking: tracking::shared::SharedTracking::new(count),
-        monitors: monitor::shared::Monitors::default(),
-        write_count: capture::shared::WriteCount::default(),
+        tracking: annulus_shared::clients::tracking::SharedTracking::new(count),
+        monitors: annulus_shared::clients::monitors::Monitors::default(),
+        write_count: annulus_shared::write_count::WriteCount::default(),
         users,
         cluster,
         mirror,
@@ -502,16 +487,16 @@ fn meet(
     let file = UserFile::in_directory(&cluster.data_dir);
     let found = read_metadata(&cluster.data_dir).map_err(BeginError::File)?;
     let cluster = &mut ClusterConfig { users: file.for_cluster(cluster, found.as_ref())?, ..cluster.clone() };
-    if found.is_none() && cluster.join.is_empty() && disk::has_values(&cluster.data_dir) {
+    if found.is_none() && cluster.join.is_empty() && annulus_disk::has_values(&cluster.data_dir) {
         // Other nodes get the keys of a former standalone node only by a rebalance, which needs an open cluster.
         cluster.settings.bootstrap_expect = 1;
     }
-    let beginning = control::begin(cluster, process_id, address, clients, &ports)?;
+    let beginning = annulus_control::begin(cluster, process_id, address, clients, &ports)?;
     // The metadata of a cluster that has not opened may still be given up, and its users with it.
     if beginning.metadata.persistent_state.latest_topology().open {
         file.retire(&beginning.users())?;
     }
-    let waker = Waker::new(beginning.poll.registry(), control::WAKER)?;
+    let waker = Waker::new(beginning.poll.registry(), annulus_control::WAKER)?;
     let mailbox = Mailbox::new(config::control::MAILBOX_MESSAGES, waker);
     let topology = beginning.topology().clone();
     let (node, id) = (beginning.metadata.number, topology.cluster);
@@ -536,7 +521,7 @@ fn mirror_of(cluster: Option<&ClusterHandle>, workers: usize) -> io::Result<Opti
         return Ok(None);
     }
     let poll = Poll::new()?;
-    let mailbox = Mailbox::new(1, Waker::new(poll.registry(), mirror::WAKER)?);
+    let mailbox = Mailbox::new(1, Waker::new(poll.registry(), annulus_mirror::WAKER)?);
     Ok(Some((poll, MirrorHandle::new(workers, mailbox))))
 }
 

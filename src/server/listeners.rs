@@ -3,15 +3,15 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::control::waiting::ClientPorts;
 use super::http::HttpPort;
-use super::net::listener;
-use super::net::unix::UnixListener;
 use super::sentinel::SentinelPort;
 use super::start_error::StartError;
-use crate::machine::sockets::TcpListener;
-use crate::reactor::acceptor::Listener;
+use annulus_control::waiting::ClientPorts;
 use annulus_core::config::{ClientTls, Config, UnixConfig};
+use annulus_machine::sockets::TcpListener;
+use annulus_reactor::acceptor::Listener;
+use annulus_reactor::net::listener;
+use annulus_reactor::net::unix::UnixListener;
 
 /// Opens `count` listeners on the address of an option; returns them with their actual address.
 pub(crate) fn listen(

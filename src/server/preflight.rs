@@ -2,12 +2,14 @@
 //!
 //! Invariant: nothing is changed, and no other node is asked.
 
-use super::control::{self, MetadataFileError, read_metadata};
-use super::{BeginError, StartError, ValuesError, data_dir, disk};
-use crate::disk::inspect::check_values;
-use crate::machine::clock::Clock;
 use crate::users::file::UserFile;
+use crate::{BeginError, StartError, ValuesError, data_dir};
+use annulus_control;
+use annulus_control::{MetadataFileError, read_metadata};
 use annulus_core::config::{Config, Durability};
+use annulus_disk;
+use annulus_disk::inspect::check_values;
+use annulus_machine::clock::Clock;
 use annulus_store::ExpiredValues;
 
 /// What the directory of a node that would start has.
@@ -28,12 +30,12 @@ pub fn check_directory(config: &Config, is_running: bool) -> Result<Findings, St
     let users = UserFile::in_directory(directory);
     let mut found = None;
     if let Some(cluster) = &config.cluster {
-        if !is_running && control::is_in_use(directory) {
+        if !is_running && annulus_control::is_in_use(directory) {
             return Err(BeginError::File(MetadataFileError::InUse(directory.display().to_string())).into());
         }
         found = read_metadata(directory).map_err(BeginError::File)?;
         users.for_cluster(cluster, found.as_ref())?;
-        control::check(cluster, found.as_ref())?;
+        annulus_control::check(cluster, found.as_ref())?;
     } else {
         users.for_standalone()?;
     }
@@ -43,16 +45,17 @@ pub fn check_directory(config: &Config, is_running: bool) -> Result<Findings, St
     // A node that joins learns the cluster's durability only then.
     let joins = known.is_none() && config.cluster.as_ref().is_some_and(|cluster| !cluster.join.is_empty());
     if !joins {
-        disk::check(directory, durability, config.cluster.is_some())?;
+        annulus_disk::check(directory, durability, config.cluster.is_some())?;
     }
     let has_replicas = known.as_ref().is_some_and(|known| known.ring().replicas() > 1);
-    let remedies = disk::Remedies { has_replicas, accepts_loss: config.accepts_loss };
+    let remedies = annulus_disk::Remedies { has_replicas, accepts_loss: config.accepts_loss };
     let goes_on =
         |error: &ValuesError| matches!(error, ValuesError::Load { source, .. } if remedies.get_over(source));
     let loads = !is_running && durability != Durability::None;
     let now = Clock::start().wall();
     let ring = known.as_ref().filter(|known| known.mirror.is_none());
-    let expired = ring.map_or(ExpiredValues::Removed { now }, |ring| disk::expired_in_ring(ring, now));
+    let expired =
+        ring.map_or(ExpiredValues::Removed { now }, |ring| annulus_disk::expired_in_ring(ring, now));
     let damage = match loads.then(|| check_values(directory, expired).err()).flatten() {
         None | Some(ValuesError::NoValues(_)) => None,
         Some(error) if goes_on(&error) => Some(error),

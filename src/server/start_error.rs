@@ -3,10 +3,10 @@
 use std::io;
 use std::net::SocketAddr;
 
-use super::control::BeginError;
-use super::disk::ValuesError;
-use super::machine::files;
 use crate::users::file::UserFileError;
+use annulus_control::BeginError;
+use annulus_disk::ValuesError;
+use annulus_machine::files;
 use annulus_store::durability::LoadError;
 
 /// A hint for the errors of [`StartError`].

@@ -1,7 +1,7 @@
 //! The mailbox between workers, run through the orders in which its threads can meet: nothing is lost, nothing comes
 //! twice, and an owner that sleeps is woken for every message that was accepted.
 //!
-//! The code is the node's own, `src/server/net/mailbox.rs`; its flag, queue and waker are made of what the model
+//! The code is the node's own, `src/reactor/net/mailbox.rs`; its flag, queue and waker are made of what the model
 //! checker loom sees into, which also shows old values to loads that are too weakly ordered. Not modelled: the inside
 //! of the lock-free queue, which a lock stands for, and the kernel.
 

@@ -101,22 +101,11 @@ pub(crate) fn forbidden_effects(path: &str, source: &Source) -> Vec<Violation> {
         .filter(|&(_, line)| line < tests_line)
         .map(|(effect, line)| {
             let what = format!(
-                "`{effect}` in `{module}`, which only decides: let `server` act and pass in the result"
+                "`{effect}` in `{module}`, which only decides: let a crate of the node act and pass in the result"
             );
             Violation::new(path, line, what)
         })
         .collect()
-}
-
-/// Names of a layout in the event loop, which must ask `Layout` instead.
-pub(crate) fn named_layouts(path: &str, text: &str) -> Vec<Violation> {
-    let text = if path.starts_with("src/server/worker/") {
-        text.to_lowercase().replace('_', " ")
-    } else {
-        String::new()
-    };
-    let named = ["ring", "mirror"].into_iter().flat_map(|word| word_offsets(&text, word));
-    named.map(|at| Violation::new(path, line_of(&text, at), "this names a layout: ask `Layout`")).collect()
 }
 
 #[cfg(test)]
@@ -146,12 +135,6 @@ mod tests {
     }
 
     #[test]
-    fn only_the_event_loop_may_not_name_a_layout() {
-        let count = |path| named_layouts(path, "if is_mirror { Layout::Ring } // a string").len();
-        assert_eq!(["src/server/worker/mod.rs", "src/server/layout/mod.rs"].map(count), [2, 0]);
-    }
-
-    #[test]
     fn effects_are_kept_from_what_decides() {
         for (effect, also) in EFFECTS {
             for module in DECIDERS.iter().chain(also) {
@@ -161,7 +144,7 @@ mod tests {
                     1,
                     "{effect} {module}"
                 );
-                assert_eq!(forbidden_effects("src/server/machine/clock.rs", &source), vec![], "{effect}");
+                assert_eq!(forbidden_effects("src/machine/clock.rs", &source), vec![], "{effect}");
             }
         }
         let test = Source::parse(

@@ -83,7 +83,6 @@ fn violations(path: &str, text: &str, tree: &links::Tree) -> Vec<Violation> {
         let source = Source::of_file(path, text);
         found.extend(shape::missing_opening(path, text));
         found.extend(shape::forbidden_inline_modules(path, &source));
-        found.extend(imports::named_layouts(path, text));
         found.extend(imports::private_names(path, &source));
         found.extend(imports::forbidden_effects(path, &source));
         found.extend(leftovers::leftovers(path, &source));

@@ -24,8 +24,8 @@ use annulus_core::message::peer::{Cell, Content};
 use annulus_core::message::topology::Topology;
 use annulus_core::protocol::record::Record;
 use annulus_core::types::{NodeNumber, Version, WallTime};
-use annulus_server::disk::inspect::{has_stopped, read_manifest, read_removals, read_selected};
-use annulus_server::disk::shortfall::Shortfall;
+use annulus_disk::inspect::{has_stopped, read_manifest, read_removals, read_selected};
+use annulus_disk::shortfall::Shortfall;
 use annulus_server::{ValuesError, read_metadata};
 
 /// A share of the ring in words.

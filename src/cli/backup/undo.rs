@@ -13,7 +13,7 @@ use crate::output::CliError;
 use crate::times::{TypedTime, in_utc};
 use annulus_core::protocol::record::Record;
 use annulus_core::types::WallTime;
-use annulus_server::disk::shortfall::Shortfall;
+use annulus_disk::shortfall::Shortfall;
 use annulus_server::{PastState, PastValues, ValuesError};
 use annulus_store::durability::{Loaded, LogCut, LoggedFlush, stamp_of};
 use annulus_store::{KeyFilter, Store};

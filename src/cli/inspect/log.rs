@@ -16,7 +16,7 @@ use annulus_core::message::peer::Content;
 use annulus_core::protocol::record::Record;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{Stamp, ValueType, WallTime};
-use annulus_server::disk::shortfall::Shortfall;
+use annulus_disk::shortfall::Shortfall;
 use annulus_store::durability::{LoggedFlush, stamp_of};
 
 /// So many of the latest flushes or changes are listed.

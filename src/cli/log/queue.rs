@@ -10,7 +10,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::clock::pause;
-use annulus_server::machine::log_queue::{AuditRoom, count_dropped_line, set_audit_room};
+use annulus_machine::log_queue::{AuditRoom, count_dropped_line, set_audit_room};
 
 /// Bytes of ordinary lines that may wait. Errors have as much room again.
 const ORDINARY_BYTES_MAX: usize = 1 << 20;

@@ -1,7 +1,7 @@
 //! What the members of a mirror decide: where two histories part, what a majority holds, when to send, how long a lease
 //! lasts, who is healthy, and when the sessions of the last primary are back.
 //!
-//! Invariant: nothing here does I/O. The terms are rules of the topology, and `server::mirror` acts.
+//! Invariant: nothing here does I/O. The terms are rules of the topology, and `annulus_mirror` acts.
 
 mod backlog;
 mod contact;

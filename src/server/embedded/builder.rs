@@ -8,7 +8,6 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use super::EmbeddedNode;
-use crate::machine::memory;
 use annulus_core::config::settings::{NODE_ROWS, unaliased};
 use annulus_core::config::{
     Config, Durability, Eviction, MEMORY_BYTES_MAX_LEAST, PASSWORD_BYTES_MAX, Password,
@@ -20,6 +19,7 @@ use annulus_core::message::notification::EventClasses;
 use annulus_core::message::settings::NOTIFY_KEYSPACE_EVENTS;
 use annulus_core::message::settings::row::Unit;
 use annulus_core::types::WORKERS_MAX;
+use annulus_machine::memory;
 
 /// The settings of an [`EmbeddedNode`]. Each has the default and the bounds of its option of `annulus node`.
 #[derive(Debug)]

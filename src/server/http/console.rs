@@ -15,13 +15,6 @@ use tokio::time::{sleep, timeout};
 
 use super::debug::slow;
 use super::{Endpoint, health};
-use crate::admin::info::stats_counters;
-use crate::shared::Shared;
-use crate::shared::census::{Collected, Sought, Wanted, collect, copy_of, search};
-use crate::shared::cluster::ClusterHandle;
-use crate::shared::description::culprits::own_culprits;
-use crate::shared::description::survey::{health_of, own_report, survey};
-use crate::trace::stalls::Stall;
 use annulus_command::counted::operation_name;
 use annulus_core::config::metrics::{
     KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX,
@@ -32,6 +25,13 @@ use annulus_core::message::description::{Cluster, ClusterNode};
 use annulus_core::metrics::{Histograms, Recorder, WaitTimes};
 use annulus_core::placement::{Placement, replicas};
 use annulus_core::types::{Level, NodeNumber, Timestamp, ValueType, WallTime};
+use annulus_shared::Shared;
+use annulus_shared::clients::census::{Collected, Sought, Wanted, collect, copy_of, search};
+use annulus_shared::cluster::ClusterHandle;
+use annulus_shared::description::culprits::own_culprits;
+use annulus_shared::description::survey::{health_of, own_report, survey};
+use annulus_shared::statistics::stalls::Stall;
+use annulus_worker::queries::info::stats_counters;
 
 const PAGE: &str = include_str!("console.html");
 

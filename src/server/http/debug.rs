@@ -7,15 +7,15 @@ use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
-use crate::shared::census::{Collected, Sought, search};
-use crate::shared::cluster::ClusterHandle;
-use crate::shared::slow_log::cut;
 use annulus_core::config::metrics::{CELLS_PER_PLACE, KEYS_SHOWN, PLACES_SAMPLED};
 use annulus_core::config::work::REQUESTS_PER_SAMPLE;
 use annulus_core::message::control::{ControlMessage, SlowEntry};
 use annulus_core::metrics::Latencies;
 use annulus_core::space::Space;
 use annulus_core::types::{CURSOR_SHIFT, KeyHash, WallTime};
+use annulus_shared::clients::census::{Collected, Sought, search};
+use annulus_shared::cluster::ClusterHandle;
+use annulus_shared::statistics::slow_log::cut;
 use annulus_store::{Around, Store};
 
 /// The description of the node, from the merged data of all workers.

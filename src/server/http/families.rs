@@ -383,8 +383,8 @@ impl Collector for Scrape {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shared::events::ClusterEvents;
     use annulus_cluster::coordinator::Counts;
+    use annulus_shared::cluster::events::ClusterEvents;
 
     /// The table of the page has a line for each family, and no other.
     #[test]

@@ -8,9 +8,9 @@
 use hyper::{Response, StatusCode};
 
 use super::{Body, text};
-use crate::shared::Shared;
-use crate::shared::mirror::WorkerRole;
 use annulus_core::types::Timestamp;
+use annulus_shared::Shared;
+use annulus_shared::mirror::WorkerRole;
 use std::sync::atomic::Ordering;
 
 /// The results of several checks.

@@ -5,13 +5,6 @@
 
 use super::families::{FAMILIES, Family, Labels, Samples, Value, counter, gauge};
 use super::health;
-use crate::admin::info::stats_counters;
-use crate::machine::clock::Clock;
-use crate::machine::memory;
-use crate::machine::process::CpuTime;
-use crate::shared::Shared;
-use crate::shared::cluster::ClusterHandle;
-use crate::shared::description::survey::{health_of, survey};
 use annulus_command::counted::operation_name;
 use annulus_core::message::description::{Cluster, MirrorDescription, RoundsDescription};
 use annulus_core::metrics::{ErrorKind, Recorder, Stage};
@@ -19,6 +12,13 @@ use annulus_core::placement::Placement;
 use annulus_core::space::{Space, Spaces};
 use annulus_core::survey::health::{Health, kinds};
 use annulus_core::types::Timestamp;
+use annulus_machine::clock::Clock;
+use annulus_machine::memory;
+use annulus_machine::process::CpuTime;
+use annulus_shared::Shared;
+use annulus_shared::cluster::ClusterHandle;
+use annulus_shared::description::survey::{health_of, survey};
+use annulus_worker::queries::info::stats_counters;
 
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

@@ -1,7 +1,7 @@
 //! The HTTP endpoint for operators: metrics, health checks and the console.
 //!
 //! Invariant: it runs on a thread of its own, and no request of a client waits for it. It collects data as `INFO` does,
-//! and gives up after [`COLLECTION_TIMEOUT`]. It changes nothing. The port is open from the beginning of the start, so
+//! and gives up after `COLLECTION_TIMEOUT`. It changes nothing. The port is open from the beginning of the start, so
 //! that a node which waits for its cluster is not taken for a dead one.
 
 mod console;
@@ -36,16 +36,16 @@ use tokio::task::AbortHandle;
 
 use console::Updates;
 
-use crate::machine::clock::Clock;
-use crate::machine::process::spares_files;
-use crate::shared::Shared;
-use crate::shared::census::{Wanted, collect};
 use annulus_core::config::HttpConfig;
 use annulus_core::config::metrics::{
     COLLECTION_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT, KEYS_SHOWN,
 };
 use annulus_core::metrics::Histograms;
 use annulus_core::space::Space;
+use annulus_machine::clock::Clock;
+use annulus_machine::process::spares_files;
+use annulus_shared::Shared;
+use annulus_shared::clients::census::{Wanted, collect};
 
 /// What requests are answered from.
 struct Endpoint {

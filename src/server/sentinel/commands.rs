@@ -5,9 +5,6 @@
 
 use std::net::SocketAddr;
 
-use crate::admin::info::COMPATIBLE_VERSION;
-use crate::admin::{HelloOptions, checked_name};
-use crate::users::password::{NodePassword, WrongPasswords};
 use annulus_command::channels::error::ChannelError;
 use annulus_command::error::{WrongWord, small_letters};
 use annulus_command::users::DEFAULT_USER;
@@ -15,10 +12,13 @@ use annulus_command::{CommandError, Reply, write_resp};
 use annulus_core::protocol::resp::request::Arguments;
 use annulus_core::protocol::resp::{RespVersion, reply};
 use annulus_core::types::Timestamp;
+use annulus_shared::users::password::{NodePassword, WrongPasswords};
+use annulus_worker::admin::{HelloOptions, checked_name};
+use annulus_worker::queries::info::COMPATIBLE_VERSION;
 
 use super::error::SentinelError;
-use super::service::{NoMaster, Server, Service};
 use super::subscriptions::{Kind, Subscriptions};
+use annulus_shared::description::sentinel::{NoMaster, Server, Service};
 
 const HELP: &[&str] = &[
     "SENTINEL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

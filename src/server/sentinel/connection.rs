@@ -8,13 +8,13 @@ use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::net::input::Input;
-use crate::net::stream::Stream;
 use annulus_core::config::Limits;
 use annulus_core::config::sentinel::{REPLY_BYTES, REQUEST_BYTES_MAX, UNSENT_BYTES_MAX};
 use annulus_core::protocol::resp::reply;
 use annulus_core::protocol::resp::request::{Arguments, Parsed, RequestError, parse};
 use annulus_core::types::Timestamp;
+use annulus_reactor::net::input::Input;
+use annulus_reactor::net::stream::Stream;
 
 use super::commands::{Facts, SentinelSession};
 

@@ -4,8 +4,7 @@ use annulus_command::CommandError;
 use annulus_core::config::sentinel::{CHANNEL_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use annulus_core::protocol::resp::reply;
 use annulus_core::types::Timestamp;
-
-use super::service::NoMaster;
+use annulus_shared::description::sentinel::NoMaster;
 
 /// The reason for a refusal.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

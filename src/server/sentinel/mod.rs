@@ -7,7 +7,6 @@
 mod commands;
 mod connection;
 mod error;
-pub(crate) mod service;
 mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,15 +18,6 @@ use std::time::Duration;
 
 use mio::{Interest, Token};
 
-use crate::machine::clock::Clock;
-use crate::machine::process::spares_files_and_links;
-use crate::machine::sockets::{Events, Poll, TcpListener, TcpStream, Waker, real};
-use crate::machine::threads::{self, JoinHandle};
-use crate::net::handshakes::HandshakeBudget;
-use crate::net::stream::Stream;
-use crate::shared::cluster::{ClusterHandle, ClusterSnapshot};
-use crate::shared::turns::Turns;
-use crate::users::password::{NodePassword, WrongPasswords};
 use annulus_core::config::sentinel::{
     CONNECTIONS_MAX, EVENTS_PER_TURN, SWEEP_INTERVAL, SentinelConfig, WATCH_INTERVAL,
 };
@@ -36,10 +26,19 @@ use annulus_core::message::endpoint::Endpoint;
 use annulus_core::message::topology::Name;
 use annulus_core::tls::Identity;
 use annulus_core::types::Timestamp;
+use annulus_machine::clock::Clock;
+use annulus_machine::process::spares_files_and_links;
+use annulus_machine::sockets::{Events, Poll, TcpListener, TcpStream, Waker, real};
+use annulus_machine::threads::{self, JoinHandle};
+use annulus_reactor::net::handshakes::HandshakeBudget;
+use annulus_reactor::net::stream::Stream;
+use annulus_shared::cluster::{ClusterHandle, ClusterSnapshot};
+use annulus_shared::description::sentinel::{NoMaster, Server, Service, other_sentinels};
+use annulus_shared::statistics::turns::Turns;
+use annulus_shared::users::password::{NodePassword, WrongPasswords};
 
 use commands::{Facts, SentinelSession};
 use connection::{Next, SentinelConnection};
-use service::{NoMaster, Server, Service, other_sentinels};
 
 /// The token of the listener and of the waker. That of a connection is its id, and ids begin with 1.
 const PORT: Token = Token(0);

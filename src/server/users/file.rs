@@ -10,14 +10,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::control::{MetadataFileError, read_metadata};
-use crate::machine::files::{VALUES, check_format, create_directory};
 use annulus_command::users::{DEFAULT_USER, User};
+use annulus_control::{MetadataFileError, read_metadata};
 use annulus_core::config::ClusterConfig;
 use annulus_core::config::topology::USERS_BYTES_MAX;
 use annulus_core::message::consensus::Metadata;
 use annulus_core::message::topology::{StoredUser, UserRules, UserTable};
 use annulus_core::topology::validate::are_few_users;
+use annulus_machine::files::{VALUES, check_format, create_directory};
 
 /// The name of the file.
 const NAME: &str = "users";

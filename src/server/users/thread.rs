@@ -12,12 +12,7 @@ use std::time::Duration;
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::machine::clock::Clock;
-use crate::shared::Shared;
-use crate::shared::events::audit::AuditedChange;
-use crate::shared::messages::{Requester, ToControl, ToWorker};
 use crate::users::file::UserFile;
-use crate::users::shared::{Actor, Audit, Login, UserCommand, UserTask, Users};
 use annulus_command::CommandError;
 use annulus_command::users::error::UserError;
 use annulus_command::users::password::{PasswordHash, Salt};
@@ -28,6 +23,11 @@ use annulus_core::message::topology::{Denial, TopologyChange, UserChange, UserRu
 use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::topology::rules::change_users;
 use annulus_core::topology::validate::are_few_users;
+use annulus_machine::clock::Clock;
+use annulus_shared::Shared;
+use annulus_shared::cluster::events::audit::AuditedChange;
+use annulus_shared::messages::{Requester, ToControl, ToWorker};
+use annulus_shared::users::registry::{Actor, Audit, Login, UserCommand, UserTask, Users};
 
 /// Interval at which answers are sent again to workers whose mailboxes were full.
 const AGAIN: Duration = Duration::from_millis(5);
@@ -217,9 +217,9 @@ fn salt() -> Salt {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::users::shared::UserRegistry;
     use annulus_core::message::topology::{StoredUser, Topology};
     use annulus_core::types::ClusterId;
+    use annulus_shared::users::registry::UserRegistry;
 
     #[test]
     fn two_users_cannot_take_the_last_rights_from_each_other_through_two_nodes() {

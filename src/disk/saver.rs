@@ -1,0 +1,273 @@
+//! The thread that writes the commit log, and attends to snapshots and checks of the files.
+//!
+//! Invariant: what arrives while a group is being written is the next group, so the cost of a sync is shared by all
+//! clients that wait for it. While the disk is full, new values are refused, and what was recorded before waits.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::Opened;
+use crate::acknowledged::Acknowledged;
+use crate::files::Directory;
+use crate::gathering::Gathering;
+use crate::scrubs::Scrubs;
+use crate::snapshots::Snapshots;
+use crate::synced_log::SyncedLog;
+use annulus_cluster::kept_values::KeptValues;
+use annulus_core::config::Durability;
+use annulus_core::config::durability::{
+    CROWDED_BYTES, GATHERING_PAUSE, IDLE, RESERVE_BYTES_LEAST, SPACE_INTERVAL,
+};
+use annulus_core::config::store::DOMAINS;
+use annulus_machine::clock::{Clock, pause};
+use annulus_machine::threads;
+use annulus_shared::Shared;
+use annulus_shared::mirror::MirrorHandle;
+use annulus_store::Records;
+use annulus_store::durability::is_full;
+
+/// The state of the thread.
+pub(super) struct Saver {
+    shared: Arc<Shared>,
+    clock: Clock,
+    disk: Directory,
+    log: SyncedLog,
+    acknowledged: Acknowledged,
+    /// The setting that writers can rely on: `None` until the first snapshot, if saving began while the node ran.
+    durability: Durability,
+    /// The group that is being written.
+    records: [Records; DOMAINS],
+    gathering: Gathering,
+    snapshots: Snapshots,
+    scrubs: Scrubs,
+}
+
+impl Saver {
+    pub(super) fn new(shared: Arc<Shared>, clock: Clock, opened: Opened) -> Self {
+        let Opened { disk, log, acknowledged, snapshot: manifest, .. } = opened;
+        Self {
+            durability: shared.saving.durability(),
+            log: SyncedLog::new(log, Arc::clone(&shared), clock),
+            acknowledged,
+            records: std::array::from_fn(|_| Records::default()),
+            gathering: Gathering::default(),
+            snapshots: Snapshots::new(Arc::clone(&shared), clock, disk.clone(), manifest),
+            scrubs: Scrubs { running: None, ended_at: clock.now() },
+            shared,
+            clock,
+            disk,
+        }
+    }
+
+    /// Runs until the other threads have ended and everything is saved. If nothing is to be saved any more before that,
+    /// returns the directory.
+    ///
+    /// # Errors
+    /// An I/O error. The content of the disk is then unknown, and the node must stop.
+    pub(super) fn run(mut self) -> io::Result<Option<Directory>> {
+        let is_wanted = loop {
+            if self.is_unwanted() {
+                break false;
+            }
+            // This must be read before the last changes are looked for.
+            let ends = self.shared.saving.ends();
+            let has_saved = self.save()?;
+            if ends && !has_saved {
+                break true;
+            }
+            self.attend()?;
+            if has_saved {
+                continue;
+            }
+            self.shared.saving.set_sleeps(true);
+            if !self.save()? && !self.shared.saving.ends() {
+                // A worker may have asked for something that was saved already.
+                self.answer(None);
+                threads::park_timeout(IDLE);
+            }
+            self.shared.saving.set_sleeps(false);
+        };
+        self.snapshots.cancel();
+        self.scrubs.running.take().into_iter().for_each(|thread| _ = thread.join());
+        self.log.sync()?;
+        self.acknowledged.end(&self.log.file)?;
+        self.log.file.end().map(|()| (!is_wanted).then_some(self.disk))
+    }
+
+    /// Whether nothing is to be saved any more. If so, no durable request is accepted from now on, although the setting
+    /// may be raised again before the files are removed.
+    fn is_unwanted(&self) -> bool {
+        let Shared { saving, store, mirror, .. } = &*self.shared;
+        if mirror.as_ref().is_some_and(|mirror| !mirror.handover.is_taking()) {
+            return true;
+        }
+        if saving.wanted() != Durability::None {
+            return false;
+        }
+        store.journal().set_partial(true);
+        // If the setting was raised meanwhile, a client may rely on the files already.
+        let is_unwanted = saving.wanted() == Durability::None;
+        store.journal().set_partial(is_unwanted || self.durability == Durability::None);
+        is_unwanted
+    }
+
+    /// Does what is due beside the commit log.
+    fn attend(&mut self) -> io::Result<()> {
+        self.shared.saving.synced_group.store(self.log.file.synced(), Ordering::Relaxed);
+        self.snapshots.attend_space(&self.log.file)?;
+        self.attend_mark()?;
+        let is_saving = self.durability != Durability::None;
+        self.scrubs.attend(&mut self.snapshots, &mut self.log.file, is_saving)?;
+        self.snapshots.attend(&mut self.log.file, is_saving, self.scrubs.running.is_some())?;
+        self.attend_first_snapshot()
+    }
+
+    /// Saves what has changed; returns whether there was anything.
+    fn save(&mut self) -> io::Result<bool> {
+        let (mut group, mut bytes, mut is_relied_on) = (None, 0, false);
+        while let Some(next) = self.take() {
+            bytes += self.records.iter().map(Records::bytes).sum::<usize>() as u64;
+            self.write(next)?;
+            self.records.iter_mut().for_each(Records::clear);
+            is_relied_on |= self.shared.store.journal().is_relied_on(next);
+            group = Some(next);
+            // The groups that a mirror has made meanwhile share one sync.
+            if self.shared.mirror.is_none() || bytes > CROWDED_BYTES as u64 {
+                break;
+            }
+        }
+        self.attend_setting()?;
+        is_relied_on |= group.is_some_and(|group| self.shared.store.journal().is_relied_on(group));
+        if self.durability == Durability::Always || is_relied_on {
+            self.log.sync()?;
+        } else {
+            self.log.sync_beside()?;
+        }
+        self.acknowledged.note(&self.log.file)?;
+        if group.is_some() {
+            self.answer(group);
+            if self.durability == Durability::Always && self.gathering.pauses_after(bytes, self.clock.now()) {
+                pause(GATHERING_PAUSE);
+            }
+        }
+        Ok(group.is_some())
+    }
+
+    /// Takes the next group.
+    fn take(&mut self) -> Option<u64> {
+        let Some(mirror) = &self.shared.mirror else {
+            return self.shared.store.journal().take(&mut self.records);
+        };
+        let (group, records) = mirror.handover.take()?;
+        self.records[0] = records;
+        Some(group)
+    }
+
+    /// Tells whoever waits that the groups up to `saved` are saved. In a mirror, replies wait for a majority.
+    fn answer(&self, saved: Option<u64>) {
+        let Shared { mirror, store, saving, mailboxes, .. } = &*self.shared;
+        match (mirror, saved) {
+            (Some(mirror), Some(group)) => {
+                mirror.handover.set_saved(group);
+                mirror.wake();
+            }
+            (Some(_), None) => {}
+            (None, _) => {
+                saved.into_iter().for_each(|group| store.journal().set_saved(group));
+                saving.answer(mailboxes);
+            }
+        }
+    }
+
+    /// Applies a changed setting. The mark on disk never promises more than writers can rely on.
+    fn attend_setting(&mut self) -> io::Result<()> {
+        let Shared { saving, store, cluster, .. } = &*self.shared;
+        let (wanted, marked) = (saving.wanted(), saving.marked());
+        if wanted == self.durability || wanted == Durability::None || self.durability == Durability::None {
+            return Ok(());
+        }
+        if wanted == Durability::Always {
+            self.log.sync()?;
+            self.durability = wanted;
+            // The old mark promises less until it is replaced.
+            self.shared.saving.mark_again();
+        } else {
+            // Until a node of a cluster has joined, it is not known whose values these are.
+            let Some(mark) = marked.or(cluster.is_none().then_some(KeptValues::Nothing)) else {
+                return Ok(());
+            };
+            match self.disk.mark(mark, wanted) {
+                // It is tried again.
+                Err(error) if is_full(&error) => return Ok(()),
+                marked => marked?,
+            }
+            store.journal().set_syncs_later();
+            // What was compared before this call must be synced too.
+            store.journal().begin_synced_group();
+            self.durability = wanted;
+        }
+        self.note_setting();
+        Ok(())
+    }
+
+    fn note_setting(&self) {
+        self.shared.saving.set_durability(self.durability, self.clock.wall());
+        tracing::info!("changed durability to {}", self.durability.name());
+    }
+
+    /// Lets the files count once the first snapshot is complete.
+    fn attend_first_snapshot(&mut self) -> io::Result<()> {
+        let wanted = self.shared.saving.wanted();
+        if self.durability != Durability::None
+            || self.snapshots.manifest.parts.is_empty()
+            || wanted == Durability::None
+        {
+            return Ok(());
+        }
+        self.log.sync()?;
+        self.durability = wanted;
+        // The mark comes first, because the previous files lose theirs when these count.
+        self.shared.saving.mark_again();
+        self.attend_mark()?;
+        self.disk.validate()?;
+        self.shared.mirror.iter().for_each(|mirror| mirror.handover.note_left_files_gone());
+        self.shared.store.journal().set_partial(false);
+        self.note_setting();
+        Ok(())
+    }
+
+    /// Writes a group, as soon as there is space for it.
+    fn write(&mut self, group: u64) -> io::Result<()> {
+        let mut is_blocked = false;
+        loop {
+            // FLUSHALL needs a little space before it frees any, also after removals have used up the rest.
+            let is_flushed = || self.shared.store.counts(annulus_core::space::Spaces::DATABASES).cells == 0;
+            let kept_bytes = if is_blocked && is_flushed() { 0 } else { RESERVE_BYTES_LEAST };
+            match self.disk.reserve().spend(kept_bytes, || self.log.file.write(group, &self.records)) {
+                Err(error) if is_full(&error) && !self.shared.saving.ends() => {
+                    is_blocked = true;
+                    self.snapshots.note_no_space();
+                    self.log.sync()?;
+                    pause(SPACE_INTERVAL);
+                }
+                written => return written,
+            }
+        }
+    }
+
+    /// Marks the values as the control thread has asked for.
+    fn attend_mark(&self) -> io::Result<()> {
+        let Shared { saving, .. } = &*self.shared;
+        if let Some(mark) = saving.wanted_mark().filter(|_| self.durability != Durability::None) {
+            match self.disk.mark(mark, self.durability) {
+                // It is tried again.
+                Err(error) if is_full(&error) => return Ok(()),
+                marked => marked?,
+            }
+            saving.set_marked(mark);
+            self.shared.mirror.iter().for_each(MirrorHandle::wake);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,99 @@
+//! The space on the disk, and what follows from it: when values are refused, and when a snapshot begins early.
+//!
+//! Invariant: values of clients leave enough space for a snapshot that replaces one part after another. Only a snapshot
+//! frees the space of removed keys, so otherwise a disk that the node has filled could never be emptied.
+
+use std::io;
+
+use crate::files::Directory;
+use annulus_core::config::durability::{
+    CELL_BYTES_ON_DISK_MORE, FREE_BYTES_MIN, PART_BYTES, RESERVE_BYTES, SNAPSHOT_LEAVES_BYTES,
+};
+use annulus_store::Store;
+
+/// What was found at one time, in bytes.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Space {
+    /// The free space, including the node's reserve.
+    pub(super) free: u64,
+    /// Whether a second snapshot fits with room to spare, beside the log that grows while it is written.
+    pub(super) is_ample: bool,
+    /// Whether a second snapshot may not fit beside the first. Otherwise the remaining fields are not looked up.
+    pub(super) is_tight: bool,
+    /// An upper estimate of the length of a snapshot of the store.
+    live: u64,
+    /// The length of the parts of snapshots, and of the commit log.
+    parts: u64,
+    log: u64,
+}
+
+impl Space {
+    pub(super) fn look_up(disk: &Directory, store: &Store, log: u64) -> io::Result<Self> {
+        let free = disk.free_bytes()?.saturating_add(disk.reserve().bytes());
+        let used = store.used_bytes() + store.dead_bytes();
+        if free > used + 2 * FREE_BYTES_MIN {
+            return Ok(Self { free, is_ample: free > 2 * (used + FREE_BYTES_MIN), ..Self::default() });
+        }
+        let live = used.saturating_sub(store.table_bytes()) + store.len() as u64 * CELL_BYTES_ON_DISK_MORE;
+        Ok(Self {
+            free,
+            is_ample: false,
+            is_tight: true,
+            live,
+            parts: disk.bytes()?.saturating_sub(log),
+            log,
+        })
+    }
+
+    /// What only the commit log has: the parts grow by this before the log can be removed.
+    fn growth(self) -> u64 {
+        self.live.saturating_sub(self.parts).min(self.log)
+    }
+
+    /// What a snapshot needs beside the present files: that, and one part beside the one that it replaces.
+    pub(super) fn needed(self) -> u64 {
+        self.growth() + self.live.min(self.parts).min(PART_BYTES + PART_BYTES / 4)
+    }
+
+    /// What a snapshot leaves for the commit log. One of an empty store may take the last bytes.
+    pub(super) fn left_by_snapshot(self) -> u64 {
+        if self.is_tight { self.live.min(SNAPSHOT_LEAVES_BYTES) } else { SNAPSHOT_LEAVES_BYTES }
+    }
+
+    /// Values of clients are refused while less than this is free.
+    pub(super) fn free_min(self) -> u64 {
+        FREE_BYTES_MIN.max(self.needed() + RESERVE_BYTES)
+    }
+
+    pub(super) fn is_full(self) -> bool {
+        self.free < self.free_min()
+    }
+
+    pub(super) fn fits_snapshot(self) -> bool {
+        self.free >= self.needed() + self.left_by_snapshot()
+    }
+
+    /// Whether the commit log must be replaced soon, or values would be refused for its sake.
+    pub(super) fn is_log_too_long(self) -> bool {
+        self.growth() > RESERVE_BYTES && self.free < 2 * self.growth() + FREE_BYTES_MIN
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_is_due_before_new_keys_are_refused_and_fits_when_they_are() {
+        for (disk_mib, parts_mib) in [(200, 0), (370, 0), (370, 150), (4_000, 0), (100_000, 99_000)] {
+            let with_log = |log_mib: u64| {
+                let (parts, log) = (parts_mib << 20, log_mib << 20);
+                let free = (disk_mib << 20) - parts - log;
+                Space { free, is_ample: false, is_tight: true, live: parts + log, parts, log }
+            };
+            let full_at = (0..).find(|mib| with_log(*mib).is_full()).expect("it fills");
+            assert!(with_log(full_at).fits_snapshot(), "{disk_mib}, {parts_mib}");
+            assert!(with_log(full_at * 3 / 4).is_log_too_long(), "{disk_mib}, {parts_mib}");
+        }
+    }
+}

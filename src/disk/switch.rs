@@ -1,0 +1,273 @@
+//! Begins and ends saving while the node runs.
+//!
+//! Invariant: a node of a cluster loads files only if they have every value. So its files are void from the moment that
+//! a change is acknowledged without being written to them, and until a snapshot is complete that began after that has
+//! ended. A standalone node loads its last complete files, however old. No saved value is removed before a newer
+//! snapshot of the same store is complete.
+//!
+//! ```text
+//! none ── empty void files, record changes ──► first snapshot ── complete ──► interval or always
+//!   ▲                                                                                │
+//!   └────── stop recording; leave the files, or in a cluster move them aside ◄───────┘
+//! ```
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::acknowledged::Acknowledged;
+use crate::aside::OUTDATED;
+use crate::files::Directory;
+use crate::history::Keeping;
+use crate::saver::Saver;
+use crate::{Opened, Remedies};
+use annulus_cluster::kept_values::KeptValues;
+use annulus_core::config::Durability;
+use annulus_core::config::durability::{
+    FULL_SNAPSHOT_RETRY_PAUSE, IDLE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE,
+};
+use annulus_core::types::Timestamp;
+use annulus_machine::clock::Clock;
+use annulus_machine::files::VALUES;
+use annulus_machine::threads;
+use annulus_shared::Shared;
+use annulus_shared::mirror::handover::{Handover, LeftFiles};
+use annulus_store::Records;
+use annulus_store::durability::{CommitLog, Loaded, Manifest, is_full};
+
+/// Saves changes whenever the settings ask for it, until the node stops. `opened` are the files that were loaded.
+///
+/// # Errors
+/// An I/O error. The content of the disk is then unknown, and the node must stop.
+pub fn save_while_wanted(
+    shared: &Arc<Shared>,
+    clock: Clock,
+    data_dir: &Path,
+    mut opened: Option<Opened>,
+) -> io::Result<()> {
+    shared.saving.begin(threads::current());
+    shared.mirror.iter().for_each(|mirror| mirror.handover.set_directory(&data_dir.join(VALUES)));
+    let failed = |error| {
+        tracing::error!("cannot save values, so this node stops: {error}");
+        io::Error::other(format!("cannot save values: {error}"))
+    };
+    // Whether the store has everything that the files have, or what clients have made of it.
+    let mut has_loaded = false;
+    while let Some(opened) = opened.take().or_else(|| wait_until_wanted(shared, clock, data_dir, has_loaded))
+    {
+        has_loaded = true;
+        let files = opened.disk.clone();
+        let saved =
+            Saver::new(Arc::clone(shared), clock, opened).run().inspect_err(|error| doubt(&files, error));
+        let Some(disk) = saved.map_err(failed)? else { break };
+        let (journal, handover) = (shared.store.journal(), shared.mirror.as_ref().map(|it| &it.handover));
+        // A member of a mirror that gets a copy keeps its files until the copy is on disk.
+        if handover.is_none_or(Handover::is_taking) || shared.saving.wanted() == Durability::None {
+            leave(&disk, shared).map_err(failed)?;
+            handover.into_iter().for_each(Handover::note_left_files_gone);
+        }
+        match handover {
+            Some(handover) => {
+                handover.stop_taking(journal);
+                journal.forget_disk();
+                journal.set_partial(false);
+            }
+            None => journal.end(),
+        }
+        shared.saving.forget_files();
+        shared.saving.set_durability(Durability::None, clock.wall());
+    }
+    Ok(())
+}
+
+/// Leaves files to which no change will be added.
+fn leave(disk: &Directory, shared: &Shared) -> io::Result<()> {
+    disk.reserve().shrink_to(RESERVE_BYTES_LEAST);
+    if shared.mirror.is_some() {
+        disk.restore_previous()?;
+    }
+    if !disk.has_values()? {
+        tracing::warn!("changed durability to none before all values were saved");
+        return disk.void();
+    }
+    if shared.cluster.is_none() {
+        let path = disk.path().display();
+        tracing::warn!(
+            "changed durability to none: the next start with --durability loads {path} as it is now"
+        );
+        return disk.pause();
+    }
+    // The other nodes would count on writes that these files lack.
+    let aside = disk.keep_aside(OUTDATED)?;
+    tracing::warn!(
+        "changed durability to none: the saved values stay in {}, until you remove it",
+        aside.display()
+    );
+    disk.void()
+}
+
+/// Tells the next process that the last writes may be missing: after an error, the system may drop what it has not
+/// written. Under `always` these were not acknowledged.
+pub(super) fn doubt(disk: &Directory, error: &io::Error) {
+    // What found no space was neither written nor acknowledged.
+    if !is_full(error)
+        && let Err(error) = disk.doubt()
+    {
+        let path = disk.path().display();
+        tracing::error!(
+            "{path} may lack writes, and cannot be marked: {error}; remove it before this node starts"
+        );
+    }
+}
+
+/// Waits until values are to be saved, and begins to record changes; `None` if the node stops before.
+fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded: bool) -> Option<Opened> {
+    let path = &data_dir.join(VALUES);
+    let (saving, journal, mut try_at) = (&shared.saving, shared.store.journal(), Timestamp::default());
+    while !saving.ends() {
+        saving.set_sleeps(true);
+        // Changes that were in progress when recording ended.
+        if shared.mirror.is_none() {
+            if let Some(group) = journal.take(&mut std::array::from_fn(|_| Records::default())) {
+                journal.set_saved(group);
+            }
+            saving.answer(&shared.mailboxes);
+        }
+        let left_files = shared.mirror.as_ref().map_or(LeftFiles::Replace, |it| it.handover.left_files());
+        if left_files == LeftFiles::Load {
+            if let Some(opened) = load_again(shared, clock, data_dir) {
+                return Some(opened);
+            }
+        } else if saving.wanted() != Durability::None
+            && left_files != LeftFiles::Keep
+            && clock.now() >= try_at
+        {
+            match begin(shared, path, has_loaded && left_files == LeftFiles::Replace) {
+                Ok(Some(opened)) => return Some(opened),
+                Ok(None) => continue,
+                Err(error) => {
+                    let pause =
+                        if is_full(&error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE };
+                    let (path, seconds) = (path.display(), pause.as_secs());
+                    tracing::error!(
+                        "cannot begin to save values in {path}: {error}; the next try is in {seconds} s"
+                    );
+                    try_at = clock.now().after(pause);
+                }
+            }
+        } else if saving.wanted() == Durability::None
+            && clock.now() >= try_at
+            && let Err(error) = give_up_left_files(shared, path)
+        {
+            tracing::error!("cannot set {} aside, so this member does not count: {error}", path.display());
+            try_at = clock.now().after(SNAPSHOT_RETRY_PAUSE);
+        }
+        if !saving.ends() {
+            threads::park_timeout(IDLE);
+        }
+    }
+    None
+}
+
+/// Sets aside the files that a member of a mirror has left for a copy, because it saves nothing any more.
+fn give_up_left_files(shared: &Shared, path: &Path) -> io::Result<()> {
+    let Some(mirror) = shared.mirror.as_ref().filter(|it| it.handover.has_left_files()) else {
+        return Ok(());
+    };
+    leave(&lock(path)?, shared)?;
+    mirror.handover.note_left_files_gone();
+    Ok(())
+}
+
+fn lock(path: &Path) -> io::Result<Directory> {
+    Directory::open(path)?.ok_or_else(|| io::Error::other("another process uses it"))
+}
+
+/// Loads the files that a member of a mirror has left for a copy that never came.
+fn load_again(shared: &Shared, clock: Clock, data_dir: &Path) -> Option<Opened> {
+    let (mirror, remedies) = (shared.mirror.as_ref()?, Remedies { has_replicas: true, accepts_loss: false });
+    let opened = super::open(data_dir, shared, remedies, clock).unwrap_or_else(|error| {
+        tracing::error!("cannot return to the saved values: {error}");
+        drop(shared.store.clear());
+        None
+    });
+    match opened {
+        Some(_) => {
+            shared.saving.set_durability(shared.saving.wanted(), clock.wall());
+            shared.saving.mark_again();
+        }
+        None => mirror.handover.note_nothing_loaded(),
+    }
+    mirror.wake();
+    opened
+}
+
+/// Begins new files; `None` if the store of a mirror's member has just been given up for a copy.
+fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Opened>> {
+    let disk = lock(path)?;
+    disk.restore_previous()?;
+    if shared.mirror.is_some()
+        && Keeping::of(&shared.settings).is_on()
+        && disk.has_values()?
+        && let Err(error) = disk.add_to_earlier()
+    {
+        tracing::error!("cannot keep the log that the next snapshot replaces: {error}");
+    }
+    if disk.has_values()? && has_loaded {
+        disk.keep_previous()?;
+    } else if disk.has_values()? {
+        let aside = disk.keep_aside(OUTDATED)?;
+        tracing::warn!(
+            "saved values that this process has not loaded stay in {}, until you remove it",
+            aside.display()
+        );
+    }
+    disk.void()?;
+    let journal = shared.store.journal();
+    let handover = shared.mirror.as_ref().map(|mirror| &mirror.handover);
+    let Some(group) = handover.map_or(Some(journal.saved()), |it| it.begin_taking(journal)) else {
+        return Ok(None);
+    };
+    let begin_log = || {
+        let log = CommitLog::begin(disk.clone(), &Loaded { group, ..Loaded::default() }, fastrand::u64(..))?;
+        Acknowledged::begin(&disk, &log, shared.cluster.is_some()).map(|acknowledged| (log, acknowledged))
+    };
+    let (log, acknowledged) =
+        begin_log().inspect_err(|_| handover.iter().for_each(|it| it.stop_taking(journal)))?;
+    journal.set_partial(true);
+    journal.set_syncs_later();
+    if handover.is_none() {
+        journal.begin(group);
+    }
+    shared.saving.mark_again();
+    tracing::info!("writing all values to {}: they are durable when that is done", path.display());
+    Ok(Some(Opened {
+        disk,
+        log,
+        acknowledged,
+        snapshot: Manifest::default(),
+        kept: KeptValues::Nothing,
+        group,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use annulus_cluster::kept_values::Owners;
+
+    #[test]
+    fn writes_may_be_missing_after_any_error_but_a_full_disk() {
+        let path = std::env::temp_dir().join(format!("annulus-doubt-{}", std::process::id()));
+        let disk = Directory::open(&path).expect("it can be created").expect("no other process uses it");
+        let (all, most) = (KeptValues::All(Owners::default()), KeptValues::Most(Owners::default()));
+        for (error, kept) in
+            [(libc::ENOSPC, all), (libc::EDQUOT, all), (libc::EIO, most), (libc::EROFS, most)]
+        {
+            disk.mark(all, Durability::Interval).expect("there is space");
+            doubt(&disk, &io::Error::from_raw_os_error(error));
+            assert_eq!(disk.kept_values(true).expect("it is there"), kept, "{error}");
+        }
+        std::fs::remove_dir_all(path).expect("it is there");
+    }
+}

@@ -1,0 +1,179 @@
+//! Divides the turns of a worker into laps, and records each long one with its culprit.
+//!
+//! Invariant: the laps of a turn follow each other without a gap. A short lap costs two comparisons, and its culprit is
+//! never computed. The thread's CPU time tells long work from a thread that did not run. To read it takes a system
+//! call, so a worker *watches* it only while it traces, and for a while after each stall.
+
+use std::mem;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::engine::Engine;
+use annulus_core::config::trace::{
+    ABSENCE_MIN, AFTER_STALL_NS, AFTER_STALL_PARTS, CPU_READINGS_PER_STALL, WATCH_AFTER_STALL,
+    WORK_STRETCH_MAX,
+};
+use annulus_core::message::trace::{Culprit, TraceRecord, Work, WorkerAbsence};
+use annulus_core::types::Timestamp;
+use annulus_machine::clock::thread_time;
+use annulus_machine::simulate;
+use annulus_shared::statistics::stalls::{Cause, Waiting};
+
+/// The state of a worker.
+pub struct Laps {
+    /// The end of the last lap, and of the poll after it at the latest.
+    ended_at: Timestamp,
+    wakes_by: Option<Timestamp>,
+    /// The time from which a lap is recorded.
+    long_ns: u64,
+    is_traced: bool,
+    /// The thread's CPU time, when it is read again, and until when that goes on.
+    cpu_time: Duration,
+    reads_cpu_at: Timestamp,
+    watches_until: Timestamp,
+    /// Whether the last long lap was watched. Otherwise its thread may not have run, although it seems to have worked.
+    pub is_certain: bool,
+    /// The laps of this turn and of the last one that were stalls, in their order.
+    pub stalled: Vec<StalledLap>,
+    /// The number of connections that had work when this turn began.
+    pub active_connections: usize,
+}
+
+/// A lap that is kept among the stalls, and for which requests may yet be found to have waited.
+pub struct StalledLap {
+    pub time: Range<Timestamp>,
+    /// It identifies the stall.
+    pub cause: Arc<Cause>,
+    pub turn_began_at: Timestamp,
+    pub turn_ended_at: Option<Timestamp>,
+}
+
+impl StalledLap {
+    /// Whether the worker has hardly slept between the lap and this time, so that what it finds then may be older.
+    pub fn delays(&self, found_at: Timestamp) -> bool {
+        let slept_ns_max = AFTER_STALL_NS.max(self.time.end.nanos_since(self.time.start) / AFTER_STALL_PARTS);
+        self.turn_ended_at.is_none_or(|ended_at| found_at.nanos_since(ended_at) <= slept_ns_max)
+    }
+
+    /// Whether it is the work of requests, so that one client has waited for itself.
+    pub fn runs_requests(&self) -> bool {
+        matches!(*self.cause, Cause::Work(Culprit { work: Work::Command | Work::Requests, .. }))
+    }
+}
+
+const NEVER: Timestamp = Timestamp(u64::MAX);
+
+impl Default for Laps {
+    /// No lap is recorded until a turn begins, and so none on a helper.
+    fn default() -> Self {
+        Self {
+            ended_at: Timestamp::default(),
+            wakes_by: None,
+            long_ns: u64::MAX,
+            is_traced: false,
+            cpu_time: Duration::ZERO,
+            reads_cpu_at: NEVER,
+            watches_until: Timestamp::default(),
+            is_certain: false,
+            stalled: Vec::new(),
+            active_connections: 0,
+        }
+    }
+}
+
+impl Engine {
+    /// Ends the last lap of a turn, before a poll with this timeout.
+    #[inline]
+    pub fn end_laps(&mut self, timeout: Duration) {
+        self.laps.wakes_by = Some(self.lap(Work::Other).after(timeout));
+    }
+
+    /// Begins the first lap of a turn. A poll that has outlasted its timeout proves that the thread did not run.
+    #[inline]
+    pub fn begin_laps(&mut self, is_traced: bool) {
+        simulate!(_ => self.laps.wakes_by = None);
+        let threshold = self.shared.settings.stall_threshold();
+        let long = if is_traced { ABSENCE_MIN } else { threshold };
+        let long_ns = if long.is_zero() { u64::MAX } else { long.as_nanos() as u64 };
+        if (self.laps.long_ns, self.laps.is_traced) != (long_ns, is_traced) {
+            self.laps = Laps { long_ns, is_traced, wakes_by: self.laps.wakes_by, ..Laps::default() };
+            if is_traced {
+                self.laps.judge(&(self.now..self.now));
+            }
+        }
+        if !self.laps.stalled.is_empty() {
+            self.laps.age_stalls();
+        }
+        self.laps.ended_at = self.now;
+        if let Some(due) = self.laps.wakes_by.filter(|due| self.now.nanos_since(*due) >= long_ns) {
+            self.laps.judge(&(due..self.now));
+            self.record_absence(due..self.now, Work::NotRunning.into());
+        }
+    }
+
+    /// Ends a lap now in which the worker has done this work, and returns the time.
+    #[inline]
+    pub fn lap(&mut self, work: Work) -> Timestamp {
+        let now = self.time.glance();
+        self.lap_at(now, |_| work.into());
+        now
+    }
+
+    /// Ends a lap at a time that is known.
+    #[inline(always)]
+    pub fn lap_at(&mut self, now: Timestamp, culprit: impl FnOnce(&Self) -> Culprit) {
+        let time = mem::replace(&mut self.laps.ended_at, now)..now;
+        if (now >= self.laps.reads_cpu_at || now.nanos_since(time.start) >= self.laps.long_ns)
+            && let Some(has_worked) = self.laps.judge(&time)
+        {
+            self.record_absence(time, if has_worked { culprit(self) } else { Work::NotRunning.into() });
+        }
+    }
+
+    /// Makes a lap of one command, if that has taken long.
+    #[inline(always)]
+    pub fn lap_if_long(&mut self, time: Range<Timestamp>, culprit: impl FnOnce(&Self) -> Culprit) {
+        if time.end.nanos_since(time.start) >= self.laps.long_ns {
+            self.lap_at(time.start, |_| Work::Requests.into());
+            self.lap_at(time.end, culprit);
+        }
+    }
+
+    #[cold]
+    fn record_absence(&mut self, time: Range<Timestamp>, culprit: Culprit) {
+        let Self { shared, publishing, laps, .. } = self;
+        let absence = || WorkerAbsence::Held(culprit.clone());
+        shared.traces.add(|| TraceRecord::Worker(publishing.worker, time.clone(), absence()));
+        if shared.is_stall(&time) {
+            let nobody = Waiting::default();
+            let cause = shared.stalls.add(Cause::Work(culprit), time.clone(), self.time.wall(), nobody);
+            laps.stalled.push(StalledLap { time, cause, turn_began_at: self.now, turn_ended_at: None });
+        }
+    }
+}
+
+impl Laps {
+    /// Marks the stalls of the turn that has ended, and forgets those of the turn before.
+    #[cold]
+    fn age_stalls(&mut self) {
+        self.stalled.retain_mut(|lap| lap.turn_ended_at.replace(self.ended_at).is_none());
+    }
+
+    /// Reads the CPU time. If the lap was long, returns whether the thread has worked in it.
+    #[cold]
+    fn judge(&mut self, time: &Range<Timestamp>) -> Option<bool> {
+        let (took_ns, interval_ns) =
+            (time.end.nanos_since(time.start), self.long_ns / CPU_READINGS_PER_STALL);
+        let before = mem::replace(&mut self.cpu_time, thread_time());
+        if took_ns >= self.long_ns {
+            (self.is_certain, self.watches_until) =
+                (self.reads_cpu_at != NEVER, time.end.after(WATCH_AFTER_STALL));
+        }
+        let watches = self.is_traced || time.end < self.watches_until;
+        self.reads_cpu_at = if watches { Timestamp(time.end.0.saturating_add(interval_ns)) } else { NEVER };
+        // While it is watched, earlier laps have used at most one interval of it.
+        let used_ns = (self.cpu_time.saturating_sub(before).as_nanos() as u64).saturating_sub(interval_ns);
+        (took_ns >= self.long_ns).then(|| used_ns >= interval_ns.max(took_ns / WORK_STRETCH_MAX))
+    }
+}

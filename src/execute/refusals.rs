@@ -1,0 +1,28 @@
+//! Logs what the rules of a user have refused within a transaction or script.
+//!
+//! Invariant: the node of the client logs a refusal, before the client gets the reply, and also if the client has left.
+
+use std::net::SocketAddr;
+
+use crate::client_line::{Traffic, describe};
+use crate::engine::Engine;
+use annulus_program::rights::Refused;
+use annulus_shared::session::Session;
+
+/// Logs refusals for the client with this session and address, if it is still there.
+#[inline]
+pub fn log_refusals(engine: &Engine, client: Option<(&Session, Option<SocketAddr>)>, refusals: &[Refused]) {
+    if !refusals.is_empty() {
+        log(engine, client, refusals);
+    }
+}
+
+#[cold]
+fn log(engine: &Engine, client: Option<(&Session, Option<SocketAddr>)>, refusals: &[Refused]) {
+    let users = &engine.shared.users;
+    let Some((session, peer)) = client else { return users.note_without_client(engine.time, refusals) };
+    let line = describe(session, &Traffic::of(session, peer, engine.now, &engine.shared));
+    for refused in refusals {
+        users.note_refusal(engine.now, engine.time.wall(), refused.into(), peer, &line);
+    }
+}

@@ -1,0 +1,149 @@
+//! The memory of the machine, the limit of this process, and its usage, as the system reports them.
+//!
+//! Invariant: what cannot be read is `None`, not an error.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use annulus_core::config::settings::PROGRAM_BYTES_LEAST;
+use annulus_core::config::{BUFFERED_SHARE, Limits, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT};
+
+/// Where control groups are mounted: version 2, and the memory controller of version 1; and the files with their
+/// limits. Above `memory.high`, the kernel slows a process down until it hardly runs.
+const MOUNTS: [(&str, &[&str]); 2] = [
+    ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
+    ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
+];
+
+/// The default limit of values, which is a share of what the process may use.
+#[must_use]
+pub fn default_bytes_max() -> Option<u64> {
+    // Whole MiB are easier to read.
+    let share = |allowed: u64| (allowed / 100 * MEMORY_PERCENT_DEFAULT) >> 20 << 20;
+    allowed_bytes().map(|allowed| share(allowed).max(MEMORY_BYTES_MAX_LEAST))
+}
+
+/// The default limits for values of up to this length. Buffers and programs get a share of what the process may use.
+#[must_use]
+pub fn default_limits(value_bytes_max: usize) -> Limits {
+    let mut limits = Limits::for_values_of(value_bytes_max);
+    let allowed =
+        allowed_bytes().and_then(|bytes| (bytes / BUFFERED_SHARE).try_into().ok()).unwrap_or(usize::MAX);
+    limits.program_bytes_max = limits.program_bytes_max.min(allowed.max(PROGRAM_BYTES_LEAST));
+    limits.buffered_bytes_max = limits.buffered_bytes_max.min(allowed).max(limits.request_bytes_max);
+    limits
+}
+
+/// Total memory of the machine in bytes.
+#[must_use]
+pub fn machine_bytes() -> Option<u64> {
+    field_kib(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:").filter(|bytes| *bytes > 0)
+}
+
+/// The memory that this process may use: the lowest limit of its control groups, or that of the machine.
+#[must_use]
+pub fn allowed_bytes() -> Option<u64> {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limits = limit_files(&groups).into_iter().filter_map(|path| limit(&fs::read_to_string(path).ok()?));
+    limits.chain(machine_bytes()).min()
+}
+
+/// Resident memory of this process in bytes.
+#[must_use]
+pub fn resident_bytes() -> Option<u64> {
+    super::simulate!(_ => None);
+    let mut text = [0; 128];
+    let read = File::open("/proc/self/statm").ok()?.read(&mut text).ok()?;
+    let pages = str::from_utf8(&text[..read]).ok()?.split_whitespace().nth(1)?;
+    pages.parse::<u64>().ok()?.checked_mul(rustix::param::page_size() as u64)
+}
+
+/// Parses a field in KiB at the beginning of a line, and returns bytes.
+fn field_kib(text: &str, name: &str) -> Option<u64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    rest.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
+}
+
+/// Parses the file of a limit; `None` if there is no limit.
+fn limit(text: &str) -> Option<u64> {
+    // Version 1 reports the highest number of whole pages if there is no limit. No process runs within 0 bytes.
+    text.trim().parse().ok().filter(|bytes| (1..u64::MAX >> 2).contains(bytes))
+}
+
+/// The files with the limits of these groups, from `/proc/self/cgroup`. A container sees its own group as the root of
+/// the mount, whatever its path is outside.
+fn limit_files(groups: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for line in groups.lines() {
+        let mut parts = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { continue };
+        let (mount, names) = match controllers {
+            "" => MOUNTS[0],
+            several if several.split(',').any(|name| name == "memory") => MOUNTS[1],
+            _ => continue,
+        };
+        let within = Path::new(group.trim_start_matches('/'));
+        for name in names {
+            files.extend(within.ancestors().map(|group| Path::new(mount).join(group).join(name)));
+        }
+    }
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_of_both_versions_are_read_up_to_the_root() {
+        let paths = |groups| -> Vec<String> {
+            limit_files(groups).iter().map(|path| path.to_str().unwrap().to_owned()).collect()
+        };
+        assert_eq!(
+            paths("0::/system.slice/annulus.service\n"),
+            [
+                "/sys/fs/cgroup/system.slice/annulus.service/memory.max",
+                "/sys/fs/cgroup/system.slice/memory.max",
+                "/sys/fs/cgroup/memory.max",
+                "/sys/fs/cgroup/system.slice/annulus.service/memory.high",
+                "/sys/fs/cgroup/system.slice/memory.high",
+                "/sys/fs/cgroup/memory.high"
+            ]
+        );
+        assert_eq!(paths("0::/\n"), ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory.high"]);
+        let first = "12:cpu,cpuacct:/a\n11:memory:/docker/b\n0::/\n";
+        assert_eq!(
+            paths(first),
+            [
+                "/sys/fs/cgroup/memory/docker/b/memory.limit_in_bytes",
+                "/sys/fs/cgroup/memory/docker/memory.limit_in_bytes",
+                "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+                "/sys/fs/cgroup/memory.max",
+                "/sys/fs/cgroup/memory.high"
+            ]
+        );
+        assert_eq!(paths("nonsense\n\n1:memory"), [""; 0]);
+    }
+
+    #[test]
+    fn what_is_no_limit_limits_nothing() {
+        assert_eq!(limit("536870912\n"), Some(512 << 20));
+        for none in ["max\n", "", "0\n", "-1", "9223372036854771712\n"] {
+            assert_eq!(limit(none), None, "{none:?}");
+        }
+        assert_eq!(
+            field_kib("MemFree: 1 kB\nMemTotal:       24683712 kB\n", "MemTotal:"),
+            Some(24_683_712 << 10)
+        );
+        assert_eq!(field_kib("MemTotal: much kB\n", "MemTotal:"), None);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn this_process_is_within_its_machine() {
+        let [machine, allowed, resident] =
+            [machine_bytes(), allowed_bytes(), resident_bytes()].map(Option::unwrap);
+        assert!(resident > 0 && resident < machine && allowed <= machine);
+    }
+}

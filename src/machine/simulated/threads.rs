@@ -1,0 +1,71 @@
+//! Handles of threads that are real or simulated, with the methods of `std::thread` that a node uses.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+
+use super::{Handle, issuer, kernel};
+
+/// A thread whose result can be awaited.
+pub enum JoinHandle<T> {
+    Real(thread::JoinHandle<T>),
+    Simulated(Handle, Arc<Mutex<Option<T>>>),
+}
+
+/// Starts a thread with a name.
+pub fn spawn<T: Send + 'static>(
+    name: &str,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    let Some(kernel) = kernel() else {
+        return thread::Builder::new().name(name.into()).spawn(run).map(JoinHandle::Real);
+    };
+    let result = Arc::new(Mutex::new(None));
+    let slot = Arc::clone(&result);
+    let run = move || {
+        let ended = run();
+        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(ended);
+    };
+    Ok(JoinHandle::Simulated(kernel.spawn(Box::new(run)), result))
+}
+
+impl<T> JoinHandle<T> {
+    pub fn is_finished(&self) -> bool {
+        match self {
+            Self::Real(thread) => thread.is_finished(),
+            Self::Simulated(thread, _) => issuer().is_finished(*thread),
+        }
+    }
+
+    pub fn join(self) -> thread::Result<T> {
+        match self {
+            Self::Real(thread) => thread.join(),
+            Self::Simulated(thread, result) => {
+                issuer().join(thread);
+                let result = result.lock().unwrap_or_else(PoisonError::into_inner).take();
+                result.ok_or_else(|| Box::new("its process was killed") as _)
+            }
+        }
+    }
+}
+
+/// A thread that can be unparked.
+#[derive(Debug)]
+pub enum Thread {
+    Real(thread::Thread),
+    Simulated(Handle),
+}
+
+/// The calling thread.
+pub fn current() -> Thread {
+    kernel().map_or_else(|| Thread::Real(thread::current()), |kernel| Thread::Simulated(kernel.current()))
+}
+
+impl Thread {
+    pub fn unpark(&self) {
+        match self {
+            Self::Real(thread) => thread.unpark(),
+            Self::Simulated(thread) => issuer().unpark(*thread),
+        }
+    }
+}

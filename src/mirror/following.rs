@@ -1,0 +1,239 @@
+//! A follower's end of the stream: it connects to the primary, applies what that sends, and answers.
+//!
+//! Invariant: the stream belongs to one term, and ends when this node learns of a later one. Everything that was read
+//! is applied before the turn ends, so the position never runs ahead of the store.
+
+use std::sync::Weak;
+
+use mio::Token;
+
+use crate::dialing::Dialing;
+use crate::heartbeats::{self, Peer};
+use crate::history::{MemberGroups, Replacement};
+use crate::host::Host;
+use crate::link::StreamEnd;
+use crate::receiver::{Phase, Receiver};
+use annulus_cluster::mirror::{Contact, Timeouts};
+use annulus_core::config::mirror::{BEAT_INTERVAL, GATHERED_BYTES_MAX, UNWRITTEN_BYTES_MAX};
+use annulus_core::message::topology::{ProtocolVersions, Standing, Topology};
+use annulus_core::protocol::handshake::Purpose;
+use annulus_core::protocol::mirror::{Beat, ToPrimary};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
+use annulus_link::LinkError;
+use annulus_machine::sockets::{Event, Registry};
+use annulus_shared::mirror::PrimaryAddress;
+use annulus_shared::mirror::handover::LeftFiles;
+
+/// The tokens of the stream, and of the link for heartbeats during its handshake.
+const TO_PRIMARY: Token = Token(1);
+const FOR_HEARTBEATS: Token = Token(2);
+
+pub(super) struct Following {
+    pub(super) term: u64,
+    pub(super) primary: PrimaryAddress,
+    /// Whether the primary may lack acknowledged writes that this node has.
+    is_after_loss: bool,
+    /// Whether the primary's release sends its scripts.
+    has_scripts: bool,
+    dialing: Dialing,
+    stream: Option<(StreamEnd, Receiver)>,
+    /// When the primary was last sent this node's state.
+    told_at: Timestamp,
+    /// The way to a link for heartbeats, unless the primary's release has none, and the life of that link.
+    heartbeats: Option<(Dialing, Weak<()>)>,
+    contact: Contact,
+    /// Since when this node is whole, with a disk that works.
+    fit_since: Option<Timestamp>,
+    /// Whether this node grants the primary's request to be replaced.
+    accepts_resignation: bool,
+    pub(super) timeouts: Timeouts,
+}
+
+impl Following {
+    pub(super) fn new(
+        host: &Host,
+        term: u64,
+        primary: PrimaryAddress,
+        topology: &Topology,
+        is_after_loss: bool,
+        now: Timestamp,
+    ) -> Self {
+        host.heartbeats().follow(term, primary.node);
+        let protocol = topology.nodes[&primary.node].protocol;
+        let has_link = protocol.contain(ProtocolVersions::V24);
+        let mut for_heartbeats = Dialing::new(primary, Purpose::Heartbeats, FOR_HEARTBEATS);
+        if topology.mirror.as_ref().is_some_and(|mirror| mirror.succession.avoids.is_some()) {
+            // After a hand-over, clients wait for the other handshakes. The stream carries heartbeats meanwhile.
+            for_heartbeats.due_at = now.after(BEAT_INTERVAL);
+        }
+        Self {
+            term,
+            primary,
+            is_after_loss,
+            has_scripts: protocol.contain(ProtocolVersions::V26),
+            dialing: Dialing::new(primary, Purpose::Follow, TO_PRIMARY),
+            stream: None,
+            told_at: now,
+            heartbeats: has_link.then(|| (for_heartbeats, Weak::new())),
+            contact: Contact::new(now),
+            fit_since: None,
+            accepts_resignation: false,
+            timeouts: Timeouts::new(topology.settings.primary_timeout_ms),
+        }
+    }
+
+    pub(super) fn note(&mut self, event: &Event) {
+        self.dialing.note(event);
+        self.heartbeats.iter_mut().for_each(|(dialing, _)| dialing.note(event));
+        self.stream.iter_mut().for_each(|(end, _)| end.note(event));
+    }
+
+    /// Whether the primary seems to be gone, or should be.
+    pub(super) fn doubts(&self, now: Timestamp) -> bool {
+        self.dialing.is_refused
+            || self.accepts_resignation
+            || now >= self.contact.silent_at(self.timeouts.doubt)
+    }
+
+    /// Whether the primary has been silent for so long that clients should look elsewhere.
+    pub(super) fn is_isolated(&self, now: Timestamp) -> bool {
+        now >= self.contact.silent_at(self.timeouts.isolation)
+    }
+
+    /// Whether it has caught up with the primary.
+    pub(super) fn is_in_step(&self) -> bool {
+        matches!(&self.stream, Some((_, receiver)) if receiver.phase == Phase::Follows)
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.stream.as_ref().map_or(0, |(end, _)| end.held_bytes())
+    }
+
+    /// When it must be attended to without an event.
+    pub(super) fn due_at(&self, host: &Host, now: Timestamp) -> Timestamp {
+        let doubts_at =
+            if self.doubts(now) { Timestamp(u64::MAX) } else { self.contact.silent_at(self.timeouts.doubt) };
+        match &self.stream {
+            None => self.dialing.due_at.min(doubts_at),
+            Some((end, _)) if end.owes_flush() || end.is_readable() && !is_disk_behind(host) => now,
+            Some(_) => doubts_at,
+        }
+    }
+
+    pub(super) fn attend(
+        &mut self,
+        host: &Host,
+        history: &mut MemberGroups,
+        registry: &Registry,
+        now: Timestamp,
+    ) {
+        let signs = host.heartbeats().signs(self.primary.node);
+        self.contact.attend(signs, now);
+        // A member that would be of no use to the next primary does not help to depose this one.
+        let is_fit = history.standing() == Standing::Whole && !host.disk_hangs() && !host.is_stuck();
+        seeded_bug!(UnfitFollowerDoubts => let is_fit = true);
+        self.fit_since = is_fit.then(|| self.fit_since.unwrap_or(now));
+        self.accepts_resignation =
+            self.fit_since.is_some_and(|since| signs.has_resigned(since, self.timeouts, now));
+        self.link_heartbeats(host, registry, now);
+        let attended = match self.stream {
+            None => self.connect(host, history, registry, now),
+            Some(_) => self.follow(host, history, now),
+        };
+        if let Err(error) = attended {
+            // Every term ends with closed streams. If the node is gone, the control thread warns of its link.
+            let peer = self.primary.peers;
+            match error.is_goodbye() {
+                true => tracing::info!(%peer, %error, "lost the stream from the primary"),
+                false => tracing::warn!(%peer, %error, "lost the stream from the primary"),
+            }
+            self.close(host, history);
+        }
+    }
+
+    /// Opens the link for heartbeats, if it is missing and the primary is within reach.
+    fn link_heartbeats(&mut self, host: &Host, registry: &Registry, now: Timestamp) {
+        if let Some((dialing, life)) = &mut self.heartbeats
+            && life.strong_count() == 0
+            && self.stream.is_some()
+            && let Some(stream) = dialing.attend(host, registry, now)
+        {
+            let PrimaryAddress { node, process_id, .. } = self.primary;
+            *life = heartbeats::hand_over(host, stream, Peer { node, process_id, leads: Some(self.term) });
+        }
+    }
+
+    /// Ends the stream. A store that has parts of different positions is of no use.
+    pub(super) fn close(&mut self, host: &Host, history: &mut MemberGroups) {
+        self.stream = None;
+        if history.stage() == Some(Replacement::Torn) {
+            history.empty(host, None);
+        }
+    }
+
+    fn connect(
+        &mut self,
+        host: &Host,
+        history: &MemberGroups,
+        registry: &Registry,
+        now: Timestamp,
+    ) -> Result<(), LinkError> {
+        let Some(stream) = self.dialing.attend(host, registry, now) else { return Ok(()) };
+        let mut end = StreamEnd::new(stream, registry, TO_PRIMARY)?;
+        end.queue(&ToPrimary::Hello { term: self.term, kept: history.backlog.kept() }, &[]);
+        if self.has_scripts {
+            end.queue(&ToPrimary::Scripts { digest: host.shared.programs.library.digest() }, &[]);
+        }
+        end.flush()?;
+        self.stream = Some((end, Receiver::default()));
+        Ok(())
+    }
+
+    fn follow(&mut self, host: &Host, history: &mut MemberGroups, now: Timestamp) -> Result<(), LinkError> {
+        let Some((end, receiver)) = &mut self.stream else { return Ok(()) };
+        // The silence of a primary that is not listened to says nothing.
+        let advances = is_disk_behind(host) || end.receive()?;
+        if advances {
+            self.contact.note_advance(now);
+            self.dialing.is_refused = false;
+        } else if now >= self.contact.silent_at(self.timeouts.reconnection) && receiver.told.is_some() {
+            return Err(LinkError::Silent);
+        }
+        let left_files = if self.is_after_loss { LeftFiles::KeepAside } else { LeftFiles::Replace };
+        let mut answers = Vec::new();
+        let received = loop {
+            while let Some(frame) = end.next_frame() {
+                let handled = receiver.handle(host, history, self.term, &frame, &mut answers);
+                handled.map_err(|trouble| trouble.report(host, history))?;
+                receiver.settle(host, history, left_files);
+            }
+            // A follower that is behind finds more groups, and so wakes its threads less often for each.
+            let wants_more = (1..GATHERED_BYTES_MAX).contains(&receiver.gathered_bytes());
+            match wants_more.then(|| end.receive()) {
+                Some(Ok(true)) => {}
+                received => break received.transpose(),
+            }
+        };
+        receiver.apply_gathered(host, history, self.term).map_err(|trouble| trouble.report(host, history))?;
+        receiver.settle(host, history, left_files);
+        received?;
+        history.save_applied(host);
+        history.attend_files(host);
+        history.trim(host, u64::MAX);
+        answers.into_iter().for_each(|answer| end.queue_frame(answer));
+        let state = receiver.state(host, history);
+        // The same state again tells the primary that a long message is arriving, or is being saved.
+        let repeats = advances && !host.disk_hangs() && now >= self.told_at.after(BEAT_INTERVAL);
+        seeded_bug!(AdvanceUntold => let repeats = false);
+        if receiver.beat != Beat::default() && (receiver.told.replace(state) != Some(state) || repeats) {
+            self.told_at = now;
+            end.queue(&ToPrimary::State(state), &[]);
+        }
+        Ok(end.flush()?)
+    }
+}
+
+fn is_disk_behind(host: &Host) -> bool {
+    host.journal().is_on() && host.mirror().handover.queued_bytes() > UNWRITTEN_BYTES_MAX
+}

@@ -1,0 +1,40 @@
+//! Shows the followers of a cache which keys are read, so that the next primary does not evict those first.
+//!
+//! Invariant: the primary goes round its shards at a bounded rate of cells, whatever its clients do. A follower that is
+//! behind gets nothing, and learns it in a later round.
+
+use crate::feed::FollowerStream;
+use crate::host::Host;
+use annulus_core::config::cache::{SHOWN_CELL_PAUSE, SHOWN_CELLS};
+use annulus_core::config::mirror::QUEUED_BYTES_MAX;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::mirror::ToFollower;
+use annulus_core::types::Timestamp;
+
+/// The primary's place in its round.
+#[derive(Default)]
+pub(super) struct ShowingUses {
+    next_shard: usize,
+    due_at: Timestamp,
+}
+
+impl ShowingUses {
+    /// Queues the counts of the next shards, if it is time to.
+    pub(super) fn attend(&mut self, host: &Host, feeds: &mut [FollowerStream], now: Timestamp) {
+        if now < self.due_at
+            || feeds.is_empty()
+            || !host.shared.store.evictor().evicts()
+            || host.cluster.snapshot().topology.protocol < ProtocolVersions::V25
+        {
+            return;
+        }
+        let Some(shown) = host.shared.store.shown_uses(&mut self.next_shard, SHOWN_CELLS) else { return };
+        self.due_at = now.after(SHOWN_CELL_PAUSE.saturating_mul(shown.steps.try_into().unwrap_or(u32::MAX)));
+        for feed in
+            feeds.iter_mut().filter(|feed| feed.is_steady() && feed.end.queued_bytes() < QUEUED_BYTES_MAX)
+        {
+            feed.end
+                .queue(&ToFollower::Uses { span: (shown.span.first.0, shown.span.last.0) }, &[&shown.words]);
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Records the reads and writes of a connection that is traced.
+//!
+//! Invariant: positions count the bytes of requests and replies since the connection was accepted, without those of
+//! TLS, so the client can count the same.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::net::stream::Read;
+use annulus_core::message::trace::{ConnectionStep, TraceRecord};
+use annulus_core::types::Timestamp;
+use annulus_machine::clock::Clock;
+
+/// Encoded records of one worker. Only that worker takes the lock.
+#[derive(Clone, Default)]
+pub struct Recording(Arc<Mutex<Vec<u8>>>);
+
+impl Recording {
+    pub fn add(&self, record: &TraceRecord) {
+        record.encode(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    /// Passes the records on, and forgets them.
+    pub fn drain(&self, take: impl FnOnce(&[u8])) {
+        let mut records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        take(&records);
+        records.clear();
+    }
+}
+
+/// The state of a traced connection.
+pub struct Tap {
+    connection: u64,
+    clock: Clock,
+    recording: Recording,
+    read_bytes: u64,
+    written_bytes: u64,
+    /// Since when the socket may hold bytes that the worker has not read.
+    unseen_since: Option<Timestamp>,
+}
+
+impl Tap {
+    pub const fn new(connection: u64, clock: Clock, recording: Recording) -> Self {
+        // The first bytes may have waited for any time before the connection was accepted.
+        let unseen_since = Some(Timestamp(0));
+        Self { connection, clock, recording, read_bytes: 0, written_bytes: 0, unseen_since }
+    }
+
+    pub fn add(&self, step: ConnectionStep) {
+        self.recording.add(&TraceRecord::Connection(self.connection, step));
+    }
+
+    /// Notes that the socket is readable, possibly `since` this time.
+    pub fn note_readable(&mut self, since: Timestamp) {
+        self.unseen_since.get_or_insert(since);
+    }
+
+    pub fn note_read(&mut self, read: &io::Result<Read>) {
+        let since = self.unseen_since.take();
+        let Ok(Read { bytes: count @ 1.., is_full }) = *read else { return };
+        let (at, bytes) = (self.clock.now(), self.read_bytes..self.read_bytes + count as u64);
+        (self.read_bytes, self.unseen_since) = (bytes.end, since.filter(|_| is_full));
+        self.add(ConnectionStep::Read { bytes, at, unseen_ns: at.nanos_since(since.unwrap_or(at)) });
+    }
+
+    /// Times a write.
+    pub fn write(&mut self, write: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
+        let begun = self.clock.now();
+        let count = write()?;
+        let bytes = self.written_bytes..self.written_bytes + count as u64;
+        self.written_bytes = bytes.end;
+        self.add(ConnectionStep::Wrote { bytes, time: begun..self.clock.now() });
+        Ok(count)
+    }
+}

@@ -1,0 +1,371 @@
+//! Polls the [tasks](super::task) of a worker, charges them, cancels them, and times their waits.
+//!
+//! Invariant: a connection is in a task exactly while that task names it as its client. The memory of a task is
+//! charged to its connection, and without one to the worker. Each queue of the scheduler gets a budget of its own in
+//! each turn, so long commands delay neither woken clients nor new requests.
+
+use std::any::Any;
+use std::mem;
+use std::sync::Arc;
+
+use crate::connection::{BySession, ConnectionId};
+use crate::connections::Connections;
+use crate::net::output::Output;
+use crate::scheduler::commit::CommitState;
+use crate::scheduler::{Queue, TaskId};
+use crate::service::{LoopContext, Service, SessionState};
+use crate::task::{Cancellation, Host, Poll, Spawn, Task, TaskContext};
+use annulus_core::config::work;
+use annulus_core::message::trace::{Culprit, WaitReason};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
+use annulus_value::budget::Budget;
+
+/// The present wait of a task.
+struct Waiting {
+    reason: WaitReason,
+    since: Timestamp,
+    culprit: Option<Arc<Culprit>>,
+}
+
+/// A task, and what its worker knows of it.
+pub struct Running<S: Service> {
+    /// `None` while it is polled, and when it was dropped before its end.
+    task: Option<Box<dyn Task<S>>>,
+    /// The id of the session that has sent its request; `None` for work of the node itself.
+    session: Option<u64>,
+    /// The connection that waits for it.
+    client: Option<ConnectionId>,
+    is_silent: bool,
+    watches_connection: bool,
+    is_cancelled: bool,
+    /// The commit that was under way when it was cancelled.
+    commit: Option<Arc<CommitState>>,
+    /// The bytes that are charged to the worker, because it has no connection.
+    orphaned_bytes: usize,
+    waiting: Waiting,
+    message: Option<Box<dyn Any + Send>>,
+}
+
+impl<S: Service> Running<S> {
+    fn new(spawn: Spawn<S>, client: Option<ConnectionId>, reason: WaitReason, now: Timestamp) -> Self {
+        Self {
+            task: Some(spawn.task),
+            session: client.map(|client| client.session),
+            client,
+            is_silent: spawn.is_silent,
+            watches_connection: false,
+            is_cancelled: false,
+            commit: None,
+            orphaned_bytes: 0,
+            waiting: Waiting { reason, since: now, culprit: None },
+            message: None,
+        }
+    }
+
+    pub const fn client(&self) -> Option<ConnectionId> {
+        self.client
+    }
+
+    /// Whether a client has sent it.
+    pub const fn is_request(&self) -> bool {
+        self.session.is_some()
+    }
+
+    pub(crate) const fn is_silent(&self) -> bool {
+        self.is_silent
+    }
+
+    pub const fn reason(&self) -> WaitReason {
+        self.waiting.reason
+    }
+
+    pub fn uses_store(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| task.uses_store())
+    }
+
+    pub fn is_large(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| task.is_large())
+    }
+
+    /// Records the wait so far, and begins another.
+    fn end_wait(&mut self, engine: &mut S::Engine, reason: WaitReason, culprit: Option<Arc<Culprit>>) {
+        let ended = mem::replace(&mut self.waiting, Waiting { reason, since: engine.now(), culprit });
+        if let Some(session) = self.session.filter(|_| ended.since < engine.now()) {
+            engine.record_wait(session, ended.reason, ended.since..engine.now(), ended.culprit.as_deref());
+        }
+    }
+}
+
+impl<S: Service> Connections<S> {
+    /// Has a connection wait for the task that its request has become.
+    pub fn spawn_task(&mut self, engine: &S::Engine, slot: usize, spawn: Spawn<S>) -> TaskId {
+        let connection = &mut self.slab[slot];
+        connection.working_bytes = spawn.task.bytes();
+        let id =
+            self.tasks.spawn(Running::new(spawn, Some(connection.id(slot)), WaitReason::Turn, engine.now()));
+        assert!(!connection.session.waits(), "a connection that waits runs nothing");
+        connection.session.wait_for(id, WaitReason::Turn);
+        id
+    }
+
+    /// Has the next request of a connection wait in its input. The task is first polled when it is woken.
+    pub fn delay_request(
+        &mut self,
+        engine: &S::Engine,
+        slot: usize,
+        task: impl Task<S>,
+        reason: WaitReason,
+        culprit: Option<Arc<Culprit>>,
+    ) -> TaskId {
+        let connection = &mut self.slab[slot];
+        let mut running = Running::new(*Spawn::new(task), Some(connection.id(slot)), reason, engine.now());
+        running.waiting.culprit = culprit;
+        let id = self.tasks.insert(running);
+        assert!(!connection.session.waits(), "a connection that waits runs nothing");
+        connection.session.wait_for(id, reason);
+        id
+    }
+
+    /// Adds a task for which no client waits.
+    pub fn spawn_background(&mut self, engine: &S::Engine, task: impl Task<S>) {
+        self.tasks.spawn(Running::new(*Spawn::new(task), None, WaitReason::Turn, engine.now()));
+    }
+
+    /// The task with this id, if it has this type and is not being polled.
+    pub fn task<T: Task<S>>(&self, id: TaskId) -> Option<&T> {
+        (self.tasks.get(id)?.task.as_deref()? as &dyn Any).downcast_ref()
+    }
+
+    pub fn task_mut<T: Task<S>>(&mut self, id: TaskId) -> Option<&mut T> {
+        (self.tasks.get_mut(id)?.task.as_deref_mut()? as &mut dyn Any).downcast_mut()
+    }
+
+    pub(super) fn client_of(&self, id: TaskId) -> Option<ConnectionId> {
+        self.tasks.get(id)?.client
+    }
+
+    pub(super) fn watch_for_task(&mut self, id: TaskId) {
+        if let Some(running) = self.tasks.get_mut(id) {
+            running.watches_connection = true;
+        }
+    }
+
+    /// Wakes a task with the one message that it waits for, unless it has ended.
+    pub fn send_to_task(&mut self, id: TaskId, message: impl Any + Send) {
+        if let Some(running) = self.tasks.get_mut(id) {
+            running.message = Some(Box::new(message));
+            self.tasks.wake(id);
+        }
+    }
+
+    /// Wakes the task of a connection, if it watches that.
+    pub fn on_connection_event(&mut self, slot: usize) {
+        if let Some(id) = self.slab[slot].session.task()
+            && self.tasks.get(id).is_some_and(|running| running.watches_connection)
+        {
+            self.tasks.wake(id);
+        }
+    }
+
+    /// Polls the tasks of a queue, within a budget. New ones are all polled, because others may rely on what their
+    /// first poll registers; they do no long work when the budget is spent.
+    #[inline]
+    pub(super) fn run_tasks(&mut self, host: &mut Host<'_, S>, queue: Queue) {
+        if self.tasks.queued(queue) > 0 {
+            self.run_queue(host, queue);
+        }
+    }
+
+    #[inline(never)]
+    fn run_queue(&mut self, host: &mut Host<'_, S>, queue: Queue) {
+        let left = self.task_budgets[queue as usize].take().unwrap_or(Budget::new(work::STEPS));
+        let budget = mem::replace(host.engine.budget(), left);
+        S::before_tasks(self, host.engine);
+        for _ in 0..self.tasks.queued(queue) {
+            if host.engine.budget().is_spent() && !matches!(queue, Queue::New) {
+                break;
+            }
+            let Some(id) = self.tasks.pop(queue) else { break };
+            host.engine.budget().charge(work::STEPS_PER_POLL);
+            self.poll_task(host, id);
+        }
+        let left = mem::replace(host.engine.budget(), budget);
+        self.task_budgets[queue as usize] = Some(left).filter(|_| !self.tasks.is_empty());
+        S::after_tasks(host.engine);
+    }
+
+    /// Polls a task at once, unless it has ended. The service does that where the order of a turn's steps matters.
+    pub fn poll_task(&mut self, host: &mut Host<'_, S>, id: TaskId) {
+        let Some(running) = self.tasks.get_mut(id) else { return };
+        let Some(mut task) = running.task.take() else { return self.end_task(host.engine, id) };
+        let (message, was_cancelled) = (running.message.take(), running.is_cancelled);
+        let client = running.client;
+        let begun = host.engine.clock().glance();
+        let Host { engine, layout, registry } = host;
+        let mut context =
+            TaskContext::<S> { engine, layout, registry, connections: self, id, culprit: None, message };
+        let poll = task.poll(&mut context);
+        let culprit = context.culprit;
+        S::after_poll(self, engine, client, &*task, begun);
+        let Poll::Wait(reason) = poll else { return self.end_task(engine, id) };
+        let running = self.tasks.get_mut(id).expect("only its poll ends a task");
+        running.task = Some(task);
+        let is_other_culprit = running.waiting.culprit.as_ref().zip(culprit.as_ref());
+        if reason != running.waiting.reason
+            || is_other_culprit.is_some_and(|(old, new)| !Arc::ptr_eq(old, new))
+        {
+            running.end_wait(engine, reason, culprit);
+        } else if culprit.is_some() {
+            running.waiting.culprit = culprit;
+        }
+        // Its own poll may have closed its connection.
+        if running.is_cancelled && !was_cancelled {
+            self.cancel_task(engine, id);
+        }
+        self.charge_task(id);
+    }
+
+    /// Charges the memory of a task that waits, and drops one that is of no use without its connection.
+    fn charge_task(&mut self, id: TaskId) {
+        let Some(running) = self.tasks.get_mut(id) else { return };
+        let Some(task) = &running.task else { return };
+        let bytes = task.bytes();
+        if let Some(client) = running.client {
+            let connection = self.slab.client_mut(client).expect("a closed connection has left its task");
+            connection.session.wait_for(id, running.waiting.reason);
+            if mem::replace(&mut connection.working_bytes, bytes) != bytes {
+                self.charge(client.slot);
+            }
+        } else if running.is_request() && !task.outlives_connection() {
+            self.drop_task(id);
+        } else {
+            self.buffered_bytes =
+                self.buffered_bytes + bytes - mem::replace(&mut running.orphaned_bytes, bytes);
+        }
+    }
+
+    /// Frees a task before its end. Its next poll only records its wait.
+    fn drop_task(&mut self, id: TaskId) {
+        if let Some(running) = self.tasks.get_mut(id) {
+            running.task = None;
+            self.buffered_bytes -= mem::take(&mut running.orphaned_bytes);
+            self.tasks.wake(id);
+        }
+    }
+
+    /// Forgets a task. If it has not replied, its connection goes on with its next request, or is closed.
+    fn end_task(&mut self, engine: &mut S::Engine, id: TaskId) {
+        let client = self.release_connection(engine.now(), id);
+        let Some(mut running) = self.tasks.remove(id) else { return };
+        running.end_wait(engine, WaitReason::Turn, None);
+        self.buffered_bytes -= running.orphaned_bytes;
+        if let Some(client) = client {
+            if running.is_cancelled {
+                self.slab[client.slot].session.begin_closing();
+            }
+            self.queue(client.slot);
+        }
+    }
+
+    /// Has the connection of a task wait for that no longer, and returns it.
+    fn release_connection(&mut self, now: Timestamp, id: TaskId) -> Option<ConnectionId> {
+        let client = self.tasks.get_mut(id)?.client.take()?;
+        let connection = self.slab.client_mut(client).expect("a closed connection has left its task");
+        assert_eq!(connection.session.task(), Some(id), "the client of a task waits for it");
+        connection.session.resume();
+        connection.working_bytes = 0;
+        // A client that has waited was not idle.
+        connection.active_at = now;
+        Some(client)
+    }
+
+    pub(super) fn reply_for_task(
+        &mut self,
+        engine: &mut S::Engine,
+        id: TaskId,
+        write: impl FnOnce(&mut S::Engine, &mut S::Session, &mut Output),
+    ) {
+        let Some(client) = self.release_connection(engine.now(), id) else { return };
+        let is_silent = self.tasks.get(id).is_some_and(Running::is_silent);
+        let mut output = self.take_output(client.slot);
+        let connection = &mut self.slab[client.slot];
+        engine.set_peer(connection.peer);
+        if is_silent {
+            write(engine, &mut connection.session, &mut Output::default());
+        } else {
+            write(engine, &mut connection.session, &mut output);
+        }
+        S::after_late_reply(self, engine, client.slot);
+        self.send(engine, client.slot, output);
+        self.settle(engine, client.slot);
+    }
+
+    /// Takes a task away before its end, so that it can go on elsewhere. Its connection is ready again.
+    pub fn take_task(&mut self, now: Timestamp, id: TaskId) -> Option<Spawn<S>> {
+        self.release_connection(now, id);
+        let running = self.tasks.get_mut(id)?;
+        let spawn = Spawn { task: running.task.take()?, is_silent: running.is_silent };
+        self.drop_task(id);
+        Some(spawn)
+    }
+
+    /// Separates a connection from its task, if it has one. The task gives no reply, and goes on only if it must.
+    pub fn leave_task(&mut self, now: Timestamp, slot: usize) {
+        let Some(id) = self.slab[slot].session.task() else { return };
+        self.on_connection_event(slot);
+        self.release_connection(now, id);
+        self.charge(slot);
+        self.charge_task(id);
+    }
+
+    /// Lets a task begin nothing more. Returns `false` if a helper has begun its commit.
+    pub fn cancel_task(&mut self, engine: &S::Engine, id: TaskId) -> bool {
+        seeded_bug!(ClosedClientKeepsTask => return true);
+        let Some(running) = self.tasks.get_mut(id) else { return true };
+        running.is_cancelled = true;
+        let Some(task) = &mut running.task else { return true };
+        let client = running.client;
+        match task.cancel(engine) {
+            Cancellation::Committing(commit) => {
+                running.commit = Some(commit);
+                return false;
+            }
+            Cancellation::Continues if running.watches_connection => self.tasks.wake(id),
+            Cancellation::Continues => {}
+            cancellation @ (Cancellation::Dropped | Cancellation::Disarmed) => {
+                if matches!(cancellation, Cancellation::Dropped) {
+                    self.drop_task(id);
+                }
+                if let Some(client) = client {
+                    self.leave_task(engine.now(), client.slot);
+                    self.slab[client.slot].session.begin_closing();
+                    self.queue(client.slot);
+                }
+            }
+        }
+        true
+    }
+
+    /// Cancels all tasks that `chosen` accepts.
+    pub fn cancel_tasks(&mut self, engine: &S::Engine, chosen: impl Fn(&Running<S>) -> bool) {
+        let ids: Vec<TaskId> = self.tasks.iter().filter(|(_, it)| chosen(it)).map(|(id, _)| id).collect();
+        for id in ids {
+            self.cancel_task(engine, id);
+        }
+    }
+
+    /// Has a connection closed behind its replies, and cancels its task.
+    pub fn close_behind_replies(&mut self, engine: &S::Engine, slot: usize) {
+        self.slab[slot].session.begin_closing();
+        if let Some(id) = self.slab[slot].session.task() {
+            self.cancel_task(engine, id);
+        }
+        self.queue(slot);
+    }
+
+    /// The commits that helpers were making when their tasks were cancelled, and that are still under way.
+    pub fn cancelled_commits(&self) -> impl Iterator<Item = &Arc<CommitState>> {
+        self.tasks.iter().filter_map(|(_, running)| running.commit.as_ref()).filter(|it| it.is_under_way())
+    }
+}

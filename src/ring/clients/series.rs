@@ -1,0 +1,256 @@
+//! The commands, scripts and blocks that have joined the lane of a connection: they take effect in their order, and
+//! share programs.
+//!
+//! Invariant: a connection has one such program in progress. It is made of the next commands, and each of them gets its
+//! own reply. If a program of several commands has surely changed nothing, they run one by one, so that none fails
+//! because of another, or in smaller groups if it was only too slow. Reads need no program at a proposer if the local
+//! replica is up to date (`local_reads`).
+//!
+//! In a shared program, a command without words separates two commands. The evaluation reports the offset of each
+//! separator in the reply as an [`Effect::Command`], on whichever node it runs, and the reply is divided there. The
+//! commands of a block have no separator between them, and their replies then get the head of an array.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::clients::local_reads::LocalReads;
+use crate::coordinating::operations::Operations;
+use crate::operation::reply_to::ReplyTo;
+use annulus_command::CommandError;
+use annulus_core::config::program::{
+    SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN, SERIES_SCRIPTS_MAX, SLOW_GROUP_PARTS,
+};
+use annulus_core::invariant::{assert_invariants, first_violation};
+use annulus_core::message::failure::{Doubt, Failure};
+use annulus_core::message::peer::Rank;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::reply::array_head;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_program::evaluate::SLOW_GROUP;
+use annulus_program::{Effect, Microseconds, Outcome, Program, Setting};
+use annulus_store::Store;
+
+/// So many commands in a row with the same key, or the same replicas, are worth a round of their own.
+pub(super) const FEW_ALIKE: usize = SERIES_ACROSS_KEYS_MIN / 4;
+
+/// The result of a command.
+type Ran = Result<Outcome, CommandError>;
+
+/// A command of a series.
+pub(super) struct SeriesCommand {
+    /// The command as a program of its own. One that runs alone has given that away.
+    pub(super) program: Program,
+    pub(super) reply_to: ReplyTo,
+    /// Its stored key, if it names exactly one.
+    pub(super) key: Option<(KeyHash, Vec<u8>)>,
+    /// Whether it only reads, and is no script.
+    pub(super) reads: bool,
+    pub(super) is_script: bool,
+    /// The rank of the local cell that is being compared for it.
+    pub(super) rank: Option<Rank>,
+    /// Maximum number of commands in its program.
+    pub(super) group_max: usize,
+}
+
+impl SeriesCommand {
+    /// Its key, if it reads one and does nothing else.
+    pub(super) fn read_key(&self) -> Option<(&[u8], KeyHash)> {
+        self.key.as_ref().filter(|_| self.reads).map(|(hash, key)| (&key[..], *hash))
+    }
+}
+
+/// The commands of one connection, the oldest first.
+#[derive(Default)]
+pub(super) struct CommandSeries {
+    pub(super) commands: VecDeque<SeriesCommand>,
+    /// Number of those in progress.
+    pub(super) running: usize,
+    /// Number of those that are left to their proposers, because a local cell was not confirmed.
+    pub(super) unconfirmed: usize,
+    pub(super) local_reads: LocalReads,
+}
+
+impl CommandSeries {
+    /// Begins the next commands, and returns their program with the destination of the first reply. Its time is `now`,
+    /// because they may have waited long. They are a transaction if that saves at least `runs_min` programs.
+    fn begin_next(
+        &mut self,
+        runs_min: usize,
+        now: WallTime,
+        microseconds: &mut Microseconds,
+    ) -> Option<(Program, ReplyTo)> {
+        assert_invariants(first_violation!([(
+            self.running == 0,
+            "a connection has one program in progress"
+        )]));
+        let SeriesCommand { program: first, reply_to, key, group_max, .. } = self.commands.front()?;
+        seeded_bug!(ScriptKeepsEarlyTime => let now = first.setting.now);
+        // Those without exactly one key are transactions anyway.
+        let alike = self.commands.iter().take_while(|other| other.key == *key);
+        let next = || self.commands.iter().take(*group_max);
+        let mut changes_of_key = next().zip(next().skip(1)).filter(|(one, other)| one.key != other.key);
+        let spans_keys = self.commands.len() >= runs_min && changes_of_key.nth(runs_min - 2).is_some();
+        let wanted = if spans_keys { *group_max } else { alike.take(*group_max).count() };
+        // A program is judged by one revision of the user's rules, at one level, and is in the samples of monitors
+        // as a whole.
+        let (judged, mut scripts) = ((&first.user, first.setting.level, first.setting.lot), 0);
+        let fits = |other: &&SeriesCommand| {
+            let fits = (&other.program.user, other.program.setting.level, other.program.setting.lot)
+                == judged
+                && scripts < SERIES_SCRIPTS_MAX;
+            scripts += usize::from(fits && other.is_script);
+            fits
+        };
+        self.running = self.commands.iter().take(wanted).take_while(fits).count();
+        // The reads that follow a key which is busy may find theirs at rest.
+        self.unconfirmed = self.unconfirmed.saturating_sub(self.running) / 2;
+        let reply_to = *reply_to;
+        if self.running == 1 {
+            let mut only = std::mem::take(&mut self.commands[0].program);
+            microseconds.stamp(&mut only.setting, now, 1);
+            return Some((only, reply_to));
+        }
+        let mut all = Program { user: first.user.clone(), ..Program::default() };
+        for SeriesCommand { program, .. } in self.commands.iter().take(self.running) {
+            if !all.commands.is_empty() {
+                all.commands.push([]);
+            }
+            program.commands.iter().for_each(|command| all.commands.push(command.iter_from(0, 1)));
+            let durable = all.setting.durable || program.setting.durable;
+            all.setting = Setting { durable, is_block: false, ..program.setting };
+        }
+        microseconds.stamp(&mut all.setting, now, scripts as u16);
+        Some((all, reply_to))
+    }
+
+    /// Has the first commands run again, after their program has ended without effect. From another worker the `error`
+    /// arrives only as text.
+    fn divide(&mut self, commands: usize, error: &[u8]) {
+        let was_slow = error.trim_ascii_end().ends_with(SLOW_GROUP.to_string().as_bytes());
+        seeded_bug!(SlowSeriesRunsOneByOne => let was_slow = false);
+        let group_max = if was_slow { commands.div_ceil(SLOW_GROUP_PARTS) } else { 1 };
+        self.commands.iter_mut().take(commands).for_each(|command| command.group_max = group_max);
+    }
+
+    /// Passes the results of the commands in progress to `reply`, unless they must run again.
+    fn end(&mut self, result: Ran, mut reply: impl FnMut(ReplyTo, Ran)) {
+        let running = std::mem::take(&mut self.running);
+        assert_invariants(first_violation!([
+            (running > 0, "a result belongs to commands in progress"),
+            (running <= self.commands.len(), "a command stays in its series until it has its reply"),
+        ]));
+        let mut reply_to_next = |mut result: Ran| {
+            let SeriesCommand { program, reply_to, .. } = self.commands.pop_front()?;
+            if let (Ok(outcome), true) = (&mut result, program.setting.is_block) {
+                let mut head = Vec::new();
+                array_head(&mut head, program.commands.len());
+                outcome.reply.splice(..0, head);
+            }
+            reply(reply_to, result);
+            Some(())
+        };
+        match result {
+            _ if running == 1 => _ = reply_to_next(result),
+            Err(error) if error.kind() == ErrorKind::Unknown => {
+                (0..running).for_each(|_| _ = reply_to_next(Err(error.clone())));
+            }
+            Err(error) => self.divide(running, error.to_string().as_bytes()),
+            // A program that has exceeded a limit at its proposer has one reply, and reports no separators.
+            Ok(Outcome { effects, reply, .. }) if effects.is_empty() => self.divide(running, &reply),
+            Ok(Outcome { reply, mut effects, mut refusals, mut flushes, .. }) => {
+                seeded_bug!(SharedProgramRepeated => return self.divide(running, &[]));
+                let mut messages = effects.extract_if(.., |(_, it)| !matches!(it, Effect::Command)).collect();
+                let (mut start, mut ends) = (0, effects.iter().map(|(at, _)| *at).chain([reply.len()]));
+                for _ in 0..running {
+                    // The messages, refusals and flushes of all scripts go with the first reply.
+                    let (effects, refusals) = (std::mem::take(&mut messages), std::mem::take(&mut refusals));
+                    let flushes = std::mem::take(&mut flushes);
+                    let own = ends.next().and_then(|end| reply.get(std::mem::replace(&mut start, end)..end));
+                    let outcome = own.map(|it| Outcome {
+                        reply: it.into(),
+                        effects,
+                        refusals,
+                        flushes,
+                        ..Outcome::default()
+                    });
+                    reply_to_next(outcome.ok_or(Failure::Unknown(Doubt::Untold).into()));
+                }
+            }
+        }
+    }
+}
+
+/// The series of a worker's connections, by their sessions.
+#[derive(Default)]
+pub(super) struct AllSeries {
+    series: BTreeMap<u64, CommandSeries>,
+    /// The sessions whose next commands are to begin. That waits for the end of the turn, so that more can join them.
+    due: Vec<u64>,
+    microseconds: Microseconds,
+}
+
+impl AllSeries {
+    /// Whether the last command of a connection has not begun, and has the key with this hash.
+    pub(super) fn takes_along(&self, session: u64, hash: KeyHash) -> bool {
+        let waiting = self.series.get(&session).filter(|series| series.commands.len() > series.running);
+        waiting.and_then(|series| series.commands.back()?.key.as_ref()).is_some_and(|key| key.0 == hash)
+    }
+
+    /// Adds a command.
+    pub(super) fn add(&mut self, command: SeriesCommand) {
+        let series = self.series.entry(command.reply_to.client.session).or_insert_with(|| {
+            self.due.push(command.reply_to.client.session);
+            CommandSeries::default()
+        });
+        series.commands.push_back(command);
+    }
+
+    /// Whether [`begin_due`](Self::begin_due) has something to do.
+    #[inline]
+    pub(super) const fn is_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    /// Replies to the reads that were compared, and begins the next commands. Returns the programs among those.
+    pub(super) fn begin_due(
+        &mut self,
+        operations: &mut Operations,
+        store: &Store,
+        is_late: impl Fn() -> bool,
+    ) -> Vec<(Program, ReplyTo)> {
+        let mut compared = std::mem::take(&mut operations.outbox.compared);
+        for (session, place, agrees) in compared.drain(..) {
+            let series = self.series.get_mut(&session).expect("it waits for the comparison");
+            if series.note_compared(place, agrees) {
+                series.end_local_reads(operations, store, &is_late);
+                self.due.push(session);
+            }
+        }
+        operations.outbox.compared = compared;
+        let (mut programs, now) = (Vec::new(), WallTime(operations.outbox.turn.wall_ms));
+        // A transaction saves round trips, but takes three times the work. On a busy worker it must save more.
+        let runs_min = self.series.len().clamp(SERIES_ACROSS_KEYS_LEAST, SERIES_ACROSS_KEYS_MIN);
+        for session in self.due.drain(..) {
+            let series = self.series.get_mut(&session).expect("a series is due once");
+            if series.commands.is_empty() {
+                self.series.remove(&session);
+            } else if !series.begin_local_reads(session, operations, store) {
+                programs.extend(series.begin_next(runs_min, now, &mut self.microseconds));
+            }
+        }
+        programs
+    }
+
+    /// Passes the result of a program to `reply`, divided among its commands if it belongs to a series.
+    pub(super) fn end(&mut self, reply_to: ReplyTo, result: Ran, mut reply: impl FnMut(ReplyTo, Ran)) {
+        let Some(series) = self.series.get_mut(&reply_to.client.session) else {
+            return reply(reply_to, result);
+        };
+        series.end(result, reply);
+        if series.commands.is_empty() {
+            self.series.remove(&reply_to.client.session);
+        } else {
+            self.due.push(reply_to.client.session);
+        }
+    }
+}

@@ -1,7 +1,0 @@
-//! The work that no client asks for: recovery, anti-entropy, eviction, and the removal of expired fields.
-
-pub(super) mod anti_entropy;
-pub(super) mod cache;
-pub(crate) mod expired_fields;
-pub(super) mod recovery;
-pub(super) mod unresolved;

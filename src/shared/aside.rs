@@ -1,0 +1,206 @@
+//! Helpers: the threads that run large programs and wait for shards, while the workers go on with their other clients.
+//!
+//! Invariant: the jobs of a lane begin in their order, on at most a few more threads than there are workers, and a
+//! thread ends when no job waits. Each job belongs to a request that waits for it, which bounds their number.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+
+use crate::Shared;
+use crate::messages::ToWorker;
+use annulus_core::config::program::SPARE_HELPERS;
+use annulus_core::message::trace::Culprit;
+use annulus_machine::threads;
+use annulus_program::script::Interpreter;
+
+type Job = Box<dyn FnOnce(&Arc<Shared>) + Send>;
+
+#[derive(Default)]
+struct Jobs {
+    /// With their numbers, which rise.
+    waiting: VecDeque<(u64, Job)>,
+    last_number: u64,
+    threads: usize,
+}
+
+/// The kind of a job. Each kind has threads of its own, so that long scripts hold up no short request.
+#[derive(Clone, Copy)]
+pub enum Lane {
+    /// It may run until the time limit of programs.
+    Long,
+    /// It waits for shards, or its work is bounded by a number of keys.
+    Brief,
+}
+
+/// The helpers of a node.
+pub struct Helpers {
+    /// By their [`Lane`].
+    jobs: [Mutex<Jobs>; 2],
+    /// What earlier jobs have compiled. A helper that has waited for shards would otherwise compile under their locks.
+    interpreters: Mutex<Vec<Interpreter>>,
+    /// The large commands that hold their shards, or are about to.
+    committing: Mutex<Vec<Arc<Culprit>>>,
+    /// For each worker of a ring, whether it has yet to take the results of its jobs.
+    is_due: Box<[AtomicBool]>,
+}
+
+impl Helpers {
+    pub fn new(workers: usize) -> Self {
+        Self {
+            jobs: Default::default(),
+            interpreters: Mutex::default(),
+            committing: Mutex::default(),
+            is_due: (0..workers).map(|_| AtomicBool::new(false)).collect(),
+        }
+    }
+
+    pub fn take_interpreter(&self) -> Interpreter {
+        lock(&self.interpreters).pop().unwrap_or_default()
+    }
+
+    /// Keeps an interpreter for a later job, unless there are enough.
+    pub fn keep_interpreter(&self, interpreter: Interpreter) {
+        let mut kept = lock(&self.interpreters);
+        if kept.len() < SPARE_HELPERS {
+            kept.push(interpreter);
+        }
+    }
+
+    /// Names a large command as the cause of taken shards, until the result is dropped.
+    pub fn begin_commit<'h>(&'h self, command: &'h Arc<Culprit>) -> Committing<'h> {
+        lock(&self.committing).push(Arc::clone(command));
+        Committing { helpers: self, command }
+    }
+
+    /// The large command that holds shards, if exactly one does.
+    pub fn committing(&self) -> Option<Arc<Culprit>> {
+        if let [only] = &lock(&self.committing)[..] { Some(Arc::clone(only)) } else { None }
+    }
+
+    /// Whether a job of a ring's worker has ended since that has last asked.
+    pub fn take_due(&self, worker: usize) -> bool {
+        self.is_due[worker].swap(false, Ordering::AcqRel)
+    }
+}
+
+pub struct Committing<'h> {
+    helpers: &'h Helpers,
+    command: &'h Arc<Culprit>,
+}
+
+impl Drop for Committing<'_> {
+    fn drop(&mut self) {
+        lock(&self.helpers.committing).retain(|other| !Arc::ptr_eq(other, self.command));
+    }
+}
+
+/// The result of a job, and who waits for it.
+struct Slot<T> {
+    result: Option<T>,
+    waker: Option<Waker>,
+}
+
+/// A job that was given to a helper.
+pub struct Aside<T> {
+    slot: Arc<Mutex<Slot<T>>>,
+    lane: Lane,
+    number: u64,
+}
+
+impl<T> Aside<T> {
+    /// Its result, if it has ended.
+    pub fn take(&self) -> Option<T> {
+        lock(&self.slot).result.take()
+    }
+
+    /// The same, and otherwise has the waker called when it has.
+    pub fn poll(&self, waker: &Waker) -> Option<T> {
+        let mut slot = lock(&self.slot);
+        slot.waker = Some(waker.clone());
+        slot.result.take()
+    }
+
+    /// Drops the job unless a helper has begun it, and returns whether it has done so.
+    pub fn withdraw(&self, helpers: &Helpers) -> bool {
+        let mut jobs = lock(&helpers.jobs[self.lane as usize]);
+        let place = jobs.waiting.binary_search_by_key(&self.number, |(number, _)| *number);
+        let job = place.ok().and_then(|place| jobs.waiting.remove(place));
+        drop(jobs);
+        job.is_some()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    /// Has a helper run a job for an operation of a ring, and then tell the `worker`.
+    pub fn run_aside<T: Send + 'static>(
+        self: &Arc<Self>,
+        worker: usize,
+        job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
+    ) -> Aside<T> {
+        self.queue_job(Lane::Long, job, move |shared| {
+            if !shared.helpers.is_due[worker].swap(true, Ordering::AcqRel) {
+                // If the mailbox is full, the worker finds the flag in its next housekeeping.
+                let _ = shared.mailboxes[worker].send(ToWorker::Aside);
+            }
+        })
+    }
+
+    /// Has a helper of this lane run a job for a task.
+    pub fn run_in_lane<T: Send + 'static>(
+        self: &Arc<Self>,
+        lane: Lane,
+        job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
+    ) -> Aside<T> {
+        self.queue_job(lane, job, |_| {})
+    }
+
+    fn queue_job<T: Send + 'static>(
+        self: &Arc<Self>,
+        lane: Lane,
+        job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
+        then: impl FnOnce(&Self) + Send + 'static,
+    ) -> Aside<T> {
+        let slot = Arc::new(Mutex::new(Slot { result: None, waker: None }));
+        let mut jobs = lock(&self.helpers.jobs[lane as usize]);
+        jobs.last_number += 1;
+        let aside = Aside { slot: Arc::clone(&slot), lane, number: jobs.last_number };
+        let run = move |shared: &Arc<Self>| {
+            let result = Some(job(shared));
+            let earlier = std::mem::replace(&mut *lock(&slot), Slot { result, waker: None });
+            if let Some(waker) = earlier.waker {
+                waker.wake();
+            }
+            then(shared);
+        };
+        jobs.waiting.push_back((aside.number, Box::new(run)));
+        if jobs.threads < self.mailboxes.len() + SPARE_HELPERS {
+            jobs.threads += 1;
+            drop(jobs);
+            let shared = Arc::clone(self);
+            if let Err(error) = threads::spawn("helper", move || shared.help(lane)) {
+                tracing::warn!(%error, "no thread for a large command: it runs in the event loop");
+                self.help(lane);
+            }
+        }
+        aside
+    }
+
+    /// Runs jobs until none waits.
+    fn help(self: &Arc<Self>, lane: Lane) {
+        loop {
+            let mut jobs = lock(&self.helpers.jobs[lane as usize]);
+            let Some((_, job)) = jobs.waiting.pop_front() else {
+                jobs.threads -= 1;
+                return;
+            };
+            drop(jobs);
+            job(self);
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Where the time of requests has gone, which keys they use most, and whether the workers turn.
+
+pub(crate) mod culprits;
+pub(crate) mod frequent_keys;
+pub mod key_samples;
+pub mod slow_log;
+pub mod stalls;
+pub mod traces;
+pub mod turn_observer;
+pub mod turns;

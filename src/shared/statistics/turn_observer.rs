@@ -1,0 +1,50 @@
+//! Observes the turns of the workers, and publishes and logs which ones are stuck.
+//!
+//! Invariant: one thread does this: the thread `heartbeats` in a mirror, the control thread in a ring, and a thread of
+//! its own on a standalone node. `cluster::worker_watch` decides.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::Shared;
+use crate::statistics::turns::Turns;
+use annulus_cluster::worker_watch::WorkerWatch;
+use annulus_core::config::turn::WATCH_INTERVAL;
+use annulus_core::types::Timestamp;
+use annulus_machine::clock::Clock;
+use annulus_machine::threads;
+
+/// The state of the thread that observes the workers.
+#[derive(Default)]
+pub struct TurnObserver(Vec<WorkerWatch>);
+
+impl TurnObserver {
+    /// Renews the verdicts. It must be called at least once in each [`WATCH_INTERVAL`].
+    pub fn look(&mut self, shared: &Shared, now: Timestamp) {
+        let Turns { workers, locking_programs, .. } = &*shared.turns;
+        // The workers of a node that stops end one after another.
+        if shared.run.stopping.load(Ordering::Relaxed) {
+            return;
+        }
+        let may_sleep = locking_programs.load(Ordering::Relaxed) > 0;
+        let excuse = if may_sleep { shared.settings.program_time_max() } else { Duration::ZERO };
+        self.0.resize_with(workers.len(), WorkerWatch::default);
+        for (worker, (watch, turns)) in self.0.iter_mut().zip(workers).enumerate() {
+            let is_stuck = watch.judge(turns.count.load(Ordering::Relaxed), excuse, now);
+            match (turns.is_stuck.swap(is_stuck, Ordering::Relaxed), is_stuck) {
+                (false, true) => tracing::error!(worker, "a worker is stuck: its clients get no replies"),
+                (true, false) => tracing::info!(worker, "a worker that was stuck goes on"),
+                _ => {}
+            }
+        }
+    }
+
+    /// Observes the workers of a standalone node until it stops.
+    pub fn run(mut self, shared: &Shared, clock: Clock) {
+        shared.turns.thread.get_or_init(threads::current);
+        while !shared.run.stopping.load(Ordering::Relaxed) {
+            self.look(shared, clock.now());
+            threads::park_timeout(WATCH_INTERVAL);
+        }
+    }
+}

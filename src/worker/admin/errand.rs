@@ -1,0 +1,52 @@
+//! A command about a mirror that needs other members, or the topology log, in several steps.
+//!
+//! Invariant: this only holds data. The command chooses the steps, and `errands` takes them.
+
+use std::collections::VecDeque;
+
+use annulus_core::message::member::MemberQuestion;
+use annulus_core::message::topology::{ProtocolVersions, SharedSettings};
+use annulus_core::types::NodeNumber;
+use annulus_shared::Shared;
+use annulus_value::glob::Pattern;
+
+/// The command. Its reply is `OK` after the last step, unless a step has one.
+#[derive(Default, Debug)]
+pub(crate) struct Errand {
+    pub(crate) steps: VecDeque<ErrandStep>,
+    /// The patterns of a CONFIG GET.
+    pub(crate) patterns: Vec<Pattern>,
+    /// Whether that asks the primary for a follower's own client, and not the member of a client that was passed on.
+    pub(crate) asks_primary: bool,
+    /// The number that is the reply in the place of `OK`.
+    pub(crate) number: Option<i64>,
+    /// What the audit lines say of a CONFIG SET: its words, and if it is refused only its names.
+    pub(crate) audited: Option<(String, String)>,
+}
+
+/// A step, which begins when the one before it has succeeded.
+#[derive(Debug)]
+pub(crate) enum ErrandStep {
+    /// Ask these members, of which this node may be one.
+    Ask(Vec<NodeNumber>, MemberQuestion),
+    /// Put settings into the topology log.
+    Share(SharedSettings),
+}
+
+impl Errand {
+    /// An errand of one question.
+    pub(crate) fn asking(members: Vec<NodeNumber>, question: MemberQuestion) -> Self {
+        Self { steps: [ErrandStep::Ask(members, question)].into(), ..Self::default() }
+    }
+}
+
+/// The nodes of this node's mirror that can be asked now, including this one; `None` if it can ask no other.
+pub(crate) fn living_members(shared: &Shared) -> Option<Vec<NodeNumber>> {
+    let cluster = shared.mirror.as_ref().and(shared.cluster.as_ref())?;
+    let snapshot = cluster.snapshot();
+    let lives =
+        |node: &NodeNumber| *node == cluster.own.node || !snapshot.suspected_or_dead.contains_key(node);
+    // A node that starts may have outdated users.
+    let may_ask = snapshot.admitted && snapshot.topology.protocol >= ProtocolVersions::V25;
+    may_ask.then(|| snapshot.topology.nodes.keys().copied().filter(lives).collect())
+}

@@ -1,0 +1,161 @@
+//! Sends and receives a worker's notices about waiters: wake-ups, renewals, and that a waiter has left.
+//!
+//! Invariant: a notice for another worker goes through its mailbox, and one for another node through the stream of the
+//! link. If either has no room, the notice is dropped, and the next renewal makes up for it.
+
+use std::mem;
+
+use crate::blocking::task::{BlockedCommand, blocked_command};
+use crate::state::features::Connections;
+use crate::state::layout::{Layout, Tried};
+use annulus_core::config::blocking::{EXPIRY_INTERVAL, RENEWAL_INTERVAL, RENEWED_MAX};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Stamp, Version};
+use annulus_execute::engine::Engine;
+use annulus_program::transaction::step::Blob;
+use annulus_program::wait::{Unblocking, WaitedKey};
+use annulus_program::waiter::Waiter;
+use annulus_shared::messages::ToWorker;
+use annulus_shared::waiters::notices::Notice;
+
+/// Whether the command of this connection is a blocking one that only waits.
+pub(crate) fn is_blocked_at_rest(connections: &Connections, slot: usize) -> bool {
+    let command =
+        connections.slab[slot].session.readiness.task().and_then(|id| connections.task::<BlockedCommand>(id));
+    command.is_some_and(|command| command.wait.is_at_rest())
+}
+
+/// Wakes the blocking command of the session with this id.
+pub(super) fn wake_blocked(connections: &mut Connections, session: u64) {
+    if let Some(id) = connections.service.blocked.tasks.get(&session) {
+        connections.tasks.wake(*id);
+    }
+}
+
+pub(crate) fn wake_all_blocked(connections: &mut Connections) {
+    for id in connections.service.blocked.tasks.values() {
+        connections.tasks.wake(*id);
+    }
+}
+
+/// Carries out CLIENT UNBLOCK; returns whether the client is blocked on this worker.
+pub(crate) fn unblock(connections: &mut Connections, session: u64, unblocking: Unblocking) -> bool {
+    let Some(command) = blocked_command(connections, session).filter(|it| it.is_counted) else {
+        return false;
+    };
+    command.wait.unblock(unblocking);
+    wake_blocked(connections, session);
+    true
+}
+
+/// Passes the tries that have ended in a cluster to their commands.
+pub(super) fn conclude_tries(connections: &mut Connections, engine: &mut Engine, layout: &mut Layout) {
+    for Tried { session, since, looked_at, result } in layout.take_tried(engine) {
+        if let Some(command) =
+            blocked_command(connections, session).filter(|it| it.wait.waiter.since == since)
+        {
+            command.note(engine, looked_at, result);
+            wake_blocked(connections, session);
+        }
+    }
+}
+
+/// Handles the results of tries and the notices for this worker, and passes on those for others.
+#[cold]
+pub(crate) fn exchange_notices(connections: &mut Connections, engine: &mut Engine, layout: &mut Layout) {
+    conclude_tries(connections, engine, layout);
+    for (key, waiter) in mem::take(&mut connections.service.blocked.left) {
+        leave(engine, layout, &key, waiter);
+    }
+    let own = engine.own_destination();
+    while !engine.notices.is_empty() {
+        for (to @ (node, worker), batch) in engine.notices.take() {
+            if to == own {
+                Notice::all_in(&batch)
+                    .for_each(|notice| receive_notice(connections, engine, layout, &notice));
+            } else if node == own.0 {
+                let mailbox = engine.shared.mailboxes.get(usize::from(worker));
+                drop(mailbox.map(|mailbox| mailbox.send(ToWorker::Notices(batch))));
+            } else if let Some(stream) = engine.publishing.streams.get_mut(&node) {
+                stream.notify(batch);
+            }
+        }
+    }
+    if engine.keys().may_block() {
+        engine.shared.store.key_locks().wake_due();
+    }
+}
+
+fn receive_notice(connections: &mut Connections, engine: &mut Engine, layout: &Layout, notice: &Notice<'_>) {
+    let (own, shared) = (engine.own_destination(), &engine.shared);
+    let store = (&shared.store, engine.now, engine.clock.wall());
+    match *notice {
+        // Any worker of a node may get the wake-ups for all of them.
+        Notice::Wake { waiter, .. } if waiter.worker != own.1 => {
+            engine.notices.add((own.0, waiter.worker), notice);
+        }
+        Notice::Wake { key: Blob(key), waiter, version } => {
+            let Some(command) =
+                blocked_command(connections, waiter.session).filter(|it| it.wait.waiter == waiter)
+            else {
+                return leave(engine, layout, key, waiter);
+            };
+            command.wait.wake(key, version);
+            wake_blocked(connections, waiter.session);
+        }
+        Notice::Leave { key: Blob(key), waiter } => {
+            shared.waiters.leave((shared.store.hash(key), key), waiter, store, &mut engine.notices);
+        }
+        Notice::Renew { key: Blob(key), ref waiters } => {
+            shared.waiters.look((shared.store.hash(key), key), waiters, store, &mut engine.notices);
+        }
+    }
+}
+
+/// Renews the waiters of this worker when that is due. The first worker also removes those of the node's keys that
+/// were not renewed.
+pub(crate) fn renew_waiters(connections: &mut Connections, engine: &mut Engine, layout: &Layout) {
+    let (blocked, (own, worker)) = (&mut connections.service.blocked, engine.own_destination());
+    if worker == 0 && engine.now >= blocked.expiry_at {
+        blocked.expiry_at = engine.now.after(EXPIRY_INTERVAL);
+        engine.shared.waiters.expire(engine.now, &mut engine.notices);
+    }
+    if engine.now < blocked.renewal_at {
+        return;
+    }
+    seeded_bug!(WaitersNotRenewed => return);
+    blocked.renewal_at = engine.now.after(RENEWAL_INTERVAL);
+    // A waiter whose tries are refused must not keep the first place from those who can be served.
+    let commands =
+        connections.service.blocked.tasks.values().filter_map(|id| connections.task::<BlockedCommand>(*id));
+    let waits = commands.filter(|it| !it.is_passed_over).map(|it| &it.wait).filter(|wait| wait.can_try());
+    let mut all: Vec<(u64, &WaitedKey, &Waiter)> =
+        Vec::with_capacity(connections.service.blocked.tasks.len());
+    waits.for_each(|wait| all.extend(wait.registered().iter().map(|it| (it.hash.0, it, &wait.waiter))));
+    all.sort_unstable_by_key(|(hash, ..)| *hash);
+    let young_since = (engine.clock.wall().0 * 1000).saturating_sub(RENEWAL_INTERVAL.as_micros() as u64);
+    let latest = Version { stamp: Stamp(u64::MAX), ..Version::default() };
+    let keys = all.chunk_by(|one, next| one.0 == next.0 && one.1.key == next.1.key);
+    for alike in keys.flat_map(|alike| alike.chunks(RENEWED_MAX)) {
+        let WaitedKey { key, hash, .. } = alike[0].1;
+        let has_young = alike.iter().any(|(_, _, waiter)| waiter.since > young_since);
+        let proposer = if has_young { layout.proposer_of(*hash, own) } else { None };
+        for node in layout.keepers_of(*hash, &own) {
+            // Another replica may not know the waiters ahead of a young one yet, and would wake it out of turn.
+            let is_other = proposer.is_some_and(|proposer| proposer != *node);
+            let waiters = alike.iter().map(|(_, waited, waiter)| {
+                (**waiter, if is_other && waiter.since > young_since { latest } else { waited.seen })
+            });
+            let notice = Notice::Renew { key: Blob(key), waiters: waiters.collect() };
+            engine.notices.add((*node, worker), &notice);
+        }
+    }
+}
+
+/// Tells the proposer of a key that a waiter is gone. The other replicas forget it when its lease ends.
+pub(super) fn leave(engine: &mut Engine, layout: &Layout, key: &[u8], waiter: Waiter) {
+    let (own, worker) = engine.own_destination();
+    if let Some(node) = layout.proposer_of(engine.shared.store.hash(key), own) {
+        engine.notices.add((node, worker), &Notice::Leave { key: Blob(key), waiter });
+    }
+}

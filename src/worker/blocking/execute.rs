@@ -1,0 +1,122 @@
+//! The beginning of a blocking command, and its tries on a node with all keys.
+//!
+//! Invariant: a command that cannot be answered at once becomes a task, and is counted when it
+//! ends. In a cluster, that task makes its first try too, and so it does if that try cannot end at once.
+
+use std::sync::atomic::Ordering;
+
+use crate::blocking::task::BlockedCommand;
+use crate::local::attempt::Attempt;
+use crate::local::context::Context;
+use crate::state::layout::Layout;
+use annulus_command::CommandError;
+use annulus_command::blocking::Shape;
+use annulus_command::collections::refusal;
+use annulus_command::spec::{CommandId, entry};
+use annulus_command::words::Words;
+use annulus_core::config::blocking::WAITED_KEYS_MAX;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_execute::commit::{Manner, carry_out};
+use annulus_execute::engine::Engine;
+use annulus_execute::preparation::prepare_admitted;
+use annulus_execute::replies::count_error;
+use annulus_execute::stop::Stop;
+use annulus_program::wait::{Wait, WaitedKey};
+use annulus_program::waiter::Waiter;
+use annulus_program::{Outcome, Program};
+use annulus_shared::session::Session;
+use annulus_shared::session::transaction::Watches;
+
+/// Begins a command that can block.
+pub(crate) fn begin(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    shape: Shape,
+) -> Result<(), CommandError> {
+    let Context { engine, session, out, id, .. } = context;
+    let waiters = &engine.shared.waiters;
+    if waiters.waited_keys.load(Ordering::Relaxed) + shape.keys.len() > WAITED_KEYS_MAX {
+        return Err(refusal(format!(
+            "OVERLOADED the clients of a node may wait for at most {WAITED_KEYS_MAX} keys together: block on fewer \
+             keys, or through another node"
+        )));
+    }
+    let since = waiters.next_since(engine.clock.wall());
+    let mut wait = new_wait(engine, session, (*id, arguments), shape, since);
+    if engine.has_all_keys {
+        match try_here(engine, session, &mut wait)? {
+            Tried::Ended(outcome) if outcome.blocked.is_none() => {
+                count_error(engine, &outcome, id.0);
+                out.give(outcome.reply);
+                return Ok(());
+            }
+            Tried::Ended(outcome) => wait.note(0, Ok(outcome), engine.now),
+            Tried::Waits(_) => wait.take_back_try(),
+        }
+    }
+    engine.recorder.uncount(id.0);
+    let task = BlockedCommand::new(wait, engine.now);
+    context.spawn(task);
+    Ok(())
+}
+
+/// The wait of a command that has the rank `since`, before its first try.
+pub(super) fn new_wait(
+    engine: &Engine,
+    session: &Session,
+    (id, arguments): (CommandId, &Arguments<'_>),
+    shape: Shape,
+    since: u64,
+) -> Wait {
+    let (mut words, store) = (Words::default(), &engine.shared.store);
+    let stored = words.in_space(session.database(), entry(id), arguments);
+    let keys =
+        shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
+    let (node, worker) = engine.own_destination();
+    let waiter = Waiter { lane: shape.lane, since, node, worker, session: session.id };
+    Wait::new(id, arguments, shape, keys, waiter, engine.has_all_keys, engine.time.now())
+}
+
+/// The program of the try that is due. The caller checks the rules of the user.
+pub(crate) fn next_try(engine: &mut Engine, session: &Session, wait: &mut Wait) -> Program {
+    let mut program = wait.begin_try();
+    prepare_admitted(&mut program, engine, session, false);
+    program
+}
+
+/// What has become of a try on a node with all keys.
+pub(crate) enum Tried {
+    Ended(Outcome),
+    Waits(Box<Attempt>),
+}
+
+/// Makes the try that is due, on a node with all keys.
+pub(crate) fn try_here(
+    engine: &mut Engine,
+    session: &Session,
+    wait: &mut Wait,
+) -> Result<Tried, CommandError> {
+    wait.follow_wake_ups(|waiter, waited| engine.shared.waiters.rank((waited.hash, &waited.key), waiter));
+    let (mut program, mut outcome) = (next_try(engine, session, wait), Outcome::default());
+    match carry_out(engine, &mut program, None, Manner::Metered, &mut outcome) {
+        Ok(()) => Ok(Tried::Ended(outcome)),
+        Err(Stop::Failed(error)) => Err(error),
+        Err(Stop::Retry(obstacle)) => {
+            Ok(Tried::Waits(Box::new(Attempt::of_program(engine, program, Watches::new(), obstacle))))
+        }
+    }
+}
+
+/// Makes the try of a blocked client. Returns the index of the key that it has looked at, and its result; or `None`
+/// if [`Layout::take_tried`] will.
+pub(crate) fn make_try(
+    layout: &mut Layout,
+    engine: &mut Engine,
+    session: &Session,
+    wait: &mut Wait,
+) -> Option<(usize, Result<Tried, CommandError>)> {
+    let Layout::Ring(ring) = layout else { return Some((0, try_here(engine, session, wait))) };
+    let program = next_try(engine, session, wait);
+    let error = ring.begin_try(engine, wait.waiter, wait.looked_at(), program).err()?;
+    Some((wait.looked_at(), Err(error)))
+}

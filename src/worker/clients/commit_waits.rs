@@ -1,0 +1,81 @@
+//! Records the waits of replies for their commit: for the log, or for a mirror's followers.
+//!
+//! Invariant: a short wait is only counted, unless its connection is traced. A member is named only if its own answer
+//! has ended the wait, or was late.
+
+use crate::clients::trace::trace_step;
+use crate::state::features::Connections;
+use annulus_core::config::trace::LONG_WAIT_NS_MIN;
+use annulus_core::message::trace::{ConnectionStep, WaitReason};
+use annulus_core::types::{NodeNumber, Timestamp};
+use annulus_execute::engine::Engine;
+use annulus_execute::waits::Wait;
+use annulus_reactor::connection::ConnectionId;
+
+/// Records that the replies of a client have waited until this turn for the commit of a group.
+#[inline]
+pub(crate) fn record_commit_wait(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    group: u64,
+    since: Timestamp,
+) {
+    let waited_ns = engine.now.nanos_since(since);
+    if waited_ns >= LONG_WAIT_NS_MIN || connections.service.tracer.is_some() {
+        return attribute_commit_wait(connections, engine, client, group, since);
+    }
+    let reason = if engine.shared.commits_by_majority() { WaitReason::Replicas } else { WaitReason::Log };
+    engine.recorder.wait_times.add(reason, waited_ns, 1);
+}
+
+#[cold]
+fn attribute_commit_wait(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    group: u64,
+    since: Timestamp,
+) {
+    match engine.shared.mirror.as_ref().map(|mirror| mirror.last_of_majority.of(group)) {
+        Some(member) => record_wait_for_member(connections, engine, client, since, member),
+        None => record_held_replies(connections, engine, client, since, WaitReason::Log, None),
+    }
+}
+
+/// Records that the replies of a client have waited until this turn for a member of the mirror. The primary waits
+/// for itself if its own log is the last that a commit needs.
+pub(crate) fn record_wait_for_member(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    since: Timestamp,
+    member: Option<NodeNumber>,
+) {
+    if member == engine.shared.cluster.as_ref().map(|cluster| cluster.own.node) {
+        record_held_replies(connections, engine, client, since, WaitReason::Log, None);
+    } else {
+        record_held_replies(connections, engine, client, since, WaitReason::Replicas, member);
+    }
+}
+
+fn record_held_replies(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client: ConnectionId,
+    since: Timestamp,
+    reason: WaitReason,
+    member: Option<NodeNumber>,
+) {
+    let time = since..engine.now;
+    let waited_ns = time.end.nanos_since(since);
+    if connections.service.tracer.is_some() {
+        let disk_ns = if reason == WaitReason::Log { waited_ns } else { 0 };
+        trace_step(
+            connections,
+            client,
+            ConnectionStep::Waited { time: time.clone(), disk_ns, replica: member },
+        );
+    }
+    engine.add_wait(Wait { member, ..Wait::new(client.session, reason, time) });
+}

@@ -1,0 +1,129 @@
+//! Moves a connection to another worker, between two of its requests.
+//!
+//! Invariant: all its replies have left by then, and nothing of its worker refers to it. So its next request is like
+//! that of another client who has seen these replies. Before that runs, the new worker applies what it has applied to
+//! its own connections meanwhile.
+
+use std::sync::atomic::Ordering;
+
+use crate::clients::connection::{leave_features, new_connection};
+use crate::clients::killing::has_escaped_kill;
+use crate::state::features::{Connection, Connections};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_execute::engine::Engine;
+use annulus_link::trunk::Transport;
+use annulus_machine::sockets::Registry;
+use annulus_reactor::connection::{BySession, ConnectionId};
+use annulus_shared::clients::moves::Arrival;
+use annulus_shared::messages::ToWorker;
+use annulus_shared::session::binding::Binding;
+use annulus_shared::session::readiness::Readiness;
+use annulus_shared::session::transaction::Stage;
+
+/// Whether a connection has no state in this worker that outlasts its commands.
+pub(crate) fn may_move(connections: &Connections, slot: usize) -> bool {
+    let connection @ Connection { session, stream, .. } = &connections.slab[slot];
+    let listens = session.listens() || connections.service.tracking.is_recipient(slot);
+    seeded_bug!(ListenerMoves => let listens = false);
+    let ends = session.closing || connection.read_closed || connection.finished || connection.broken;
+    let has_socket =
+        stream.own().is_some_and(|it| !it.is_handshaking()) && connection.attachment.passage.is_none();
+    let is_stopped = session.binding() == Binding::Draining;
+    has_socket
+        && !listens
+        && !ends
+        && !is_stopped
+        && connection.half_closed_since.is_none()
+        && connections.service.tracer.is_none()
+}
+
+/// Passes a connection to another worker if it is between two requests. Returns whether it has left, or stays for
+/// good, which it also does when the time `is_over`.
+pub(crate) fn depart(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    registry: &Registry,
+    (client, to): (ConnectionId, usize),
+    is_over: bool,
+) -> bool {
+    let Some(connection) = connections.slab.client(client).filter(|it| it.half_closed_since.is_none()) else {
+        return true;
+    };
+    let (session, is_held) = (&connection.session, connection.unsaved > 0);
+    let is_answered = !is_held && connection.waiting_bytes() == 0;
+    seeded_bug!(ConnectionMovesWithHeldReplies => let is_answered = true);
+    let is_ready = matches!(session.readiness, Readiness::Ready) && session.stage() != Stage::Replying;
+    let stays = is_over || !may_move(connections, client.slot);
+    let shared = &engine.shared;
+    let take = || {
+        shared.mailboxes[to].send(ToWorker::Arrived).ok()?;
+        take_out(connections, engine, registry, (client.slot, to))
+    };
+    if !stays && is_answered && is_ready && shared.clients.moves.send(to, take) {
+        engine.recorder.totals.connections_moved += 1;
+        return true;
+    }
+    // A client that keeps writing would always have held replies, so its next requests wait for those to leave.
+    connections.slab[client.slot].readable = stays || !is_held;
+    if stays || !is_held {
+        connections.settle(engine, client.slot);
+    }
+    stays
+}
+
+fn take_out(
+    connections: &mut Connections,
+    engine: &Engine,
+    registry: &Registry,
+    (slot, to): (usize, usize),
+) -> Option<Arrival> {
+    let Transport::Socket(stream) = &mut connections.slab[slot].stream else { return None };
+    registry.deregister(stream.socket()).ok()?;
+    leave_features(connections, engine, slot);
+    let Connection { stream, peer, session, input, active_at, received_at, .. } = connections.remove(slot);
+    let (Transport::Socket(stream), loads) = (stream, &engine.shared.clients.loads) else { return None };
+    loads[to].fetch_add(1, Ordering::Relaxed);
+    loads[connections.index].fetch_sub(1, Ordering::Relaxed);
+    Some(Arrival {
+        stream,
+        peer,
+        session,
+        input,
+        active_at,
+        received_at,
+        applied: connections.service.passing.applied(),
+    })
+}
+
+/// Serves the connections that other workers have passed on.
+#[cold]
+pub(crate) fn take_arrivals(connections: &mut Connections, engine: &Engine) {
+    for arrival in engine.shared.clients.moves.take_arrivals(connections.index) {
+        let Arrival { stream, peer, session, input, active_at, received_at, applied } = arrival;
+        let new = new_connection(Transport::Socket(stream), peer, session, active_at);
+        let slot = connections.adopt(Connection { input, received_at, readable: true, ..new });
+        catch_up_on_roles(connections, engine, slot, applied);
+        seeded_bug!(MovedConnectionKeepsRules => continue);
+        connections.service.users.review_again();
+    }
+}
+
+/// Applies the roles and kills to a connection that its former worker had not
+/// [applied](crate::state::passage::Passing::applied) yet.
+pub(crate) fn catch_up_on_roles(
+    connections: &mut Connections,
+    engine: &Engine,
+    slot: usize,
+    (change, kill): (u64, u64),
+) {
+    let (passing, is_killed) =
+        (&connections.service.passing, has_escaped_kill(connections, engine, slot, kill));
+    let session = &mut connections.slab[slot].session;
+    session.closing |= is_killed || passing.closed_in > change && session.is_bound_to_primary();
+    match session.binding() {
+        _ if passing.change <= change => {}
+        Binding::Refused(_) => session.set_binding(Binding::Unbound),
+        Binding::Bound if !passing.serves() => session.set_binding(Binding::Draining),
+        _ => {}
+    }
+}

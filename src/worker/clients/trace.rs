@@ -1,0 +1,77 @@
+//! A worker's part of the trace: when it ran the requests of each connection, and which keys they used.
+//!
+//! Invariant: the connections are traced that were accepted while a client reads the trace. A worker without such a
+//! connection has no tracer, which costs two tests a turn and nothing a request. Records are published between turns.
+
+use std::time::Duration;
+
+use crate::state::features::{Connection, Connections};
+use crate::state::tracer::Tracer;
+use annulus_core::config::trace::PUBLISH_INTERVAL;
+use annulus_core::message::trace::ConnectionStep;
+use annulus_execute::engine::Engine;
+use annulus_reactor::connection::{BySession, ConnectionId};
+use annulus_reactor::net::tap::Tap;
+use annulus_ring::Finished;
+
+/// Whether a connection waits for a command on this node: one that takes several turns, a query, or a blocking one.
+pub(crate) fn has_unfinished(connection: &Connection) -> bool {
+    connection.session.readiness.waits()
+        && !connection.session.readiness.is_behind_commit()
+        && connection.attachment.pending_replies.as_ref().is_none_or(|pending| pending.is_empty())
+}
+
+/// Traces a connection that was just accepted.
+#[cold]
+pub(crate) fn begin_trace(connections: &mut Connections, engine: &Engine, slot: usize) {
+    let tracer = connections.service.tracer.get_or_insert_with(|| Box::new(Tracer::new(engine.time.now())));
+    let Connection { stream, session, peer, .. } = &mut connections.slab[slot];
+    let tap = Tap::new(session.id, engine.time, tracer.recording.clone());
+    tap.add(ConnectionStep::Opened { worker: connections.index, peer: *peer });
+    stream.set_tap(Some(tap));
+}
+
+/// Adds a step of a client, if it is still there and traced.
+pub(crate) fn trace_step(connections: &mut Connections, client: ConnectionId, step: ConnectionStep) {
+    let connection = connections.slab.client_mut(client);
+    if let Some(tap) = connection.and_then(|connection| connection.stream.tap()) {
+        tap.add(step);
+    }
+}
+
+/// Records for how long the operations that have ended waited for the disk and their replicas.
+#[cold]
+pub(crate) fn trace_replies(connections: &mut Connections, finished: &[Finished]) {
+    let waited = |Finished { reply_to, decided, .. }: &Finished| {
+        let (time, disk_ns) = (reply_to.begun..*decided, reply_to.disk_ns(*decided));
+        (reply_to.client, ConnectionStep::Waited { time, disk_ns, replica: reply_to.awaited })
+    };
+    // The requests of a pipeline mostly have the same times.
+    for alike in finished.chunk_by(|one, next| waited(one) == waited(next)) {
+        let (client, step) = waited(&alike[0]);
+        trace_step(connections, client, step);
+    }
+}
+
+/// Ends a turn, and the trace if nobody reads it. Returns the timeout for the next poll instead of `wanted`.
+#[cold]
+pub(crate) fn end_traced_turn(connections: &mut Connections, engine: &Engine, wanted: Duration) -> Duration {
+    let Some(mut tracer) = connections.service.tracer.take() else { return wanted };
+    let now = engine.time.now();
+    tracer.unfinished.retain(|_, &mut (client, since)| {
+        let goes_on = connections.slab.client(client).is_some_and(has_unfinished);
+        if !goes_on {
+            trace_step(connections, client, ConnectionStep::Ran(since..now));
+        }
+        goes_on
+    });
+    if now >= tracer.published_at.after(PUBLISH_INTERVAL) {
+        tracer.published_at = now;
+        tracer.recording.drain(|records| engine.shared.traces.publish(records));
+        if !engine.shared.traces.is_on() {
+            connections.slab.iter_mut().for_each(|(_, connection)| connection.stream.set_tap(None));
+            return wanted;
+        }
+    }
+    connections.service.tracer.insert(tracer).lookout.begin_poll(now, wanted)
+}

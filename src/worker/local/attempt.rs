@@ -1,0 +1,442 @@
+//! The further tries of a command on a node with all keys. This is the one place where a command waits for a shard,
+//! for a key lock or for a helper.
+//!
+//! Invariant: it holds no shard while it waits, and no request waits for ever. One that others have passed a few times
+//! locks its keys or goes ahead, and a helper sleeps in the queue of a shard that stays taken. A large program locks
+//! and claims its keys while a helper evaluates it, so other commands rarely outdate its result; after a few
+//! evaluations the helper runs it under the locks of its shards. The try of a woken client waits for no key lock.
+
+use std::mem;
+use std::sync::Arc;
+use std::task::Waker;
+
+use crate::local::continuation::Continuation;
+use annulus_command::CommandError;
+use annulus_core::config::program::{
+    EVALUATIONS_ASIDE_MAX, HELD_KEYS_MAX, SETBACKS_MAX, TRIES_ON_WORKER_MAX,
+};
+use annulus_core::config::work::{STEPS, STEPS_PER_TAKEN_SHARD};
+use annulus_core::message::trace::{Culprit, WaitReason};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_execute::commit::{Manner, carry_out};
+use annulus_execute::delegation::Delegated;
+use annulus_execute::engine::Engine;
+use annulus_execute::snapshot::{Claiming, Evaluated};
+use annulus_execute::stop::{Obstacle, Stop};
+use annulus_program::{Outcome, Program};
+use annulus_reactor::scheduler::commit::CommitState;
+use annulus_reactor::task::Cancellation;
+use annulus_shared::aside::Lane;
+use annulus_shared::found_store::FoundStore;
+use annulus_shared::session::transaction::Watches;
+use annulus_store::accessor::{Precedence, WouldBlock};
+use annulus_store::key_locks::{Label, Ticket};
+use annulus_value::budget::{Budget, Progress};
+
+/// The result of a try: the outcome of a program, or `None` if a continuation is not finished.
+type Tried = Result<Option<Outcome>, Stop>;
+
+/// What a command does.
+#[expect(clippy::large_enum_variant, reason = "it is kept in a box")]
+enum Work {
+    /// The claim is that of an evaluation which was outdated.
+    Program {
+        program: Program,
+        watches: Watches,
+        claiming: Option<Claiming>,
+    },
+    Continuation(Box<dyn Continuation>),
+}
+
+impl Work {
+    fn try_once(&mut self, engine: &mut Engine, manner: Manner<'_>, mut outcome: Outcome) -> Tried {
+        engine.read_clock();
+        match self {
+            Self::Program { program, watches, .. } => {
+                carry_out(engine, program, Some(watches), manner, &mut outcome).map(|()| Some(outcome))
+            }
+            Self::Continuation(work) => Ok((work.resume(engine)? == Progress::Done).then_some(outcome)),
+        }
+    }
+
+    /// Does what [`try_once`](Self::try_once) does, on a helper. A try that is cancelled meets an obstacle.
+    fn commit(&mut self, engine: &mut Engine, job: &Job, manner: Manner<'_>, outcome: Outcome) -> Tried {
+        let shared = Arc::clone(&engine.shared);
+        let _committing = job.command.as_ref().map(|command| shared.helpers.begin_commit(command));
+        let has_ended = |tried: &Tried| matches!(tried, Ok(Some(_)) | Err(Stop::Failed(_)));
+        job.commit.run(|| self.try_once(engine, manner, outcome), has_ended).unwrap_or(Err(Stop::LARGE))
+    }
+
+    /// Evaluates a large program without locks, and stores its result. If that is outdated and it `is_last`, the
+    /// program runs under the locks.
+    fn evaluate(&mut self, engine: &mut Engine, job: &Job, is_last: bool) -> Tried {
+        let Self::Program { program, claiming, .. } = self else {
+            unreachable!("only programs are evaluated")
+        };
+        let (evaluated, outcome) = Evaluated::of(program, claiming.take(), &engine.shared, engine.time);
+        let tried = self.commit(engine, job, Manner::Evaluated(&evaluated), outcome);
+        let Evaluated { claiming: outdated, hashes, .. } = evaluated;
+        match (tried, &mut *self) {
+            (Err(Stop::Retry(_)), _) if is_last => {
+                let manner = Manner::Whole { locks_all: hashes.is_none() };
+                let turns = Arc::clone(&engine.shared.turns);
+                turns.excusing(|| self.commit(engine, job, manner, Outcome::default()))
+            }
+            (tried @ Err(Stop::Retry(_)), Self::Program { claiming, .. }) => {
+                *claiming = Some(outdated);
+                tried
+            }
+            (tried, _) => tried,
+        }
+    }
+
+    fn held_bytes(&self) -> usize {
+        match self {
+            Self::Program { program, .. } => program.commands.bytes(),
+            Self::Continuation(work) => work.held_bytes(),
+        }
+    }
+
+    fn is_woken_try(&self) -> bool {
+        matches!(self, Self::Program { program, .. } if program.is_woken_try())
+    }
+}
+
+/// What a helper knows of the attempt whose work it has.
+struct Job {
+    commit: Arc<CommitState>,
+    /// The command, if it is large, so that others may wait for its shards.
+    command: Option<Arc<Culprit>>,
+}
+
+enum State {
+    /// Its last try has met this obstacle, or has only used up its budget.
+    OnWorker(Box<Work>, Option<Obstacle>),
+    /// The reason says whether the helper works, or only waits for a shard.
+    OnHelper(Delegated<(Box<Work>, Tried)>, WaitReason),
+    Ended,
+}
+
+/// How a poll of an attempt has ended.
+pub(crate) enum Step {
+    /// A program has this outcome, or the continuation is finished.
+    Ended(Result<Outcome, CommandError>, Option<Box<dyn Continuation>>),
+    /// It was cancelled, and its last try has done nothing.
+    Cancelled,
+    /// Its waker will be called. A large command may be the cause.
+    Sleeps(WaitReason, Option<Arc<Culprit>>),
+    /// It goes on in the next turn.
+    Yields(WaitReason, Option<Arc<Culprit>>),
+}
+
+/// Names the command of an attempt for those who wait for it.
+pub(crate) type Describe<'d> = &'d dyn Fn(&Engine) -> Option<Culprit>;
+
+/// A command whose first try has not ended it.
+pub(crate) struct Attempt {
+    state: State,
+    /// Its place at the key locks, from the first one that it meets.
+    ticket: Option<Ticket>,
+    commit: Arc<CommitState>,
+    store: FoundStore,
+    /// How often a helper has evaluated it, how often others have passed it, and how often a shard was taken.
+    evaluations: u32,
+    setbacks: u32,
+    tries: u32,
+    goes_ahead: bool,
+    /// Whether it has used this turn already.
+    yields: bool,
+    held_bytes: usize,
+    is_single_step: bool,
+    /// Whether it has been too much work for its worker, and its command as the culprit of others' waits.
+    is_large: bool,
+    command: Option<Arc<Culprit>>,
+    /// How long it has run, on any thread.
+    pub(crate) spent_ns: u64,
+}
+
+impl Attempt {
+    /// A program that [`carry_out`] has just left undone.
+    #[cold]
+    pub(crate) fn of_program(
+        engine: &Engine,
+        program: Program,
+        watches: Watches,
+        obstacle: Obstacle,
+    ) -> Self {
+        Self::new(engine, Work::Program { program, watches, claiming: None }, Some(obstacle))
+    }
+
+    /// A command that has just met an obstacle, or has used up the budget of its turn.
+    #[cold]
+    pub(crate) fn of(engine: &Engine, work: Box<dyn Continuation>, obstacle: Option<Obstacle>) -> Self {
+        Self::new(engine, Work::Continuation(work), obstacle)
+    }
+
+    fn new(engine: &Engine, work: Work, obstacle: Option<Obstacle>) -> Self {
+        let mut attempt = Self {
+            state: State::Ended,
+            ticket: None,
+            commit: Arc::default(),
+            store: FoundStore::of(&engine.shared),
+            evaluations: 0,
+            setbacks: 0,
+            tries: 0,
+            goes_ahead: false,
+            yields: false,
+            held_bytes: 0,
+            is_single_step: !matches!(&work, Work::Continuation(work) if !work.is_single_step()),
+            is_large: false,
+            command: None,
+            spent_ns: 0,
+        };
+        attempt.keep(engine, Box::new(work), obstacle);
+        // A shard is often free again by the end of the turn.
+        attempt.yields = obstacle.is_none();
+        attempt
+    }
+
+    /// Takes back a continuation that has not been polled, and the obstacle that it has met.
+    pub(crate) fn into_continuation(mut self) -> Option<(Box<dyn Continuation>, Option<Obstacle>)> {
+        let State::OnWorker(work, obstacle) = mem::replace(&mut self.state, State::Ended) else {
+            return None;
+        };
+        if let Work::Continuation(work) = *work { Some((work, obstacle)) } else { None }
+    }
+
+    /// Bytes of memory that it takes while it waits.
+    pub(crate) const fn held_bytes(&self) -> usize {
+        size_of::<Self>() + size_of::<Work>() + self.held_bytes
+    }
+
+    pub(crate) const fn is_large(&self) -> bool {
+        self.is_large
+    }
+
+    /// Whether it takes effect in one step, as programs do.
+    pub(crate) const fn is_single_step(&self) -> bool {
+        self.is_single_step
+    }
+
+    /// Whether it may still have an effect or a result.
+    pub(crate) fn is_armed(&self) -> bool {
+        !self.commit.is_cancelled() || !self.commit.cancel()
+    }
+
+    /// Has it make no further try, and releases its keys.
+    pub(crate) fn cancel(&mut self, engine: &Engine) -> Cancellation {
+        if !self.commit.cancel() {
+            return Cancellation::Committing(Arc::clone(&self.commit));
+        }
+        self.ticket = None;
+        if matches!(&self.state, State::OnHelper(job, _) if !job.withdraw(&engine.shared)) {
+            return Cancellation::Disarmed;
+        }
+        self.state = State::Ended;
+        self.held_bytes = 0;
+        Cancellation::Dropped
+    }
+
+    /// Goes on as far as it can.
+    pub(crate) fn poll(&mut self, engine: &mut Engine, waker: &Waker, describe: Describe<'_>) -> Step {
+        loop {
+            let (work, tried) = match mem::replace(&mut self.state, State::Ended) {
+                State::OnHelper(job, reason) => {
+                    let Some((ended, spent_ns)) = job.poll(engine, waker) else {
+                        self.state = State::OnHelper(job, reason);
+                        return Step::Sleeps(reason, self.culprit(engine, reason, None));
+                    };
+                    self.spent_ns += spent_ns;
+                    ended
+                }
+                State::Ended => return Step::Cancelled,
+                State::OnWorker(..) if self.commit.is_cancelled() => return Step::Cancelled,
+                State::OnWorker(mut work, obstacle) => {
+                    if let Some(step) = self.wait(engine, &work, obstacle, waker, describe) {
+                        self.state = State::OnWorker(work, obstacle);
+                        return step;
+                    }
+                    if obstacle == Some(Obstacle::Large) || self.tries > TRIES_ON_WORKER_MAX {
+                        self.delegate(engine, work, obstacle == Some(Obstacle::Large));
+                        continue;
+                    }
+                    let tried = self.try_here(engine, &mut work);
+                    (work, tried)
+                }
+            };
+            let result = match tried {
+                Ok(Some(outcome)) => Ok(outcome),
+                Err(Stop::Failed(error)) => Err(error),
+                Ok(None) => {
+                    self.keep(engine, work, None);
+                    continue;
+                }
+                Err(Stop::Retry(obstacle)) => {
+                    self.keep(engine, work, Some(obstacle));
+                    continue;
+                }
+            };
+            self.ticket = None;
+            let finished = if let Work::Continuation(work) = *work { Some(work) } else { None };
+            return Step::Ended(self.store.check(&engine.shared).and(result), finished);
+        }
+    }
+
+    /// Keeps the work after a try that has not ended it. It queues for the keys that this try has used.
+    fn keep(&mut self, engine: &Engine, work: Box<Work>, obstacle: Option<Obstacle>) {
+        self.held_bytes = work.held_bytes();
+        self.yields = obstacle.is_none_or(|obstacle| obstacle == Obstacle::SHARD);
+        let used = match (&*work, obstacle, &engine.workbench.hashes[..]) {
+            (Work::Program { .. }, _, hashes) => hashes,
+            (_, Some(Obstacle::WouldBlock(cause)), hashes)
+                if cause.key().is_some_and(|it| hashes.contains(&it)) =>
+            {
+                hashes
+            }
+            _ => &[],
+        };
+        let used = used[used.len().saturating_sub(HELD_KEYS_MAX)..].iter().copied();
+        let new_ticket = || Ticket::new(&engine.shared.store);
+        match (obstacle, &*work) {
+            _ if self.commit.is_cancelled() => {}
+            // What it has earned by waiting was for the step that it has now taken.
+            (None, _) => (self.ticket, self.tries, self.setbacks, self.goes_ahead) = (None, 0, 0, false),
+            (Some(Obstacle::SHARD), _) => self.tries += 1,
+            (Some(Obstacle::Large), Work::Continuation(_) | Work::Program { claiming: Some(_), .. }) => {}
+            (Some(Obstacle::Large), _) => self.ticket.get_or_insert_with(new_ticket).join(used),
+            (Some(Obstacle::WouldBlock(cause)), _) => {
+                let ticket = self.ticket.get_or_insert_with(new_ticket);
+                ticket.join(used.chain(cause.key()));
+                if cause == WouldBlock::AnyWoken {
+                    ticket.lock_keyspace();
+                }
+            }
+        }
+        // An evaluation that has kept its claim is repeated as soon as it has its keys.
+        let is_outdated = matches!(&*work, Work::Program { claiming: Some(_), .. });
+        self.state = State::OnWorker(work, if is_outdated { Some(Obstacle::Large) } else { obstacle });
+    }
+
+    /// How it waits before its next try, if it must.
+    fn wait(
+        &mut self,
+        engine: &Engine,
+        work: &Work,
+        obstacle: Option<Obstacle>,
+        waker: &Waker,
+        describe: Describe<'_>,
+    ) -> Option<Step> {
+        let mut cause = None;
+        let sleeps = match obstacle {
+            None | Some(Obstacle::SHARD) => false,
+            Some(Obstacle::Large) => {
+                if !mem::replace(&mut self.is_large, true) {
+                    self.command = describe(engine).map(Arc::new);
+                }
+                !self.has_keys(work, waker)
+            }
+            Some(Obstacle::WouldBlock(blocked)) => {
+                self.is_still_blocked(engine, *cause.insert(blocked), waker)
+            }
+        };
+        if sleeps {
+            return Some(Step::Sleeps(WaitReason::Key, self.culprit(engine, WaitReason::Key, cause)));
+        }
+        let yields =
+            mem::take(&mut self.yields) || obstacle != Some(Obstacle::Large) && engine.budget.is_spent();
+        let reason = if obstacle == Some(Obstacle::SHARD) { WaitReason::Shard } else { WaitReason::Turn };
+        yields.then(|| Step::Yields(reason, self.culprit(engine, reason, None)))
+    }
+
+    /// Whether a large command has locked its keys, or needs not.
+    fn has_keys(&mut self, work: &Work, waker: &Waker) -> bool {
+        let (Work::Program { claiming, .. }, Some(ticket)) = (work, &mut self.ticket) else { return true };
+        if self.evaluations == 0 {
+            // Pushes would otherwise wait for a whole evaluation, although that usually succeeds beside them.
+            ticket.unlock_keyspace();
+        }
+        let has_locked = ticket.lock_keys(self.command.clone().map(|it| it as Label), waker);
+        // Others wait for its claim, and some of them are before it in the queues.
+        work.is_woken_try() || claiming.is_some() || has_locked && !ticket.sleep_on_wake_locks(waker)
+    }
+
+    /// Whether the cause of its last try lasts. Each poll finds that later requests have passed it.
+    fn is_still_blocked(&mut self, engine: &Engine, cause: WouldBlock, waker: &Waker) -> bool {
+        let ticket = self.ticket.as_mut().expect("it has joined the queue");
+        // The order of tickets bounds the waits for other tickets.
+        self.setbacks += u32::from(!matches!(cause, WouldBlock::Owned(_) | WouldBlock::Keyspace));
+        let is_passed = self.setbacks > SETBACKS_MAX;
+        seeded_bug!(PassedRequestWaitsOn => let is_passed = false);
+        match cause {
+            // Its lock keeps further pushes from waking clients at its keys.
+            WouldBlock::Woken(_) if is_passed => _ = ticket.lock_keys(None, waker),
+            WouldBlock::Claim(_) => self.goes_ahead |= is_passed,
+            _ => {}
+        }
+        let sleeps = ticket.sleep_on(&engine.shared.store, cause, waker);
+        // Only later commands about all keys are left.
+        self.goes_ahead |= cause == WouldBlock::Keyspace && !sleeps && engine.keys().check_wake_up().is_err();
+        sleeps
+    }
+
+    fn culprit(
+        &self,
+        engine: &Engine,
+        reason: WaitReason,
+        cause: Option<WouldBlock>,
+    ) -> Option<Arc<Culprit>> {
+        match reason {
+            WaitReason::Helper => self.command.clone(),
+            WaitReason::Shard => engine.shared.helpers.committing(),
+            WaitReason::Key => self.ticket.as_ref()?.culprit(cause)?.downcast().ok(),
+            _ => None,
+        }
+    }
+
+    fn precedence(&self) -> Precedence {
+        let goes_ahead = self.goes_ahead || self.ticket.as_ref().is_some_and(Ticket::has_lock);
+        if goes_ahead { Precedence::Ahead } else { Precedence::Normal }
+    }
+
+    fn try_here(&mut self, engine: &mut Engine, work: &mut Work) -> Tried {
+        let begun = engine.time.now();
+        engine.precedence = self.precedence();
+        let tried = work.try_once(engine, Manner::Metered, Outcome::default());
+        engine.precedence = Precedence::Normal;
+        self.spent_ns += engine.time.now().nanos_since(begun);
+        if matches!(tried, Err(Stop::Retry(_))) {
+            engine.budget.charge(STEPS_PER_TAKEN_SHARD);
+        }
+        tried
+    }
+
+    /// Has a helper make the next try, because that `is_large`, or because its shard stays taken.
+    fn delegate(&mut self, engine: &Engine, mut work: Box<Work>, is_large: bool) {
+        let evaluates = is_large && matches!(*work, Work::Program { .. });
+        self.evaluations += u32::from(evaluates);
+        let is_last = self.evaluations >= EVALUATIONS_ASIDE_MAX;
+        let precedence = if evaluates { Precedence::Ahead } else { self.precedence() };
+        let job =
+            Job { commit: Arc::clone(&self.commit), command: self.command.clone().filter(|_| is_large) };
+        let delegated = engine.delegate(if evaluates { Lane::Long } else { Lane::Brief }, move |engine| {
+            engine.precedence = precedence;
+            if matches!(*work, Work::Continuation(_)) {
+                // It returns to its worker after a while, where it can be cancelled.
+                engine.budget = Budget::new(STEPS);
+            }
+            let tried = match evaluates {
+                true => work.evaluate(engine, &job, is_last),
+                false => work.commit(engine, &job, Manner::Metered, Outcome::default()),
+            };
+            (work, tried)
+        });
+        self.state =
+            State::OnHelper(delegated, if is_large { WaitReason::Helper } else { WaitReason::Shard });
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.commit.cancel();
+    }
+}

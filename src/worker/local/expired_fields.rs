@@ -1,0 +1,93 @@
+//! Removes expired fields on a standalone node, and on the primary of a mirror.
+//!
+//! Invariant: a removal is a program like that of a client, so it gets a version, is logged, and reaches followers,
+//! watches and tracking clients in the same way. One that fails is made again when the next sweep finds its hash.
+
+use std::sync::{Arc, Weak};
+
+use crate::local::attempt::Attempt;
+use crate::local::command_task::poll_attempt;
+use crate::state::features::{Features, TaskContext};
+use annulus_core::config::turn::SWEEP_SLOTS;
+use annulus_core::types::KeyHash;
+use annulus_execute::commit::{Manner, carry_out};
+use annulus_execute::engine::Engine;
+use annulus_execute::stop::Stop;
+use annulus_program::{Outcome, Program};
+use annulus_reactor::task::{Cancellation, Poll, Task};
+use annulus_shared::session::transaction::Watches;
+use annulus_store::expired_fields::{DueHash, DueHashes, Expiring};
+use annulus_store::{Patience, Sweeper};
+
+/// Maximum number of a worker's removals that have become tasks.
+const TASKS_MAX: usize = 16;
+
+/// The task of a removal that could not end at once.
+pub(crate) struct Removal {
+    attempt: Attempt,
+    /// It tells the sweep that the removal lasts.
+    _lasts: Arc<()>,
+}
+
+impl Task<Features> for Removal {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        // Background work does not spin on a shard.
+        let patience = std::mem::replace(&mut context.engine.patience, Patience::Skips);
+        let polled = poll_attempt(context, &mut self.attempt, || None);
+        context.engine.patience = patience;
+        polled.err().unwrap_or(Poll::Done)
+    }
+
+    fn cancel(&mut self, engine: &Engine) -> Cancellation {
+        self.attempt.cancel(engine)
+    }
+
+    fn uses_store(&self) -> bool {
+        self.attempt.is_armed()
+    }
+}
+
+/// The removals that could not end at once.
+#[derive(Default)]
+pub(crate) struct LocalRemovals {
+    /// The hashes of their keys.
+    under_way: Vec<(KeyHash, Weak<()>)>,
+    /// Those that their worker has yet to spawn.
+    pub(crate) new_tasks: Vec<Removal>,
+}
+
+impl LocalRemovals {
+    /// Makes the removals for the sweeper's next shards. The result has the hashes for which that has succeeded.
+    pub(crate) fn step(&mut self, engine: &mut Engine, sweeper: &mut Sweeper) -> DueHashes {
+        self.under_way.retain(|(_, lasts)| lasts.strong_count() > 0);
+        let is_wanted = |hash| self.under_way.iter().all(|(other, _)| *other != hash);
+        let (store, now) = (&engine.shared.store, engine.clock.wall());
+        let mut due = store.find_expired(Expiring::Fields, sweeper, now, SWEEP_SLOTS, is_wanted);
+        self.remove_found(engine, &mut due.found);
+        due
+    }
+
+    /// Makes the removals for these hashes, and keeps those for which that has succeeded.
+    pub(crate) fn remove_found(&mut self, engine: &mut Engine, found: &mut Vec<DueHash>) {
+        found.retain(|due| {
+            self.under_way.iter().all(|(hash, _)| *hash != due.hash) && self.remove(engine, due)
+        });
+        engine.ends_turn = false;
+    }
+
+    fn remove(&mut self, engine: &mut Engine, due: &DueHash) -> bool {
+        let (mut program, mut outcome) =
+            (Program::removing_expired_fields(&due.key, engine.clock.wall()), Outcome::default());
+        match carry_out(engine, &mut program, None, Manner::Metered, &mut outcome) {
+            Ok(()) => return !outcome.reply.starts_with(b"-"),
+            Err(Stop::Retry(obstacle)) if self.under_way.len() < TASKS_MAX => {
+                let lasts = Arc::new(());
+                self.under_way.push((due.hash, Arc::downgrade(&lasts)));
+                let attempt = Attempt::of_program(engine, program, Watches::new(), obstacle);
+                self.new_tasks.push(Removal { attempt, _lasts: lasts });
+            }
+            Err(_) => {}
+        }
+        false
+    }
+}

@@ -1,0 +1,211 @@
+//! Commands that do the same with each of several keys, on a node with all keys.
+//!
+//! Invariant: such a command is one step, and its changes are in one group of the commit log. It changes its keys under
+//! the locks of all their shards. It reads them without locks, and twice, unless they keep changing. Only one with more
+//! than [`work::KEYS_AT_ONCE_MAX`] keys takes many steps. If that fails half way, the error says how many keys were
+//! done. A helper runs a command with many keys or bytes.
+
+use std::mem;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::local::context::LocalContext;
+use annulus_command::{CommandError, Dialect, PerKey};
+use annulus_core::config::retired::UNLOCKED_TRIES;
+use annulus_core::config::turn::KEYS_AHEAD;
+use annulus_core::config::work;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{KeyHash, WallTime};
+use annulus_execute::engine::Engine;
+use annulus_execute::reads;
+use annulus_execute::stop::{Obstacle, Stop};
+use annulus_machine::threads;
+use annulus_reactor::net::output::{Mark, Output};
+use annulus_store::accessor::{Precedence, Reader};
+use annulus_store::{LiveCell, Need, Shareable, Store};
+use annulus_value::mutation::Mutation;
+
+/// How long a helper sleeps before it looks again at a key that a woken client has locked.
+const WOKEN_KEY_PAUSE: Duration = Duration::from_micros(200);
+
+/// Writes the values of MGET, or counts keys.
+struct Found<'a> {
+    store: &'a Store,
+    out: &'a mut Output,
+    mark: Mark,
+    /// The protocol of the values, if they are wanted.
+    dialect: Option<Dialect>,
+    bytes_max: usize,
+    hits: u64,
+}
+
+impl Reader for Found<'_> {
+    #[inline(always)]
+    fn read(&mut self, cell: Option<LiveCell<'_>>) -> bool {
+        self.hits += u64::from(cell.is_some());
+        let Some(dialect) = self.dialect else { return true };
+        reads::answer_value(self.out, dialect, cell, false);
+        self.out.waiting_bytes() <= self.bytes_max
+    }
+
+    fn restart(&mut self) {
+        self.out.rewind(self.mark);
+        self.hits = 0;
+    }
+
+    fn now(&self) -> WallTime {
+        self.store.time()
+    }
+}
+
+/// The operation and its progress.
+struct Act {
+    each: PerKey,
+    dialect: Dialect,
+    /// Number of existing keys, if they are counted.
+    count: i64,
+}
+
+impl Act {
+    /// Handles the keys with these numbers at one moment. After an error none of them was changed.
+    fn step(
+        &mut self,
+        engine: &mut Engine,
+        words: &Arguments<'_>,
+        numbers: Range<usize>,
+        out: &mut Output,
+    ) -> Result<(), Stop> {
+        let (each, store, mut hashes) =
+            (self.each, &engine.shared.store, mem::take(&mut engine.workbench.hashes));
+        let keys = || words.iter_from(each.place(numbers.start), each.step()).take(numbers.len());
+        hashes.clear();
+        let mut bytes = 0;
+        for key in keys() {
+            bytes += key.len();
+            hashes.push(store.hash(key));
+        }
+        for group in hashes.chunks(KEYS_AHEAD).take_while(|_| each.changes()) {
+            for hash in group {
+                store.prefetch_slot(*hash);
+            }
+            store.prefetch_cells(group.iter().copied());
+        }
+        let (names, before) = (keys(), out.waiting_bytes());
+        let keys = hashes.iter().copied().zip(keys());
+        let values = words.iter_from(each.place(numbers.start) + 1, 2);
+        let result = match each {
+            PerKey::Get | PerKey::Count => self.read(engine, &hashes, names, out),
+            PerKey::Remove => self.remove(engine, keys),
+            PerKey::Put => {
+                bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
+                let (pairs, shareable) = (keys.zip(values), Shareable(engine.long_input.as_ref()));
+                let pairs = pairs.map(|((hash, key), value)| (hash, key, value));
+                let keys = store.accessor(engine.patience, engine.precedence);
+                let stored = keys.put_all(pairs, shareable, &mut engine.clock);
+                stored.map_err(Stop::from).and_then(|stored| Ok(stored?))
+            }
+        };
+        bytes += out.waiting_bytes() - before;
+        engine.budget.charge(numbers.len() * work::STEPS_PER_KEY + bytes / work::BYTES_PER_STEP);
+        // A command that would block queues for all its keys.
+        if !matches!(result, Err(Stop::Retry(_))) {
+            hashes.clear();
+        }
+        hashes.shrink_to(work::KEYS_PER_STEP);
+        engine.workbench.hashes = hashes;
+        result
+    }
+
+    fn read<'k>(
+        &mut self,
+        engine: &mut Engine,
+        hashes: &[KeyHash],
+        keys: impl Iterator<Item = &'k [u8]> + Clone,
+        out: &mut Output,
+    ) -> Result<(), Stop> {
+        let store = &engine.shared.store;
+        let bytes_max = engine.shared.settings.output_bytes_max();
+        let dialect = (self.each == PerKey::Get).then_some(self.dialect);
+        let need = if dialect.is_some() { Need::Value } else { Need::Head };
+        let tries = if hashes.len() <= work::KEYS_ON_WORKER_MAX { UNLOCKED_TRIES } else { 0 };
+        let mut found = Found { store, mark: out.mark(), out, dialect, bytes_max, hits: 0 };
+        let accessor = store.accessor(engine.patience, engine.precedence);
+        accessor.read_all(hashes, keys, need, tries, &mut engine.workbench.sightings, &mut found)?;
+        if dialect.is_some() && found.out.waiting_bytes() > bytes_max {
+            return Err(CommandError::AnswerTooLarge(bytes_max).into());
+        }
+        engine.recorder.totals.hits += found.hits;
+        engine.recorder.totals.misses += hashes.len() as u64 - found.hits;
+        self.count += found.hits as i64;
+        Ok(())
+    }
+
+    fn remove<'k>(
+        &mut self,
+        Engine { shared, clock, patience, precedence, .. }: &mut Engine,
+        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
+    ) -> Result<(), Stop> {
+        let mut shards = shared.store.accessor(*patience, *precedence).lock(keys.clone())?;
+        clock.catch_up(shared.store.time());
+        for (hash, key) in keys {
+            let updated = shards.update(hash, key, clock, |cell| match cell {
+                Some(_) => (Mutation::Remove, 1),
+                None => (Mutation::Keep, 0),
+            });
+            self.count += updated?.answer;
+        }
+        Ok(())
+    }
+
+    fn answer(&self, out: &mut Output) {
+        match self.each {
+            PerKey::Remove | PerKey::Count => reply::integer(out.bytes(), self.count),
+            PerKey::Put => reply::ok(out.bytes()),
+            PerKey::Get => {}
+        }
+    }
+}
+
+/// Runs a command that does the same with each of its `keys` keys.
+pub(super) fn run(
+    local: &mut LocalContext<'_>,
+    each: PerKey,
+    keys: usize,
+    arguments: &Arguments<'_>,
+) -> Result<(), Stop> {
+    let LocalContext { engine, out, dialect, .. } = local;
+    let stored_bytes = engine.long_input.as_ref().filter(|_| each == PerKey::Put).map_or(0, Bytes::len);
+    let is_long =
+        stored_bytes > work::STORED_ON_WORKER_BYTES_MAX || engine.shared.store.evicts_much_for(stored_bytes);
+    engine.leave_if(keys > work::KEYS_ON_WORKER_MAX || is_long)?;
+    let mut act = Act { each, dialect: *dialect, count: 0 };
+    if each == PerKey::Get {
+        reply::array_head(out.bytes(), keys);
+    }
+    let at_once = if keys > work::KEYS_AT_ONCE_MAX { work::KEYS_PER_STEP } else { keys };
+    seeded_bug!(KeysHandledOneByOne => let at_once = 1);
+    let mut done = 0;
+    while done < keys {
+        let end = keys.min(done + at_once);
+        match act.step(engine, arguments, done..end, out) {
+            Ok(()) => done = end,
+            // A command that has begun cannot begin again. It runs on a helper, and a woken client needs only a turn.
+            Err(Stop::Retry(Obstacle::WouldBlock(_))) if done > 0 && engine.is_helper => {
+                if mem::replace(&mut engine.precedence, Precedence::Ahead) == Precedence::Ahead {
+                    threads::park_timeout(WOKEN_KEY_PAUSE);
+                }
+            }
+            Err(Stop::Failed(error)) if done > 0 && each.changes() => {
+                return Err(CommandError::DoneInPart { done, all: keys, reason: Box::new(error) }.into());
+            }
+            Err(stop) => return Err(stop),
+        }
+    }
+    act.answer(out);
+    engine.ends_turn |= engine.budget.is_spent();
+    Ok(())
+}

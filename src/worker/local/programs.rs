@@ -1,0 +1,271 @@
+//! MULTI, EXEC, WATCH, EVAL and their kin on one node: all of them on a node with all keys, and in a cluster those that
+//! need no replicas.
+
+use std::mem;
+
+use crate::local::attempt::Attempt;
+use crate::local::command_task::CommandTask;
+use crate::local::context::Context;
+use crate::local::{flushes, functions, watching};
+use crate::push::channels::task::ChannelTask;
+use annulus_command::error::capitals;
+use annulus_command::functions::concerns_libraries;
+use annulus_command::program_error::ProgramError;
+use annulus_command::saving_error::SavingError;
+use annulus_command::spec::{ProgramCommand, entry};
+use annulus_command::words::Words;
+use annulus_command::{CommandError, Dialect};
+use annulus_core::message::notification::EventList;
+use annulus_core::protocol::resp::reply;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::KeyHash;
+use annulus_execute::commit::{Manner, access_of, carry_out, carry_out_at};
+use annulus_execute::engine::Engine;
+use annulus_execute::preparation::{keys_to_watch, obstacle, prepare, prepare_admitted};
+use annulus_execute::refusals::log_refusals;
+use annulus_execute::replies::{count_error, count_inner_errors, reply_with};
+use annulus_execute::stop::{Obstacle, Stop};
+use annulus_execute::workbench::Buffers;
+use annulus_program::scripts::{SCRIPT, ScriptCommand};
+use annulus_program::{Effect, Outcome, Program};
+use annulus_reactor::net::output::Output;
+use annulus_shared::session::Session;
+use annulus_shared::session::transaction::{Stage, Watches};
+use annulus_shared::statistics::slow_log::excerpt;
+use annulus_store::Access;
+
+const SCRIPT_HELP: &[&str] = &[
+    "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "EXISTS <sha1> [<sha1> ...]",
+    "    Return for each SHA-1 whether its script is known.",
+    "FLUSH [ASYNC|SYNC]",
+    "    Remove all scripts, on all nodes.",
+    "KILL",
+    "    End the scripts that are running on this node. They have changed nothing.",
+    "LOAD <script>",
+    "    Store a script for EVALSHA on any node, and return its SHA-1.",
+    "SHOW <sha1>",
+    "    Return the source of a script.",
+    "HELP",
+    "    Prints this help.",
+];
+
+/// Runs one of the commands.
+pub(crate) fn run(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    command: ProgramCommand,
+) -> Result<(), CommandError> {
+    let Context { engine, session, .. } = context;
+    match command {
+        ProgramCommand::Exec => return exec(context, arguments),
+        ProgramCommand::Eval { .. } => return run_alone(context, arguments),
+        ProgramCommand::Function if concerns_libraries(arguments) => return run_alone(context, arguments),
+        ProgramCommand::Function => return functions::answer(context, arguments),
+        ProgramCommand::Script => return script(context, arguments),
+        ProgramCommand::SwapDatabases if engine.has_all_keys => return run_alone(context, arguments),
+        ProgramCommand::SwapDatabases => return Err(SavingError::SwapInRing.into()),
+        ProgramCommand::Multi => {
+            session.transaction.get_or_insert_default().program.setting.durable = session.awaits_sync;
+            session.set_stage(Stage::Queuing);
+        }
+        ProgramCommand::Discard if session.stage() == Stage::Queuing => session.end_transaction(),
+        ProgramCommand::Discard => return Err(ProgramError::NoTransaction("DISCARD").into()),
+        ProgramCommand::Unwatch => {
+            session.transaction.iter_mut().for_each(|transaction| transaction.unwatch());
+        }
+        ProgramCommand::Watch => {
+            let mut words = Words::default();
+            let keys = keys_to_watch(engine, session, &mut words, arguments)?;
+            watching::watch(context, &keys);
+            return Ok(());
+        }
+    }
+    reply::ok(context.out.bytes());
+    Ok(())
+}
+
+fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    match SCRIPT.choose(arguments)? {
+        ScriptCommand::Exists | ScriptCommand::Load | ScriptCommand::Show => {
+            return run_alone(context, arguments);
+        }
+        ScriptCommand::Flush => {
+            let is_mode = |word| matches!(capitals(word).as_slice(), b"SYNC" | b"ASYNC");
+            if arguments.len() > 3 || !arguments.get(2).is_none_or(is_mode) {
+                return Err(ProgramError::FlushOption.into());
+            }
+            return flushes::run(context, arguments, Space::SCRIPTS.into());
+        }
+        ScriptCommand::Kill if context.engine.shared.programs.kill_scripts() => {
+            reply::ok(context.out.bytes());
+        }
+        ScriptCommand::Kill => return Err(ProgramError::NotBusy.into()),
+        ScriptCommand::Debug if arguments[2].eq_ignore_ascii_case(b"no") => reply::ok(context.out.bytes()),
+        ScriptCommand::Debug => return Err(ProgramError::NoDebugger.into()),
+        ScriptCommand::Help => context.help(SCRIPT_HELP),
+    }
+    Ok(())
+}
+
+/// Runs one command as a program, on a node with all keys.
+pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let Context { engine, session, out, id, hash, .. } = context;
+    let mut buffers = engine.workbench.take_buffers();
+    let Buffers { program, outcome } = &mut *buffers;
+    program.commands.push_request(arguments);
+    prepare_admitted(program, engine, session, false);
+    if entry(*id).needs_rules() {
+        program.user = session.caller();
+    }
+    let result = match entry(*id).names_one_key() {
+        true => carry_out_at(engine, program, [*hash], access_of(entry(*id)), outcome),
+        false => carry_out(engine, program, None, Manner::Metered, outcome),
+    };
+    let result = match result {
+        Ok(()) => Ok(()),
+        Err(Stop::Failed(error)) => Err(error),
+        Err(Stop::Retry(obstacle)) => {
+            retry(context, arguments, mem::take(program), Watches::new(), obstacle);
+            return Ok(());
+        }
+    };
+    log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
+    if result.is_ok() {
+        flushes::audit(outcome, || flushes::actor(session, engine.peer));
+        count_error(engine, outcome, id.0);
+        reply_with(outcome, out);
+    }
+    engine.workbench.keep_buffers(buffers);
+    result?;
+    wait_for_room(context);
+    Ok(())
+}
+
+/// Runs admitted requests about the stored keys with these hashes as one program.
+/// `on_error` gets the number of each request that has failed, and the replies from its own on. After an error
+/// nothing was done, and it says why.
+#[inline]
+pub(crate) fn run_series<'a>(
+    engine: &mut Engine,
+    session: &Session,
+    (hashes, requests): (impl Iterator<Item = KeyHash>, impl Iterator<Item = Arguments<'a>>),
+    access: Access,
+    out: &mut Output,
+    mut on_error: impl FnMut(&mut Engine, usize, &[u8]),
+) -> Result<(), Stop> {
+    let mut buffers = engine.workbench.take_buffers();
+    let Buffers { program, outcome } = &mut *buffers;
+    requests.for_each(|arguments| program.commands.push_request(&arguments));
+    prepare_admitted(program, engine, session, false);
+    program.setting.is_pipeline = true;
+    let result = carry_out_at(engine, program, hashes, access, outcome);
+    if result.is_ok() {
+        outcome.errors.iter().for_each(|(number, at)| on_error(engine, *number, &outcome.reply[*at..]));
+        reply_with(outcome, out);
+    }
+    engine.workbench.keep_buffers(buffers);
+    result
+}
+
+/// Makes a task of a program that has met an obstacle.
+#[cold]
+fn retry(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    program: Program,
+    watches: Watches,
+    obstacle: Obstacle,
+) {
+    let attempt = Attempt::of_program(context.engine, program, watches, obstacle);
+    let mut task =
+        CommandTask::new(context.engine, attempt, Dialect::Resp(context.session.resp), context.id.0);
+    task.actor = Some(flushes::actor(context.session, context.engine.peer));
+    task.excerpt = excerpt(arguments);
+    context.spawn(task);
+}
+
+fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let Context { engine, session, out, .. } = context;
+    if let Err(obstacle) = obstacle(session) {
+        if session.stage() == Stage::Queuing {
+            session.end_transaction();
+        }
+        obstacle.map_or(Ok(()), Err)?;
+        out.bytes().extend_from_slice(&Outcome::aborted(session.resp).reply);
+        return Ok(());
+    }
+    let mut transaction = session.transaction.take().unwrap_or_default();
+    let mut buffers = engine.workbench.take_buffers();
+    let (program, outcome) = (&mut transaction.program, &mut buffers.outcome);
+    prepare(program, engine, session, true);
+    let durable = program.setting.durable;
+    let result = if durable { engine.check_durable() } else { Ok(()) };
+    let result = result.and_then(|()| transaction.level.map_or(Ok(()), |level| engine.require_level(level)));
+    let watched = Some(&transaction.watched);
+    let result = result
+        .map_err(Stop::from)
+        .and_then(|()| carry_out(engine, program, watched, Manner::Metered, outcome));
+    session.awaits_sync |= durable && !matches!(result, Err(Stop::Failed(_)));
+    let result = match result {
+        Ok(()) => Ok(()),
+        Err(Stop::Failed(error)) => Err(error),
+        Err(Stop::Retry(obstacle)) => {
+            let (program, watches) = (mem::take(program), mem::take(&mut transaction.watched));
+            session.transaction = Some(transaction);
+            // The reply is written when EXEC runs again.
+            session.set_stage(Stage::Replying);
+            retry(context, arguments, program, watches, obstacle);
+            return Ok(());
+        }
+    };
+    log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
+    if result.is_ok() {
+        flushes::audit(outcome, || flushes::actor(session, engine.peer));
+    }
+    session.monitoring.note_exec(result.is_ok().then_some(outcome));
+    let transaction = session.transaction.insert(transaction);
+    let selected = outcome.selected.filter(|_| result.is_ok());
+    if result.is_ok() && !transaction.own_commands.is_empty() {
+        transaction.unsent.outcome = mem::take(outcome);
+        session.set_stage(Stage::Replying);
+    } else {
+        session.end_transaction();
+        result?;
+        count_inner_errors(&mut engine.recorder, &outcome.reply);
+        reply_with(outcome, out);
+    }
+    engine.workbench.keep_buffers(buffers);
+    selected.into_iter().for_each(|selected| session.select(selected));
+    wait_for_room(context);
+    Ok(())
+}
+
+/// Has the connection wait before its next request, if the messages of its program have filled an inbox.
+#[inline]
+fn wait_for_room(context: &mut Context<'_>) {
+    if let Some(query) = context.engine.room_after_program() {
+        context.spawn(ChannelTask::new(query));
+    }
+}
+
+/// Sends the messages, the events and the lines for monitors among these effects, in a cluster.
+pub(crate) fn publish(engine: &mut Engine, effects: &[(usize, Effect)]) {
+    for (_, effect) in effects {
+        match effect {
+            Effect::Command => {}
+            Effect::Expired(fields) => engine.shared.store.count_expired_fields(*fields),
+            Effect::Publish { channel, message, sharded } => _ = engine.publish(channel, message, *sharded),
+            Effect::Announce { key, event } => {
+                let mut events = EventList::default();
+                events.push(key, *event, None);
+                engine.publish_events(&mut events);
+            }
+            Effect::Calls(calls) => {
+                engine.publishing.show_calls(&engine.shared, engine.time, calls, None);
+                engine.wake_receivers();
+            }
+        }
+    }
+}

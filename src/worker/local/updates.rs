@@ -1,0 +1,217 @@
+//! Commands that change one key, on a node with all keys.
+//!
+//! Invariant: [`Update`] computes the effect and the reply under the lock of the key's shard. If there is not enough
+//! memory for the effect, the caller removes the reply again.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+
+use crate::local::context::LocalContext;
+use crate::push::channels::task::ChannelTask;
+use crate::state::features::Spawn;
+use annulus_command::string::versions;
+use annulus_command::{CommandError, Computed, Dialect, Reply, Update};
+use annulus_core::config::program::STEPS_ON_WORKER_MAX;
+use annulus_core::config::work::{STEPS_PER_ADDED_BYTE, UNMETERED_BYTES_MAX};
+use annulus_core::protocol::resp::reply;
+use annulus_core::space::Space;
+use annulus_core::types::{KeyHash, Stamp, WallTime};
+use annulus_execute::engine::Engine;
+use annulus_execute::reads;
+use annulus_execute::stop::Stop;
+use annulus_reactor::net::output::Output;
+use annulus_store::{LiveCell, Shareable, Updated};
+use annulus_value::mutation::{Mutation, NewValue};
+
+/// Stores a value unconditionally.
+#[inline]
+fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), Stop> {
+    let mutation = Mutation::string(NewValue::Bytes(value), None);
+    let keys = engine.shared.store.accessor(engine.patience, engine.precedence);
+    keys.update((hash, key), &mut engine.clock, |_| (mutation, ()))??;
+    Ok(())
+}
+
+/// Returns the mutation with its value in `held` if that is a part of `shareable`, so that the store does not copy it.
+#[inline]
+fn shared<'v>(mutation: Mutation<'v>, shareable: Shareable<'_>, held: &'v mut Option<Bytes>) -> Mutation<'v> {
+    let Mutation::Store { value: NewValue::Bytes(value), expires_at, .. } = mutation else { return mutation };
+    *held = shareable.slice(value);
+    held.as_ref().map_or(mutation, |held| Mutation::string(NewValue::Held(held), expires_at))
+}
+
+/// What has become of a command that changes one key.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Change {
+    Made,
+    /// The time has advanced since its expiry time was computed. Nothing was done, and it must be parsed again.
+    Outdated,
+    /// It is work for a helper. Nothing was done, and the caller gets an error that says so.
+    Large,
+}
+
+/// Whether a change would hold its worker: it fills a long gap, reads a long string, or edits one that is shared.
+#[inline(never)]
+fn is_large(update: &Update<'_>, cell: Option<LiveCell<'_>>, value_bytes_max: usize) -> bool {
+    if cell.is_some_and(|cell| cell.value_type().is_collection()) {
+        return false;
+    }
+    let bytes = cell.map_or(0, |cell| cell.value().len());
+    let edits = matches!(update, Update::Append { .. } | Update::SetRange { .. } | Update::SetBit { .. });
+    let is_copied = edits && bytes > UNMETERED_BYTES_MAX && cell.is_some_and(LiveCell::is_shared);
+    update.steps_on(bytes, value_bytes_max) + usize::from(is_copied) * bytes * STEPS_PER_ADDED_BYTE
+        > STEPS_ON_WORKER_MAX as usize
+}
+
+/// Runs a command that changes one key. A reply with the previous value is written while the shard is locked. With
+/// `parsed_at`, its expiry time counts from the moment at which it takes effect.
+#[inline]
+pub(crate) fn run(
+    local: &mut LocalContext<'_>,
+    key: &[u8],
+    update: &Update<'_>,
+    parsed_at: Option<WallTime>,
+) -> Result<Change, Stop> {
+    if local.engine.long_input.is_some() {
+        make_room(local, key, update)?;
+    }
+    match local.engine.shared.store.announcements().are_on() {
+        true => run_with_events(local, key, update, parsed_at),
+        false => change::<false>(local, key, update, parsed_at),
+    }
+}
+
+/// Has a helper evict the many keys that a long value displaces, before the shard of its own key is locked.
+#[cold]
+fn make_room(local: &LocalContext<'_>, key: &[u8], update: &Update<'_>) -> Result<(), Stop> {
+    let (engine, store) = (&*local.engine, &local.engine.shared.store);
+    if !store.evicts_much_for(engine.long_input.as_ref().map_or(0, Bytes::len)) {
+        return Ok(());
+    }
+    engine.leave_if(true)?;
+    let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
+    let growth_bytes = store.peek(local.hash, key, now, |cell| {
+        let (before, computed) = (cell.map_or(0, |cell| cell.value().len()), &mut Computed::default());
+        match update.evaluate(cell.map(LiveCell::current), now, value_bytes_max, computed) {
+            Ok((Mutation::Store { value: NewValue::Bytes(value), .. }, _)) => {
+                value.len().saturating_sub(before)
+            }
+            Ok((Mutation::Store { value, .. }, _)) => {
+                value.length_from(before).map_or(0, |it| it.saturating_sub(before))
+            }
+            _ => 0,
+        }
+    });
+    Ok(store.make_room(growth_bytes)?)
+}
+
+/// Changes a key with keyspace notifications. A client of RESP then waits while their subscribers are behind.
+#[inline(never)]
+fn run_with_events(
+    local: &mut LocalContext<'_>,
+    key: &[u8],
+    update: &Update<'_>,
+    parsed_at: Option<WallTime>,
+) -> Result<Change, Stop> {
+    local.engine.publishing.set_due(true);
+    let made = change::<true>(local, key, update, parsed_at)?;
+    if made == Change::Made && matches!(local.dialect, Dialect::Resp(_)) {
+        *local.task = local.engine.room_after_program().map(|query| Spawn::new(ChannelTask::new(query)));
+    }
+    Ok(made)
+}
+
+#[inline(always)]
+fn change<const ANNOUNCES: bool>(
+    local: &mut LocalContext<'_>,
+    key: &[u8],
+    update: &Update<'_>,
+    parsed_at: Option<WallTime>,
+) -> Result<Change, Stop> {
+    let LocalContext { engine, out, dialect, hash, .. } = local;
+    let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
+    let (dialect, mut computed) = (*dialect, Computed::default());
+    let (shareable, mut held, mut found_bytes) = (Shareable(engine.long_input.as_ref()), None, None);
+    let (store, mut change, events) = (&engine.shared.store, Change::Made, Cell::new([None; 4]));
+    let may_leave = update.may_work_much() && !engine.is_helper;
+    let updated = store.accessor(engine.patience, engine.precedence).update_with_events::<ANNOUNCES, _, 4>(
+        (*hash, key),
+        &mut engine.clock,
+        &events,
+        |view| {
+            let now = now.max(store.time());
+            if parsed_at.is_some_and(|at| at < now) && update.sets_expiry() {
+                change = Change::Outdated;
+                return (Mutation::Keep, Ok(None));
+            }
+            if may_leave && is_large(update, view, value_bytes_max) {
+                change = Change::Large;
+                return (Mutation::Keep, Ok(None));
+            }
+            let current = view.map(LiveCell::current);
+            found_bytes = current.map(|current| current.value.len());
+            match update.evaluate(current, now, value_bytes_max, &mut computed) {
+                Ok((mutation, reply)) => {
+                    if ANNOUNCES {
+                        events.set(update.events(current.map(|cell| (cell, cell.value.into())), &mutation));
+                    }
+                    let detached = reply.detached();
+                    if let Err(value) = detached {
+                        reads::answer(out, dialect, &Reply::Value(value), view);
+                    }
+                    (shared(mutation, shareable, &mut held), Ok(detached.ok()))
+                }
+                Err(rejection) => (Mutation::Keep, Err(rejection)),
+            }
+        },
+    );
+    let Updated { answer, version, copied_bytes } = updated??;
+    if change != Change::Made {
+        return engine.leave_if(change == Change::Large).map(|()| change);
+    }
+    engine.charge_value(if held.is_some() { 0 } else { copied_bytes });
+    if update.profile().reads {
+        engine.recorder.found(found_bytes.is_some());
+    }
+    if update.looks_at_all() {
+        engine.charge_bytes(found_bytes.unwrap_or(0));
+    }
+    match (dialect, answer.map_err(CommandError::from)?) {
+        (_, None) => {}
+        (Dialect::Native(_), Some(Reply::NotMet { current })) => {
+            return Err(CommandError::ConditionFailed { current }.into());
+        }
+        (Dialect::Resp(version), Some(reply)) if matches!(update, Update::Remove { .. }) => {
+            annulus_command::write_resp(&versions::delv_reply(&reply), version, out.bytes());
+        }
+        (_, Some(reply)) => {
+            // If nothing was changed and the key does not exist, the reply gets a new version.
+            let version = match (version, dialect) {
+                (None, Dialect::Native(_)) => engine.clock.issue_above(Stamp::default()),
+                _ => version.unwrap_or_default(),
+            };
+            let reply = if update.tells_version() { versions::setv_reply(reply, version) } else { reply };
+            annulus_command::write(dialect, &reply, version, out.bytes());
+        }
+    }
+    Ok(change)
+}
+
+/// SET without options, of a value that is not long.
+#[inline]
+pub(crate) fn set(
+    engine: &mut Engine,
+    hash: KeyHash,
+    (space, key): (Space, &[u8]),
+    value: &[u8],
+    out: &mut Output,
+) -> Result<(), Stop> {
+    engine.check_key(space, key)?;
+    if value.len() > engine.shared.settings.value_bytes_max() {
+        return Err(CommandError::ValueTooLarge.into());
+    }
+    put(engine, hash, key, value)?;
+    reply::ok(out.bytes());
+    Ok(())
+}

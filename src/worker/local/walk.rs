@@ -1,0 +1,209 @@
+//! Commands that walk the whole store, on a node with all keys.
+//!
+//! Invariant: a page of keys is copied from the store and matched without a lock; this continues in another turn if the
+//! budget is spent. A page of SCAN visits about as many keys as requested. DBSIZE sees one moment, and so do KEYS and
+//! RANDOMKEY unless the database is large. No walk shows a key that a woken client has yet to take.
+
+use crate::local::context::LocalContext;
+use crate::local::continuation::Continuation;
+use annulus_command::keyspace::scan::{Listing, Needs};
+use annulus_command::{Dialect, Reply, Scan};
+use annulus_core::config::work::{self, DRAWN_FROM};
+use annulus_core::protocol::resp::reply;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::{Space, Spaces};
+use annulus_core::types::{Version, WallTime};
+use annulus_execute::engine::Engine;
+use annulus_execute::replies::write_keys;
+use annulus_execute::stop::Stop;
+use annulus_reactor::net::output::Output;
+use annulus_store::accessor::{Accessor, WouldBlock};
+use annulus_store::read_shards::ReadShards;
+use annulus_store::{Around, LiveCell, ScannedPage, Scanner};
+use annulus_value::budget::Progress;
+
+/// The cost of a page in steps, with the bytes of the keys that were copied.
+fn steps_of(page: &ScannedPage, key_bytes: usize) -> usize {
+    page.visited * work::STEPS_PER_KEY
+        + page.passed_over * work::STEPS_PER_PASSED_OVER
+        + key_bytes / work::BYTES_PER_STEP
+}
+
+/// KEYS, or a page of SCAN.
+struct FromStore {
+    listing: Option<Listing>,
+    space: Space,
+    /// Whether it has yet to copy the keys that the database has at one moment.
+    begins_at_once: bool,
+}
+
+impl Continuation for FromStore {
+    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
+        let listing = self.listing.as_mut().expect("it has not answered");
+        if self.begins_at_once {
+            let store = &engine.shared.store;
+            // The walk passes over the keys of other spaces.
+            engine.leave_if(store.len() > work::KEYS_ON_WORKER_MAX && store.counts(self.space).cells > 0)?;
+            copy_at_once(engine, self.space, listing)?;
+            self.begins_at_once = false;
+        }
+        loop {
+            let cursor = match listing.resume(&mut engine.budget)? {
+                Needs::Nothing => return Ok(Progress::Done),
+                Needs::Keys(cursor) if !engine.budget.is_spent() => cursor,
+                Needs::Keys(_) | Needs::Turn => return Ok(Progress::Unfinished),
+            };
+            let (count, mut bytes) = (listing.missing().unwrap_or(work::KEYS_ON_WORKER_MAX), 0);
+            let now = engine.catch_up();
+            let (keys, scanner) =
+                (engine.keys(), engine.shared.store.scanner().with_patience(engine.patience));
+            keys.check_keyspace()?;
+            let scan = if listing.needs_only_held() { Scanner::scan_held } else { Scanner::scan_in };
+            let page = scan(&scanner, self.space.into(), cursor, count, now, |view: LiveCell<'_>| {
+                bytes += view.key().len();
+                keys.is_owed(view) || listing.add(view.key(), view.value_type())
+            });
+            engine.shared.store.note_scan(None);
+            engine.budget.charge(steps_of(&page, bytes));
+            if page.is_hindered && page.next == cursor {
+                return Err(WouldBlock::Shard.into());
+            }
+            listing.end_page(page.next, page.visited);
+        }
+    }
+
+    fn answer(&mut self, out: &mut Output) {
+        self.listing.take().into_iter().for_each(|listing| write_keys(listing, out));
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.listing.as_ref().map_or(0, Listing::held_bytes)
+    }
+}
+
+/// Adds the keys that a database has at one moment to a listing. They are matched later.
+fn copy_at_once(engine: &mut Engine, space: Space, listing: &mut Listing) -> Result<(), WouldBlock> {
+    let store = &engine.shared.store;
+    let (shards, mut cursor, mut bytes) =
+        (store.accessor(engine.patience, engine.precedence).read_keyspace()?, 0, 0);
+    loop {
+        let page = shards.scanner().scan_in(space.into(), cursor, usize::MAX, shards.now(), |view| {
+            bytes += view.key().len();
+            listing.add(view.key(), view.value_type());
+            bytes < work::LISTED_AT_ONCE_BYTES_MAX
+        });
+        store.note_scan(None);
+        engine.budget.charge(steps_of(&page, 0));
+        cursor = page.next;
+        if cursor == 0 || bytes >= work::LISTED_AT_ONCE_BYTES_MAX {
+            listing.end_page(cursor, page.visited);
+            return Ok(());
+        }
+    }
+}
+
+/// Runs a command about all keys.
+pub(super) fn run(local: &mut LocalContext<'_>, scan: Scan) -> Result<(), Stop> {
+    let dialect = local.dialect;
+    match scan {
+        Scan::Page { space, filter, count, cursor } => {
+            let listing = Some(Listing::of_page(Some(dialect), filter, cursor, count));
+            local.run_long(FromStore { listing, space, begins_at_once: false })
+        }
+        Scan::Keys(space, filter) => {
+            let bytes_max = local.engine.shared.settings.output_bytes_max();
+            let listing = Some(Listing::of_all(Some(dialect), filter, bytes_max));
+            let begins_at_once = local.engine.shared.store.counts(space).cells <= work::KEYS_AT_ONCE_MAX;
+            seeded_bug!(KeysListedShardByShard => let begins_at_once = false);
+            local.run_long(FromStore { listing, space, begins_at_once })
+        }
+        Scan::Count(space) => count(local, space),
+        Scan::Random(space) => {
+            let around = Around::from(fastrand::u64(..)).of(space.into());
+            local.run_long(Drawing { dialect, space, around, seen: 0, drawn: Vec::new() })
+        }
+        Scan::Flush(spaces) => flush(local, spaces),
+    }
+}
+
+/// RANDOMKEY: draws one of several keys after a random position on the ring, with equal probability. A single key would
+/// be drawn with a probability proportional to the gap before it. Over several keys the gaps nearly even out; a smaller
+/// store draws from all keys.
+struct Drawing {
+    dialect: Dialect,
+    space: Space,
+    around: Around,
+    seen: usize,
+    drawn: Vec<u8>,
+}
+
+impl Drawing {
+    /// Draws from the next keys.
+    fn draw(&mut self, keys: Accessor<'_>, scanner: Scanner<'_>, now: WallTime) -> ScannedPage {
+        scanner.scan_around(&mut self.around, DRAWN_FROM - self.seen, now, |view| {
+            if keys.is_owed(view) {
+                return;
+            }
+            self.seen += 1;
+            if fastrand::usize(..self.seen) == 0 {
+                self.drawn.clear();
+                self.drawn.extend_from_slice(Space::of(view.key()).1);
+            }
+        })
+    }
+}
+
+impl Continuation for Drawing {
+    fn resume(&mut self, engine: &mut Engine) -> Result<Progress, Stop> {
+        let (now, store) = (engine.catch_up(), &engine.shared.store);
+        // A scan shard by shard could miss all of a few keys while they are renamed.
+        let are_few = store.counts(self.space).cells < DRAWN_FROM;
+        let keys = store.accessor(engine.patience, engine.precedence);
+        let shards = are_few.then(|| keys.read_keyspace()).transpose()?;
+        keys.check_keyspace()?;
+        let scanner =
+            shards.as_ref().map_or(store.scanner().with_patience(engine.patience), ReadShards::scanner);
+        while self.seen < DRAWN_FROM {
+            if shards.is_none() && engine.budget.is_spent() {
+                return Ok(Progress::Unfinished);
+            }
+            let page = self.draw(keys, scanner, now);
+            store.note_scan(None);
+            engine.budget.charge(steps_of(&page, 0));
+            if page.is_hindered {
+                return Err(WouldBlock::Shard.into());
+            }
+            if page.next == 0 {
+                break;
+            }
+        }
+        Ok(Progress::Done)
+    }
+
+    fn answer(&mut self, out: &mut Output) {
+        let drawn = if self.seen == 0 { Reply::Nil } else { Reply::Value(&self.drawn) };
+        annulus_command::write(self.dialect, &drawn, Version::default(), out.bytes());
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.drawn.capacity()
+    }
+}
+
+fn count(local: &mut LocalContext<'_>, space: Space) -> Result<(), Stop> {
+    let count = local.engine.keys().count(space)?;
+    reply::integer(local.out.bytes(), count as i64);
+    Ok(())
+}
+
+fn flush(local: &mut LocalContext<'_>, spaces: Spaces) -> Result<(), Stop> {
+    let shared = &local.engine.shared;
+    local.engine.leave_if(shared.store.len() > work::KEYS_ON_WORKER_MAX)?;
+    let now = shared.advance_time(local.engine.time);
+    let mut garbage = local.engine.keys().flush(spaces, now)?;
+    garbage.free_excess();
+    shared.free_flushed(garbage);
+    local.engine.ends_turn = true;
+    reply::ok(local.out.bytes());
+    Ok(())
+}

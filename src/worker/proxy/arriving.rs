@@ -1,0 +1,271 @@
+//! Makes an ordinary client of a connection that a follower has passed on.
+//!
+//! Invariant: no request runs before the session has arrived, and this node knows every change of users that the
+//! follower knew. The client's address and certificate count, never those of the follower.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+
+use mio::Token;
+
+use crate::clients::accept::{connections_max_for, host_of};
+use crate::clients::connection::{new_connection, refuse_connection};
+use crate::clients::killing::has_escaped_kill;
+use crate::clients::trace::begin_trace;
+use crate::proxy::kills::{catch_up_on_kills, last_answered_kill};
+use crate::proxy::resuming::resume_session;
+use crate::proxy::sessions::continue_passed;
+use crate::proxy::sessions::knows_user;
+use crate::proxy::sockets::tolerate_full_buffers;
+use crate::proxy::sockets::{add_trunk, next_trunk_token};
+use crate::state::features::{Attachment, Connection, Connections};
+use crate::state::passage::{Inbound, Passage, Side, Trunk};
+use annulus_cluster::link::{Breach, HeldLease};
+use annulus_command::CommandError;
+use annulus_core::config::passing::ENDING_MAX;
+use annulus_core::protocol::handshake::Handshake;
+use annulus_core::protocol::passed_session::decode_session;
+use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_link::trunk::Transport;
+use annulus_machine::sockets::Registry;
+use annulus_reactor::connection::{BOTH_WAYS, FIRST_CONNECTION, Received};
+use annulus_reactor::net::stream::Stream;
+use annulus_shared::mirror::WorkerRole;
+use annulus_shared::mirror::trunk_places::TrunkPlace;
+use annulus_shared::session::binding::Binding;
+use annulus_shared::session::moved::MovedSession;
+use annulus_shared::session::passed::Credentials;
+use annulus_shared::session::readiness::Readiness;
+
+/// Serves one client of a ring's node, or of a follower before protocol 24. It is counted for this worker.
+#[cold]
+pub(crate) fn serve_passed(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    registry: &Registry,
+    mut stream: Stream,
+) {
+    let slot = connections.slab.vacant_key();
+    if let Err(error) = registry.register(stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS) {
+        tracing::warn!(%error, "cannot serve a connection");
+        engine.shared.clients.loads[connections.index].fetch_sub(1, Ordering::Relaxed);
+        return;
+    }
+    tolerate_full_buffers(&mut stream);
+    let follower = stream.socket().peer_addr().ok();
+    await_session(
+        connections,
+        engine,
+        Transport::Socket(stream),
+        follower,
+        connections.service.passing.last_kill,
+    );
+    connections.queue(slot);
+}
+
+/// Serves a trunk that was welcomed.
+#[cold]
+pub(crate) fn serve_trunk(
+    connections: &mut Connections,
+    registry: &Registry,
+    (mut stream, follower): (Stream, Handshake),
+    place: TrunkPlace,
+) {
+    if let Err(error) = registry.register(stream.socket(), next_trunk_token(connections), BOTH_WAYS) {
+        return tracing::warn!(%error, "cannot serve a connection");
+    }
+    let inbound = Inbound {
+        follower,
+        is_present: true,
+        knock: None,
+        lease: HeldLease::default(),
+        gathers: 0,
+        gathered: None,
+        listings: VecDeque::new(),
+        is_monitored: false,
+        idle_timeout_s: None,
+        used_until: Timestamp::default(),
+        _place: place,
+    };
+    add_trunk(connections, stream, Side::Primary(inbound));
+}
+
+/// On the primary's end of a trunk, renews the lease and answers a knock. A process that has lost its place in the
+/// cluster gets only the replies for the clients that it has.
+pub(super) fn attend_follower(connections: &mut Connections, engine: &Engine, key: usize) {
+    catch_up_on_kills(connections, engine);
+    let gathers =
+        if let WorkerRole::Gathers(term) = connections.service.passing.role { Some(term) } else { None };
+    let serves = (connections.service.passing.serves() || gathers.is_some())
+        && !engine.shared.run.stopping.load(Ordering::Relaxed);
+    let Trunk { end, side: Side::Primary(inbound), kills: Some(_), .. } =
+        &mut connections.service.passing.trunks[key]
+    else {
+        return;
+    };
+    if !end.multiplexer().is_empty() {
+        inbound.used_until = engine.now.after(ENDING_MAX);
+    }
+    if inbound.lease.poll_probe(engine.now) {
+        let Handshake { node, process_id, .. } = inbound.follower;
+        inbound.is_present = engine.shared.cluster.as_ref().is_some_and(|cluster| {
+            cluster.snapshot().topology.nodes.get(&node).is_some_and(|it| it.process_id == process_id)
+        });
+        if inbound.is_present {
+            end.send(&TrunkFrame::Probe(engine.now));
+        }
+    }
+    if let Some(knock) = inbound.knock.take_if(|_| serves && inbound.is_present) {
+        end.send(&TrunkFrame::Admit(knock));
+    }
+    if let Some(term) = gathers.filter(|term| std::mem::replace(&mut inbound.gathers, *term) != *term) {
+        end.send(&TrunkFrame::Gather(term));
+    }
+}
+
+/// Serves the client of a circuit that a follower has opened, for a session that is new or `has_moved`.
+pub(super) fn serve_circuit(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    (key, id): (usize, CircuitId),
+    has_moved: bool,
+) -> Result<(), Breach> {
+    let (Trunk { end, peer, side, .. }, slot) =
+        (&connections.service.passing.trunks[key], connections.slab.vacant_key());
+    let circuit = end.accept(id, slot)?;
+    if matches!(side, Side::Primary(inbound) if inbound.is_present) {
+        engine.shared.clients.passed.fetch_add(1, Ordering::Relaxed);
+        engine.shared.clients.loads[connections.index].fetch_add(1, Ordering::Relaxed);
+        await_session(
+            connections,
+            engine,
+            Transport::Circuit(circuit),
+            *peer,
+            last_answered_kill(connections, key),
+        );
+        if has_moved {
+            connections.slab[slot].attachment.passage = Some(Box::new(Passage::Resuming));
+        }
+    }
+    Ok(())
+}
+
+fn await_session(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    transport: Transport,
+    follower: Option<SocketAddr>,
+    last_kill: u64,
+) {
+    engine.recorder.totals.connections_accepted += 1;
+    let mut session = engine.new_session(Binding::Relayed);
+    session.readiness.wait(Readiness::AwaitsSession);
+    let connection = new_connection(transport, follower, session, engine.now);
+    let passage = Some(Passage::arrived(last_kill));
+    connections.slab.insert(Connection {
+        attachment: Attachment { passage, pending_replies: None },
+        readable: true,
+        is_told_of_room: true,
+        ..connection
+    });
+}
+
+/// Reads the session that precedes a client's bytes, and continues it when it is complete.
+pub(super) fn receive_session(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    space: &mut [u8],
+) {
+    let connection = &mut connections.slab[slot];
+    let has_moved = matches!(connection.attachment.passage.as_deref(), Some(Passage::Resuming));
+    let is_incomplete = |input: &[u8]| match has_moved {
+        true => MovedSession::length(input).is_none(),
+        false => matches!(decode_session(input), Ok(None)),
+    };
+    while connection.readable && is_incomplete(connection.input.bytes()) {
+        let Received::Bytes(count) = connection.receive(space) else {
+            connection.broken = true;
+            return;
+        };
+        engine.recorder.totals.bytes_read += count as u64;
+        connection.input.extend(&space[..count]);
+    }
+    let has_arrived = match has_moved {
+        _ if is_incomplete(connection.input.bytes()) => Ok(false),
+        true => receive_moved(connections, engine, slot),
+        false => receive_passed(connections, engine, slot),
+    };
+    let connection = &mut connections.slab[slot];
+    match has_arrived {
+        Ok(true) => {}
+        Ok(false) => connection.broken |= connection.finished || connection.session.closing,
+        Err(why) => {
+            connection.broken = true;
+            connections.note_cut(engine, slot, &why);
+        }
+    }
+}
+
+/// Continues the complete session at the beginning of the input. Returns `false` if that has to wait, or why the
+/// connection must be closed.
+fn receive_passed(connections: &mut Connections, engine: &mut Engine, slot: usize) -> Result<bool, String> {
+    if !knows_user(engine, connections.slab[slot].input.bytes()) {
+        return Ok(false);
+    }
+    let connection = &mut connections.slab[slot];
+    let mut input = connection.take_input();
+    input.use_up(continue_passed(connection, engine, input.bytes())?);
+    connection.input = input;
+    admit_passed(connections, engine, slot);
+    Ok(true)
+}
+
+/// The same for a session that has moved.
+fn receive_moved(connections: &mut Connections, engine: &mut Engine, slot: usize) -> Result<bool, String> {
+    let input = connections.slab[slot].input.bytes();
+    let length = MovedSession::length(input).unwrap_or_default();
+    let (moved, _) = MovedSession::decode(&input[..length]).ok_or("its follower sent no session")?;
+    if !knows_user(engine, &moved.passed) {
+        return Ok(false);
+    }
+    connections.slab[slot].input.use_up(length);
+    connections.slab[slot].attachment.passage = Some(Passage::arrived(connections.service.passing.last_kill));
+    resume_session(connections, engine, slot, moved);
+    if engine.shared.traces.is_on() {
+        begin_trace(connections, engine, slot);
+    }
+    Ok(true)
+}
+
+/// Holds a client that is now known to the kills on its way, and to the limit of connections if it takes a socket.
+fn admit_passed(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+    let (peer, protocol) = (connections.slab[slot].peer, connections.slab[slot].session.protocol);
+    if let Some(Passage::Arrived { last_kill, .. }) = connections.slab[slot].attachment.passage.as_deref()
+        && has_escaped_kill(connections, engine, slot, *last_kill)
+    {
+        connections.slab[slot].broken = true;
+    } else if connections.slab[slot].stream.own().is_some()
+        && engine.shared.clients.own_count()
+            > connections_max_for(engine.shared.settings.connections_max(), host_of(peer))
+    {
+        engine.recorder.totals.connections_refused += 1;
+        connections.slab[slot].session.closing = true;
+        let mut output = connections.take_output(slot);
+        refuse_connection(protocol, &CommandError::TooManyClients, output.bytes());
+        connections.send_unless_held(engine, slot, output);
+    } else if engine.shared.traces.is_on() {
+        begin_trace(connections, engine, slot);
+    }
+}
+
+impl Passage {
+    /// That of a client whose session has yet to be read. Its credentials give no user.
+    fn arrived(last_kill: u64) -> Box<Self> {
+        let credentials = Credentials { is_encrypted: true, certificate_names: Vec::new() };
+        Box::new(Self::Arrived { credentials, last_kill })
+    }
+}

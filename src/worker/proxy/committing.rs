@@ -1,0 +1,109 @@
+//! Has the groups sent that a worker's replies wait for, and ends the waits for all members and for a lease.
+//!
+//! Invariant: a worker asks to be woken before it looks at what is committed, so it misses no commit.
+
+use std::sync::atomic::Ordering;
+
+use crate::clients::commit_waits::record_wait_for_member;
+use crate::clients::saving::{release_output, release_until};
+use crate::state::confirming::{Confirming, ForAll};
+use crate::state::features::Connections;
+use annulus_core::config::mirror::PACED_DELAY_MAX;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Level, Timestamp};
+use annulus_execute::engine::Engine;
+use annulus_machine::sockets::Registry;
+use annulus_mirror::{Mirroring, Reader};
+use annulus_reactor::connection::BySession;
+use annulus_shared::messages::ToWorker;
+use annulus_shared::mirror::MirrorHandle;
+
+/// Has the groups sent that replies wait for, and asks to be woken when they are committed.
+#[inline(never)]
+pub(crate) fn ask_to_commit(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    mirroring: &Mirroring,
+    registry: &Registry,
+) {
+    let first = connections.service.held.first_group();
+    time_commit(connections, first, mirroring.handle(), engine.now);
+    if first.is_none() && connections.service.confirming.for_all.is_empty() {
+        return;
+    }
+    let journal = engine.shared.store.journal();
+    engine.shared.saving.note_waiting(connections.index);
+    if std::mem::replace(&mut connections.service.confirming.sent, journal.last())
+        != connections.service.confirming.sent
+    {
+        mirroring.send(Reader { worker: connections.index, registry }, engine.now);
+    }
+    if first.is_some_and(|first| first <= journal.saved()) {
+        // If the mailbox is full, the worker does not sleep either.
+        let _ = engine.shared.mailboxes[connections.index].send(ToWorker::Saved);
+    }
+    release_for_all(connections, engine, mirroring.handle());
+    if !connections.service.confirming.for_lease.is_empty() {
+        release_for_lease(connections, engine, mirroring.handle());
+    }
+}
+
+/// Has all followers get their groups if the `first` that replies wait for is not committed in time. The follower
+/// that gets them at once may stand still.
+#[inline]
+fn time_commit(connections: &mut Connections, first: Option<u64>, mirror: &MirrorHandle, now: Timestamp) {
+    let Confirming { first: timed, late_at, .. } = &mut connections.service.confirming;
+    if std::mem::replace(timed, first) != first {
+        let is_paced = first.is_some() && mirror.is_paced.load(Ordering::Relaxed);
+        seeded_bug!(LateCommitUnnoticed => let is_paced = false);
+        *late_at = is_paced.then(|| now.after(PACED_DELAY_MAX));
+    } else if late_at.take_if(|at| *at <= now).is_some() {
+        mirror.is_commit_late.store(true, Ordering::Relaxed);
+        mirror.wake();
+    }
+}
+
+#[cold]
+fn release_for_lease(connections: &mut Connections, engine: &mut Engine, mirror: &MirrorHandle) {
+    let (has_lease, confirmed_at) =
+        (mirror.has_lease(engine.time, engine.shared.store.time()), mirror.confirmed_at());
+    seeded_bug!(EarlierHeartbeatProves => let has_lease = confirmed_at.0 > 0);
+    let proved = connections
+        .service
+        .confirming
+        .for_lease
+        .extract_if(.., |_, (_, ran_at)| has_lease || *ran_at < confirmed_at);
+    for (_, (client, _)) in proved.collect::<Vec<_>>() {
+        release_until(connections, engine, client, u64::MAX);
+    }
+}
+
+fn release_for_all(connections: &mut Connections, engine: &mut Engine, mirror: &MirrorHandle) {
+    let held = connections
+        .service
+        .confirming
+        .for_all
+        .partition_point(|waiting| mirror.is_held_by_all(waiting.group));
+    let overdue =
+        connections.service.confirming.for_all.partition_point(|waiting| waiting.until <= engine.now);
+    // A large change may take any time, as long as no member is missing.
+    let due = if overdue > held && engine.check_level(Level::All).is_err() { overdue } else { held };
+    let mut ended: Vec<ForAll> = connections.service.confirming.for_all.drain(..due).collect();
+    for ForAll { client, group, committed_at, .. } in &ended {
+        if let Some(since) = *committed_at {
+            record_wait_for_member(connections, engine, *client, since, mirror.last_of_all.of(*group));
+        }
+    }
+    // These are closed first, because they no longer hold back the replies of their connections.
+    for ForAll { client, .. } in ended.drain(held..) {
+        if connections.slab.client(client).is_some() {
+            connections.note_cut(
+                engine,
+                client.slot,
+                "not all members have confirmed its requests at the level all",
+            );
+            connections.close(engine, client.slot);
+        }
+    }
+    ended.into_iter().for_each(|waiting| release_output(connections, engine, waiting.client));
+}

@@ -1,0 +1,278 @@
+//! Forwards the bytes of a follower's client to the primary, and those of the primary to the client.
+//!
+//! Invariant: each byte is sent at most once and in order, and none is interpreted. A side is read only when the other
+//! has taken all its earlier bytes, so each direction buffers one read and one window, and neither waits for the other.
+//! Whatever ends a passage, the client first gets what the primary has sent. Unsent bytes stay in the client's input.
+
+use std::io::{ErrorKind, IoSlice, Write};
+use std::mem;
+use std::sync::atomic::Ordering;
+
+use crate::proxy::handing_back::hold_returned;
+use crate::state::features::{Connection, Connections};
+use crate::state::passage::{Passage, Passing, Recall, Sending, Side, Trunk, Upstream};
+use annulus_core::config::passing::{
+    ENDING_INTERVAL, ENDING_MAX, ENDING_SILENCE, SHORT_WRITE_BYTES_MAX, TRUNK_SILENCE,
+};
+use annulus_core::config::turn::WRITTEN_BYTES;
+use annulus_core::message::trace::ConnectionStep;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_link::trunk::Transport;
+use annulus_machine::sockets::Event;
+use annulus_reactor::connection::{BySession, Received};
+use annulus_reactor::net::input::Input;
+use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
+use annulus_shared::session::readiness::Readiness;
+
+impl Upstream {
+    pub(super) fn new(stream: Transport, primary: PrimaryAddress, session: Vec<u8>) -> Self {
+        let (sending, recall) = (Sending::Open, Recall::None);
+        Self {
+            stream,
+            primary,
+            session,
+            sending,
+            readable: false,
+            read_closed: false,
+            silent_since: None,
+            recall,
+            recalled_bytes: 0,
+        }
+    }
+
+    /// Whether this node or the primary has begun to end the passage.
+    pub(super) const fn is_ending(&self) -> bool {
+        self.silent_since.is_some() || !matches!(self.recall, Recall::None)
+    }
+
+    /// Whether its session may still come back.
+    pub(super) const fn may_return(&self) -> bool {
+        !self.read_closed || !matches!(self.recall, Recall::None)
+    }
+
+    pub(super) fn note(&mut self, event: &Event) {
+        self.readable |= event.is_readable() || event.is_error();
+        self.read_closed |= event.is_read_closed();
+    }
+
+    /// Writes until the socket is full, and returns how many of `bytes` were sent.
+    fn send(&mut self, bytes: &[u8]) -> usize {
+        let mut sent = 0;
+        while self.sending == Sending::Open && (sent < bytes.len() || !self.session.is_empty()) {
+            // TLS encrypts all that it is given.
+            let part = &bytes[sent..bytes.len().min(sent + WRITTEN_BYTES)];
+            match self.stream.write_vectored(&[IoSlice::new(&self.session), IoSlice::new(part)]) {
+                Ok(count @ 1..) => {
+                    let of_session = count.min(self.session.len());
+                    self.session.drain(..of_session);
+                    sent += count - of_session;
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return sent,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                // The replies that have arrived can still be read.
+                _ => (self.sending, self.readable) = (Sending::Closed, true),
+            }
+        }
+        sent
+    }
+
+    /// Forwards what is left of the client's bytes, and then those of one read. Returns whether more can be read.
+    fn forward_requests(&mut self, engine: &mut Engine, client: &mut Connection, space: &mut [u8]) -> bool {
+        if self.stream.unsent_bytes() > 0 && self.stream.flush().is_err() {
+            (self.sending, self.readable) = (Sending::Closed, true);
+        }
+        if !client.input.is_empty() || !self.session.is_empty() {
+            seeded_bug!(PassedRequestRepeated =>
+                return !self.session.is_empty() && self.send(client.input.bytes()) > 0);
+            match self.send(client.input.bytes()) {
+                sent if sent == client.input.len() => client.input = Input::default(),
+                sent => client.input.use_up(sent),
+            }
+        }
+        if self.takes_more(client) {
+            match client.receive(space) {
+                Received::Bytes(count) => {
+                    engine.recorder.totals.bytes_read += count as u64;
+                    client.input.extend(&space[self.send(&space[..count])..count]);
+                }
+                Received::Failed(_) => client.broken = true,
+            }
+        }
+        if client.finished && client.input.is_empty() && self.session.is_empty() {
+            self.stop_sending();
+        }
+        if self.sending == Sending::Closing && self.stream.unsent_bytes() == 0 {
+            self.sending = Sending::Closed;
+            self.readable |= self.stream.shut_down().is_err();
+        }
+        self.takes_more(client)
+    }
+
+    fn takes_more(&self, client: &Connection) -> bool {
+        client.readable && client.input.is_empty() && self.sending == Sending::Open
+    }
+
+    pub(super) fn stop_sending(&mut self) {
+        if self.sending == Sending::Open {
+            self.sending = Sending::Closing;
+        }
+    }
+
+    /// Whether to read. The last replies do not wait for a slow client, because its session is behind them.
+    fn has_replies_for(&self, client: &Connection) -> bool {
+        self.readable && (client.waiting_bytes() == 0 || !matches!(self.recall, Recall::None))
+    }
+
+    /// Reads once; `None` if no more will come.
+    fn receive(&mut self, now: Timestamp, space: &mut [u8]) -> Option<Vec<u8>> {
+        let read = match &mut self.stream {
+            Transport::Socket(stream) => {
+                stream.read(space).map(|read| (space[..read.bytes].to_vec(), read.is_full))
+            }
+            Transport::Circuit(circuit) => circuit.take().map(|bytes| (bytes, false)),
+        };
+        match read {
+            Ok((bytes, is_full)) if !bytes.is_empty() => {
+                self.readable = is_full || self.read_closed;
+                self.silent_since = self.silent_since.map(|_| now);
+                Some(bytes)
+            }
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                self.readable = error.kind() == ErrorKind::Interrupted;
+                Some(Vec::new())
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether this node ends the passage, and waits no longer for the primary to close. A node that stops waits as
+    /// long as it can, because its primary is well and holds replies until they are committed.
+    fn is_given_up(&self, engine: &Engine, passing: &Passing) -> bool {
+        let Some(since) = self.silent_since else { return false };
+        // A primary that is replaced commits nothing more, so its lease does not matter.
+        let is_replaced = || ![WorkerRole::Waits, WorkerRole::Passes(self.primary)].contains(&passing.role);
+        let may_go_on = |trunk: &Trunk| match (&trunk.side, &self.stream) {
+            (Side::Follower(outbound), Transport::Circuit(circuit)) if trunk.end.carries(circuit) => {
+                let is_heard =
+                    engine.now < trunk.end.heard_at.after(TRUNK_SILENCE).min(since.after(ENDING_MAX));
+                seeded_bug!(LateReplyGivenUp => let is_heard = false);
+                is_heard || !is_replaced() && !outbound.lease.has_ended(engine.now)
+            }
+            _ => false,
+        };
+        engine.now >= since.after(ENDING_SILENCE)
+            && !self.readable
+            && !engine.shared.run.stopping.load(Ordering::Relaxed)
+            && !passing.trunks.iter().any(|(_, trunk)| may_go_on(trunk))
+    }
+}
+
+/// Gives a client that is passed on its turn.
+pub(super) fn forward(connections: &mut Connections, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+    let Some(mut passage) = connections.slab[slot].attachment.passage.take() else { return };
+    let Passage::Open(upstream) = &mut *passage else {
+        unreachable!("a client is passed on by an open passage")
+    };
+    let has_requests = upstream.forward_requests(engine, &mut connections.slab[slot], space);
+    let is_open = forward_replies(connections, engine, slot, upstream, space)
+        && !upstream.is_given_up(engine, &connections.service.passing);
+    let client = &mut connections.slab[slot];
+    client.working_bytes = upstream.stream.held_bytes();
+    if let Recall::Returning(message) = &upstream.recall {
+        client.working_bytes += message.capacity();
+        if hold_returned(connections, engine, slot, message) {
+            return;
+        }
+    }
+    let client = &mut connections.slab[slot];
+    if !is_open {
+        seeded_bug!(PassedRequestRepeated => if !client.input.is_empty() {
+            client.session.readiness = Readiness::Ready;
+            return connections.queue(slot);
+        });
+        (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
+        client.input = Input::default();
+        return connections.service.passing.attend_by(engine.now);
+    }
+    let has_replies = upstream.has_replies_for(client);
+    client.attachment.passage = Some(passage);
+    if has_requests || has_replies {
+        connections.queue(slot);
+    }
+}
+
+/// Forwards the bytes of one read, if the client has taken the earlier ones. Returns whether more may come.
+pub(super) fn forward_replies(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    upstream: &mut Upstream,
+    space: &mut [u8],
+) -> bool {
+    if !upstream.has_replies_for(&connections.slab[slot]) {
+        return true;
+    }
+    let Some(bytes) = upstream.receive(engine.now, space) else { return false };
+    if !matches!(upstream.recall, Recall::None) {
+        upstream.recalled_bytes += bytes.len();
+    }
+    if let Recall::Returning(message) = &mut upstream.recall {
+        message.extend(bytes);
+    } else if !bytes.is_empty() {
+        seeded_bug!(PassedRequestRepeated => connections.slab[slot].input = Input::default());
+        let mut output = connections.take_output(slot);
+        if bytes.len() > SHORT_WRITE_BYTES_MAX {
+            output.share(bytes.into());
+        } else {
+            output.give(bytes);
+        }
+        let time = mem::replace(&mut connections.slab[slot].active_at, engine.now)..engine.now;
+        if let Some(tap) = connections.slab[slot].stream.tap() {
+            // A follower knows no requests, so it counts from the last reply.
+            tap.add(ConnectionStep::Waited { time, disk_ns: 0, replica: Some(upstream.primary.node) });
+        }
+        connections.send_unless_held(engine, slot, output);
+    }
+    true
+}
+
+/// Begins to end all passages but those to the primary `kept`. The primary answers what it has got, and closes.
+pub(crate) fn end_passages(connections: &mut Connections, now: Timestamp, kept: Option<PrimaryAddress>) {
+    connections.service.passing.opening.take_if(|opening| Some(opening.primary) != kept);
+    if let Some((_, outbound)) =
+        connections.service.passing.outbound().filter(|(_, it)| Some(it.primary) != kept)
+    {
+        outbound.lease.withdraw();
+    }
+    for (slot, connection) in &mut connections.slab {
+        match connection.attachment.passage.as_deref_mut() {
+            Some(Passage::Opening(opening)) if Some(opening.primary) != kept => {
+                connection.attachment.passage = None
+            }
+            Some(Passage::Open(upstream))
+                if Some(upstream.primary) != kept && upstream.silent_since.is_none() =>
+            {
+                let was_ending = upstream.is_ending();
+                upstream.stop_sending();
+                upstream.silent_since = Some(now);
+                connections.service.passing.ending.extend((!was_ending).then(|| connection.id(slot)));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Gives a turn to the passages that this node ends, since a silent primary causes no event.
+pub(crate) fn attend_ending(connections: &mut Connections, now: Timestamp) {
+    for client in mem::take(&mut connections.service.passing.ending) {
+        let passage =
+            connections.slab.client(client).and_then(|connection| connection.attachment.passage.as_deref());
+        if matches!(passage, Some(Passage::Open(upstream)) if upstream.is_ending()) {
+            connections.queue(client.slot);
+            connections.service.passing.ending.push(client);
+            connections.service.passing.attend_by(now.after(ENDING_INTERVAL));
+        }
+    }
+}

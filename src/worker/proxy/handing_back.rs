@@ -1,0 +1,272 @@
+//! Gives the sessions of a primary that hands over back to the nodes of their clients.
+//!
+//! Invariant: a session leaves between two commands, when all its replies are committed. One that listens leaves only
+//! when no worker will publish again, and its messages are written. A follower gets back exactly the bytes that have
+//! not run, because it marks the end of its input first.
+//!
+//! ```text
+//! primary:   Recall ─────────────┐          ┌─► the last replies, Return, the session and the unexecuted bytes ─┐
+//! follower:                      └─► Finish ┘                                                             held ◄┘
+//! ```
+
+use std::time::Duration;
+
+use crate::blocking::delivery::is_blocked_at_rest;
+use crate::blocking::moving::take_wait;
+use crate::clients::connection::leave_features;
+use crate::proxy::forwarding::forward_replies;
+use crate::proxy::sessions::encode_passed;
+use crate::push::monitor::send_last_monitor_lines;
+use crate::state::features::{Connection, Connections};
+use crate::state::passage::{Passage, Recall};
+use annulus_core::config::passing::{BULKY_SESSION_BYTES, BULKY_SESSIONS_BYTES_MAX};
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::message::trace::WaitReason;
+use annulus_core::protocol::trunk::{CircuitId, TrunkFrame};
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_execute::engine::Engine;
+use annulus_link::LinkError;
+use annulus_link::trunk::Transport;
+use annulus_reactor::connection::Received;
+use annulus_reactor::net::input::Input;
+use annulus_shared::messages::ToWorker;
+use annulus_shared::session::Session;
+use annulus_shared::session::binding::Binding;
+use annulus_shared::session::moved::MovedSession;
+use annulus_shared::session::readiness::Readiness;
+use annulus_shared::session::transaction::Stage;
+
+/// The version of the protocol that all nodes must speak for a session to move, if it has last run in this term. A
+/// primary of version 25 continues a RESP session without its scripts, which its client would not notice in time.
+pub(super) fn protocol_to_move(session: &Session, term: Option<u64>) -> u8 {
+    if session.relies_on_scripts(term) { ProtocolVersions::V26 } else { ProtocolVersions::V25 }
+}
+
+/// Hands back the sessions of this term that can leave, and closes those that cannot move. The worker `is_quiet` if
+/// it will change and publish nothing more. Returns whether any session is left.
+pub(super) fn hand_back(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    term: u64,
+    is_quiet: bool,
+) -> bool {
+    let Some(mirror) = &engine.shared.mirror else { return false };
+    let quiet = &mirror.sessions.quiet;
+    if is_quiet && quiet.set(connections.index, term) && quiet.are_all(term) {
+        // A worker whose mailbox is full is awake.
+        engine.shared.mailboxes.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
+        mirror.wake();
+    }
+    let are_messages_written = quiet.are_all(term) && connections.service.channels.has_taken_all(engine);
+    seeded_bug!(SubscriberLeavesEarly => let are_messages_written = true);
+    engine.publishing.set_due(true);
+    let mut has_sessions = false;
+    for slot in 0..connections.slab.capacity() {
+        let is_open = |it: &Connection| it.session.is_bound_to_primary() && it.half_closed_since.is_none();
+        if connections.slab.get(slot).is_some_and(is_open) {
+            has_sessions |= !try_to_leave(connections, engine, slot, term, are_messages_written);
+        }
+    }
+    has_sessions
+}
+
+/// Hands a session back or closes it, if it is ready. Returns whether the hand-over is done with it.
+fn try_to_leave(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    term: u64,
+    are_messages_written: bool,
+) -> bool {
+    let Connection { session, unsaved, .. } = &connections.slab[slot];
+    let awaits_all = (1..=engine.shared.store.journal().saved()).contains(unsaved);
+    if awaits_all && connections.service.passing.is_overdue(engine.now) {
+        connections.note_cut(
+            engine,
+            slot,
+            "not all members have confirmed its requests before a change of the primary",
+        );
+        connections.close(engine, slot);
+        return true;
+    }
+    let has_messages = !are_messages_written || session.channels.holds_messages;
+    if !is_between_commands(connections, slot) || session.listens() && !session.closing && has_messages {
+        return false;
+    }
+    seeded_bug!(MonitorDelaysHandOver => if session.monitoring.is_monitor && connections.slab[slot].waiting_bytes() > 0 {
+        return false;
+    });
+    send_last_monitor_lines(connections, engine, slot);
+    if can_move(connections, engine, slot, Some(term)) && has_room_for(connections, engine, slot) {
+        detach(connections, engine, slot, Some(term));
+        return true;
+    }
+    close_after_replies(connections, engine, slot)
+}
+
+fn is_between_commands(connections: &Connections, slot: usize) -> bool {
+    let (session, is_committed) = (&connections.slab[slot].session, connections.slab[slot].unsaved == 0);
+    let is_at_rest = match session.readiness {
+        Readiness::Ready | Readiness::InTask(_, WaitReason::Primary) => {
+            session.stage() != Stage::Replying || session.closing
+        }
+        _ => is_blocked_at_rest(connections, slot),
+    };
+    is_committed && is_at_rest
+}
+
+/// Whether the session of a connection can go on at another primary. It has run its last request in this term.
+pub(super) fn can_move(connections: &Connections, engine: &Engine, slot: usize, term: Option<u64>) -> bool {
+    let connection = &connections.slab[slot];
+    let has_way_back = connection.attachment.passage.is_none() || connection.stream.own().is_none();
+    engine.shared.programs.protocol.get() >= protocol_to_move(&connection.session, term)
+        && has_way_back
+        && connection.session.can_move()
+        && !connection.session.closing
+}
+
+/// Whether copying a session keeps the other ones waiting only briefly. If so, its bytes are counted.
+fn has_room_for(connections: &mut Connections, engine: &mut Engine, slot: usize) -> bool {
+    let Connection { session, stream, input, .. } = &connections.slab[slot];
+    // The input of this node's own client stays where it is.
+    let input_bytes = if stream.own().is_some() { 0 } else { input.len() };
+    let bytes = input_bytes + session.transaction.as_ref().map_or(0, |it| it.held_bytes());
+    if bytes > BULKY_SESSION_BYTES {
+        if connections.service.passing.bulky_bytes + bytes > BULKY_SESSIONS_BYTES_MAX {
+            connections.note_cut(
+                engine,
+                slot,
+                &format!("its {bytes} queued bytes would delay a change of the primary"),
+            );
+            return false;
+        }
+        connections.service.passing.bulky_bytes += bytes;
+    }
+    true
+}
+
+/// Has a connection closed when its client has read its replies, which the hand-over does not wait for. Returns
+/// `false` if a blocked command must end first.
+fn close_after_replies(connections: &mut Connections, engine: &Engine, slot: usize) -> bool {
+    connections.close_behind_replies(engine, slot);
+    if is_blocked_at_rest(connections, slot) {
+        return false;
+    }
+    seeded_bug!(ClosingClientDelaysHandOver => return false);
+    connections.slab[slot].session.set_binding(Binding::Unbound);
+    leave_features(connections, engine, slot);
+    // The follower then takes the last replies even if its client does not, and sees that no session follows.
+    if let Transport::Circuit(circuit) = &connections.slab[slot].stream
+        && engine.shared.programs.protocol.get() >= ProtocolVersions::V25
+    {
+        circuit.signal(TrunkFrame::Recall);
+    }
+    true
+}
+
+/// Takes the session out of this worker, and sends it on its way to the node of its client.
+pub(super) fn detach(connections: &mut Connections, engine: &mut Engine, slot: usize, term: Option<u64>) {
+    let wait = take_wait(connections, engine, slot);
+    connections.leave_task(engine.now, slot);
+    let (connection, now) = (&connections.slab[slot], engine.time.now());
+    let mut moved = Box::new(connection.session.to_moved(encode_passed(connection, engine), now));
+    (moved.term, moved.wait, moved.is_recipient) =
+        (term, wait, connections.service.tracking.is_recipient(slot));
+    moved.subscriptions = connections.service.channels.subscribers.names(slot);
+    moved.monitor_sample = connections.service.monitors.sample(slot);
+    engine.tracker.remove(slot);
+    leave_features(connections, engine, slot);
+    let connection = &mut connections.slab[slot];
+    connection.session = connection.session.emptied(Binding::Unbound);
+    (connection.session.readiness, connection.working_bytes) = (Readiness::PassedOn, 0);
+    if let Transport::Circuit(circuit) = &connection.stream {
+        circuit.signal(TrunkFrame::Recall);
+        connection.attachment.passage = Some(Box::new(Passage::Recalled(moved, now)));
+        connections.queue(slot);
+    } else {
+        hold_session(connections, engine, slot, moved);
+    }
+}
+
+/// Reads a recalled circuit to its end, and returns its session behind its last reply.
+pub(super) fn return_session(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    space: &mut [u8],
+) {
+    let connection = &mut connections.slab[slot];
+    while !connection.finished
+        && let Received::Bytes(count @ 1..) = connection.receive(space)
+    {
+        connection.input.extend(&space[..count]);
+    }
+    let is_marked = connection.finished;
+    seeded_bug!(ReturnBeforeMark => let is_marked = true);
+    if !is_marked || connection.waiting_bytes() > 0 {
+        return;
+    }
+    let (Some(Passage::Recalled(mut moved, since)), Transport::Circuit(circuit)) =
+        (connection.attachment.passage.take().map(|passage| *passage), &connection.stream)
+    else {
+        unreachable!("only a circuit is recalled")
+    };
+    circuit.signal(TrunkFrame::Return);
+    moved.pass_time(Duration::from_nanos(engine.now.nanos_since(since)));
+    let message = moved.encode(connection.take_input().bytes());
+    (connection.session.readiness, connection.session.closing) = (Readiness::Ready, true);
+    let mut output = connections.take_output(slot);
+    output.give(message);
+    connections.send_unless_held(engine, slot, output);
+}
+
+/// On a follower, handles a frame that asks for the end of a circuit's input, or that `ends_replies`.
+pub(super) fn handle_recall(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    (key, id): (usize, CircuitId),
+    ends_replies: bool,
+) -> Result<(), LinkError> {
+    let Some(slot) = connections.service.passing.trunks[key].end.multiplexer().owner(id) else {
+        return Ok(());
+    };
+    let mut passage = connections.slab[slot].attachment.passage.take().ok_or(LinkError::Misplaced)?;
+    if let Passage::Open(upstream) = &mut *passage {
+        if !upstream.is_ending() {
+            connections.service.passing.ending.push(connections.slab[slot].id(slot));
+        }
+        upstream.stop_sending();
+        upstream.recall = Recall::Asked;
+        if ends_replies {
+            forward_replies(connections, engine, slot, upstream, &mut []);
+            upstream.recall = Recall::Returning(Vec::new());
+        }
+    }
+    connections.slab[slot].attachment.passage = Some(passage);
+    connections.activate(slot);
+    Ok(())
+}
+
+/// On a follower, keeps the session in a message that is complete, and puts the bytes that have not run before the
+/// client's further ones. Returns whether it has.
+pub(super) fn hold_returned(
+    connections: &mut Connections,
+    engine: &Engine,
+    slot: usize,
+    message: &[u8],
+) -> bool {
+    let complete = MovedSession::length(message).map(|length| &message[..length]);
+    let Some((moved, unexecuted)) = complete.and_then(MovedSession::decode) else { return false };
+    let connection = &mut connections.slab[slot];
+    let input = [unexecuted, connection.input.bytes()].concat();
+    (connection.input, connection.working_bytes) = (Input::over(input), 0);
+    hold_session(connections, engine, slot, Box::new(moved));
+    true
+}
+
+fn hold_session(connections: &mut Connections, engine: &Engine, slot: usize, moved: Box<MovedSession>) {
+    let connection = &mut connections.slab[slot];
+    connection.attachment.passage = Some(Box::new(Passage::Held(moved, engine.time.now())));
+    connections.service.passing.held.push(connection.id(slot));
+    connections.service.passing.attend_by(engine.now);
+}

@@ -1,0 +1,122 @@
+//! Carries CLIENT KILL to the connections that other members have not passed on.
+//!
+//! Invariant: every trunk carries every kept kill once in each direction, and before the admission of a later client.
+//! A session that was on its way meanwhile is checked when it arrives. So a connection is closed wherever it is.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::clients::killing::kill_clients;
+use crate::state::features::Connections;
+use crate::state::layout::Layout;
+use crate::state::passage::{SentKill, Side, Trunk};
+use annulus_core::protocol::trunk::TrunkFrame;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_link::LinkError;
+use annulus_shared::messages::ToWorker;
+use annulus_shared::mirror::kills::Kill;
+use annulus_shared::session::client_filter::ClientFilter;
+
+/// Makes a kill known to all workers. It has an age if another node has sent it.
+fn publish(engine: &Engine, id: u64, filter: ClientFilter, age_ns: Option<u64>) -> Arc<Kill> {
+    let (shared, now) = (&engine.shared, engine.time.now());
+    let before = shared.kills.last();
+    let kill = shared.kills.add(Kill::new(id, filter, now, age_ns, shared.mailboxes.len()), now);
+    if shared.kills.last() != before {
+        // A worker whose mailbox is full is awake.
+        shared.mailboxes.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
+    }
+    kill
+}
+
+impl Layout {
+    /// Has the other nodes carry out a kill, if they act as one server. This must precede the census on this node.
+    pub(crate) fn spread_kill(&self, engine: &Engine, filter: &ClientFilter) -> Option<Arc<Kill>> {
+        seeded_bug!(KillStaysOnPrimary => return None);
+        matches!(self, Self::Mirror(_)).then(|| publish(engine, fastrand::u64(..), filter.clone(), None))
+    }
+}
+
+impl SentKill {
+    pub(super) fn end_wait(self) {
+        self.kill.outstanding.fetch_sub(self.is_awaited.into(), Ordering::AcqRel);
+    }
+}
+
+impl Trunk {
+    fn send_kill(&mut self, now: Timestamp, number: u64, kill: &Arc<Kill>) {
+        let Some(unanswered) = &mut self.kills else { return };
+        // The reply does not wait for a follower that has been silent already.
+        let is_awaited = matches!(&self.side, Side::Primary(inbound) if now < inbound.lease.until());
+        kill.outstanding.fetch_add(is_awaited.into(), Ordering::AcqRel);
+        unanswered.push_back(SentKill { number, kill: Arc::clone(kill), is_awaited });
+        let filter = postcard::to_stdvec(&kill.filter).expect("a vector has room");
+        self.end.send(&TrunkFrame::Kill { id: kill.id, age_ns: kill.age_ns(now), filter: &filter });
+    }
+}
+
+/// Applies the kills that this worker has not seen, and sends them on.
+pub(super) fn catch_up_on_kills(connections: &mut Connections, engine: &Engine) {
+    let (kills, last) = (&engine.shared.kills, engine.shared.kills.last());
+    for (number, kill) in kills.between(mem::replace(&mut connections.service.passing.last_kill, last), last)
+    {
+        if !kill.is_own {
+            let closed = kill_clients(connections, engine, &kill.filter, |session| {
+                kill.concerns(session.details.connected_at)
+            });
+            kill.closed[connections.index].fetch_add(closed, Ordering::Relaxed);
+        }
+        connections
+            .service
+            .passing
+            .trunks
+            .iter_mut()
+            .for_each(|(_, trunk)| trunk.send_kill(engine.now, number, &kill));
+        kill.outstanding.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+/// Sends all kept kills on a trunk, unless it has had them.
+pub(super) fn send_kept_kills(connections: &mut Connections, engine: &Engine, key: usize) {
+    let trunk = &mut connections.service.passing.trunks[key];
+    if trunk.kills.is_none() {
+        trunk.kills.get_or_insert_default();
+        seeded_bug!(MissedKillForgotten => return);
+        for (number, kill) in engine.shared.kills.between(0, connections.service.passing.last_kill) {
+            trunk.send_kill(engine.now, number, &kill);
+        }
+    }
+}
+
+pub(super) fn handle_kill(
+    connections: &mut Connections,
+    engine: &Engine,
+    key: usize,
+    id: u64,
+    age_ns: u64,
+    filter: &[u8],
+) -> Result<(), LinkError> {
+    let filter = postcard::from_bytes(filter).map_err(|_| LinkError::Misplaced)?;
+    let kill = publish(engine, id, filter, Some(age_ns));
+    catch_up_on_kills(connections, engine);
+    let closed = if kill.is_own { 0 } else { kill.closed[connections.index].swap(0, Ordering::Relaxed) };
+    connections.service.passing.trunks[key].end.send(&TrunkFrame::Killed(closed));
+    Ok(())
+}
+
+pub(super) fn handle_killed(connections: &mut Connections, key: usize, count: u64) -> Result<(), LinkError> {
+    let unanswered = connections.service.passing.trunks[key].kills.as_mut().ok_or(LinkError::Misplaced)?;
+    let sent = unanswered.pop_front().ok_or(LinkError::Misplaced)?;
+    sent.kill.closed[connections.index].fetch_add(count, Ordering::Relaxed);
+    sent.end_wait();
+    Ok(())
+}
+
+/// The number of the last kill that the other end of a trunk has applied before its present frame.
+pub(super) fn last_answered_kill(connections: &Connections, key: usize) -> u64 {
+    let first = connections.service.passing.trunks[key].kills.iter().flatten().next();
+    first.map_or(connections.service.passing.last_kill, |sent| sent.number - 1)
+}

@@ -1,0 +1,40 @@
+//! Ends the commands for which a hand-over waits no longer.
+//!
+//! Invariant: such a command gets no reply, and its connection is closed behind the replies to its earlier commands.
+//! Scripts and large commands are cancelled first, so that the commands which have waited for their keys still end.
+
+use crate::clients::killing::cut_off;
+use crate::state::features::{Connections, Running};
+use annulus_core::config::passing::LARGE_COMMAND_WAIT_MAX;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_execute::engine::Engine;
+use annulus_shared::session::readiness::Readiness;
+use annulus_shared::session::transaction::Stage;
+
+/// Cancels the commands that have had their time, on a primary that hands over.
+pub(super) fn end_late_commands(connections: &mut Connections, engine: &mut Engine) {
+    seeded_bug!(CommandDelaysHandOver => return);
+    if engine.now < connections.service.passing.role_since.after(LARGE_COMMAND_WAIT_MAX) {
+        return;
+    }
+    let is_overdue = connections.service.passing.is_overdue(engine.now);
+    seeded_bug!(LargeCommandsEndLast => if !is_overdue { return });
+    engine.shared.programs.kill_scripts();
+    connections.cancel_tasks(engine, |it| it.client().is_none() && (is_overdue || it.is_large()));
+    for slot in 0..connections.slab.capacity() {
+        let Some(session) = connections.slab.get(slot).map(|it| &it.session) else { continue };
+        let task = session.readiness.task().filter(|_| session.readiness.is_within_command());
+        let is_replying = matches!(session.readiness, Readiness::Ready)
+            && session.stage() == Stage::Replying
+            && !session.closing;
+        let is_large = task.and_then(|task| connections.tasks.get(task)).is_some_and(Running::is_large);
+        let is_late = is_large || is_overdue && (task.is_some() || is_replying);
+        // A helper that is storing a result brings the reply in a moment.
+        if is_late
+            && session.is_bound_to_primary()
+            && task.is_none_or(|task| connections.cancel_task(engine, task))
+        {
+            cut_off(connections, engine, slot);
+        }
+    }
+}

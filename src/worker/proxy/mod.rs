@@ -1,0 +1,88 @@
+//! The clients of a mirror's member: which of their requests need the primary, and how they get there.
+//!
+//! Invariant: a request that needs the primary runs only in a bound session, and sessions are bound only while the
+//! worker's role is `Serves`. Until then the request stays in its connection's input.
+//!
+//! ```text
+//! unbound ─► needs the primary ─┬─ Serves ──► bound ──────┬─ a hand-over ─► held ─► bound, or passed on
+//!                 ▲             ├─ Passes ──► passed on ──┴─ a failover ──► closed
+//!                 └── new role ─┴─ others ──► refused after a timeout
+//! ```
+
+pub(crate) mod arriving;
+pub(crate) mod committing;
+pub(crate) mod forwarding;
+mod handing_back;
+pub(crate) mod idle_timeout;
+mod kills;
+mod late_commands;
+pub(crate) mod listing;
+mod monitoring;
+mod opening;
+pub(crate) mod relaying;
+mod resuming;
+pub(crate) mod roles;
+mod sessions;
+mod sockets;
+pub(crate) mod trunks;
+pub(crate) mod waiting;
+
+use crate::proxy::arriving::receive_session;
+use crate::proxy::forwarding::forward;
+use crate::proxy::handing_back::return_session;
+use crate::proxy::opening::greet_primary;
+use crate::proxy::relaying::greet_member;
+use crate::proxy::sockets::OPENING;
+use crate::proxy::sockets::PASSAGES;
+use crate::proxy::sockets::TRUNKS;
+use crate::state::features::Connections;
+use crate::state::passage::Passage;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_machine::sockets::Event;
+use annulus_shared::session::readiness::Readiness;
+
+/// Records an I/O event, if it belongs to a connection between a follower and the primary.
+#[inline(never)]
+pub(super) fn handle_passage_event(connections: &mut Connections, token: usize, event: &Event) {
+    if let Some(opening) = connections.service.passing.opening.as_mut().filter(|_| token == OPENING) {
+        opening.wire.note(event);
+        return connections.service.passing.attend_by(Timestamp::default());
+    }
+    if let Some(trunk) =
+        token.checked_sub(TRUNKS).and_then(|key| connections.service.passing.trunks.get_mut(key))
+    {
+        return trunk.end.note(event);
+    }
+    let Some(slot) = token.checked_sub(PASSAGES) else { return };
+    let Some(connection) = connections.slab.get_mut(slot) else { return };
+    match connection.attachment.passage.as_deref_mut() {
+        Some(Passage::Opening(opening)) => opening.wire.note(event),
+        Some(Passage::Open(upstream)) => upstream.note(event),
+        _ => return,
+    }
+    connections.activate(slot);
+}
+
+/// Gives its turn to a connection that has a passage and runs no request. `space` is a buffer for one read.
+pub(crate) fn attend_passage(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    space: &mut [u8],
+) {
+    if engine.shared.mirror.is_some() {
+        greet_primary(connections, engine, slot);
+    } else {
+        greet_member(connections, engine, slot);
+    }
+    match connections.slab[slot].session.readiness {
+        Readiness::PassedOn => match connections.slab[slot].attachment.passage.as_deref() {
+            Some(Passage::Open(_)) => forward(connections, engine, slot, space),
+            Some(Passage::Recalled(..)) => return_session(connections, engine, slot, space),
+            _ => {}
+        },
+        Readiness::AwaitsSession => receive_session(connections, engine, slot, space),
+        _ => {}
+    }
+}

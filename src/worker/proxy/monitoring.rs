@@ -1,0 +1,63 @@
+//! Shows the monitors of the primary the requests that followers answer themselves.
+//!
+//! Invariant: a follower learns of a monitor no later than it gets the reply to that MONITOR. A line takes the trunk of
+//! its client, so it arrives before that client's later requests. No request waits for a trunk: its line is dropped.
+
+use std::mem;
+
+use crate::push::monitor::show_line;
+use crate::state::features::Connections;
+use crate::state::passage::Side;
+use annulus_command::monitor::{Origin, write_gap};
+use annulus_core::config::passing::TRUNK_QUEUED_BYTES_HIGH;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::trunk::{PAYLOAD_BYTES_MAX, TrunkFrame};
+use annulus_core::space::Space;
+use annulus_execute::engine::Engine;
+
+/// Queues what the other ends of the trunks must know for monitors, at the end of a turn.
+#[inline]
+pub(super) fn relay_monitoring(connections: &mut Connections, engine: &mut Engine) {
+    for (_, trunk) in &mut connections.service.passing.trunks {
+        if let Side::Primary(inbound) = &mut trunk.side
+            && inbound.is_monitored != engine.shared.monitors.has_own()
+            && trunk.kills.is_some()
+            && engine.shared.programs.protocol.get() >= ProtocolVersions::V25
+        {
+            inbound.is_monitored = !inbound.is_monitored;
+            trunk.end.send(&TrunkFrame::Monitored(inbound.is_monitored));
+        }
+    }
+    if !engine.publishing.relayed_lines.is_empty() {
+        relay_lines(connections, &mem::take(&mut engine.publishing.relayed_lines));
+    }
+}
+
+#[cold]
+fn relay_lines(connections: &mut Connections, lines: &[Vec<u8>]) {
+    let Some((end, _)) = connections.service.passing.outbound() else { return };
+    let mut dropped = 0;
+    for line in lines {
+        if line.len() > PAYLOAD_BYTES_MAX || end.multiplexer().unsent().len() > TRUNK_QUEUED_BYTES_HIGH {
+            dropped += 1;
+        } else {
+            end.send(&TrunkFrame::Shown { dropped: mem::take(&mut dropped), line });
+        }
+    }
+    if dropped > 0 {
+        end.send(&TrunkFrame::Shown { dropped, line: &[] });
+    }
+}
+
+/// On the primary, passes a follower's line on, and tells every monitor of those that were dropped before it.
+pub(super) fn show_relayed(engine: &mut Engine, dropped: u64, line: &[u8]) {
+    if dropped > 0 {
+        let (at_us, client) = (engine.time.wall_us(), Some(engine.shared.clients.address.into()));
+        show_line(engine, 0, |out| {
+            write_gap(out, Origin { at_us, database: Space::DEFAULT, client }, dropped);
+        });
+    }
+    if !line.is_empty() {
+        show_line(engine, fastrand::u32(1..), |out| out.extend_from_slice(line));
+    }
+}

@@ -1,0 +1,276 @@
+//! Opens a follower's trunk to the primary, and passes on the clients that wait. For a primary before protocol 24, each
+//! client gets a connection of its own.
+//!
+//! Invariant: no byte of a client is sent before the process that the role names has shown that it lives, after the
+//! client began to wait. Until then a failure costs the client nothing but time, and it can reach the next primary.
+
+use std::io::{self, ErrorKind};
+use std::sync::atomic::Ordering;
+
+use mio::Token;
+
+use crate::proxy::idle_timeout::send_idle_timeout;
+use crate::proxy::kills::send_kept_kills;
+use crate::proxy::sessions::encode_passed;
+use crate::proxy::sockets::{OPENING, PASSAGES, tolerate_full_buffers};
+use crate::proxy::sockets::{add_trunk, next_trunk_token};
+use crate::state::features::Connections;
+use crate::state::passage::{Opening, Outbound, Passage, Side, Upstream};
+use annulus_cluster::link::GrantedLease;
+use annulus_core::config::link::HANDSHAKE_TIMEOUT;
+use annulus_core::message::topology::ProtocolVersions;
+use annulus_core::protocol::handshake::{
+    Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
+};
+use annulus_core::protocol::trunk::TrunkFrame;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_link::trunk::Transport;
+use annulus_link::{LinkError, Wire};
+use annulus_machine::process::spares_files_and_links;
+use annulus_machine::sockets::{Registry, TcpStream};
+use annulus_reactor::connection::BOTH_WAYS;
+use annulus_reactor::net::stream::Stream;
+use annulus_shared::cluster::ClusterHandle;
+use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
+use annulus_shared::session::readiness::Readiness;
+
+/// Whether a primary's release accepts trunks.
+pub(super) fn has_trunks(engine: &Engine, primary: PrimaryAddress) -> bool {
+    let Some(snapshot) = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
+        return false;
+    };
+    snapshot
+        .topology
+        .nodes
+        .get(&primary.node)
+        .is_none_or(|node| node.protocol.newest >= ProtocolVersions::V24)
+}
+
+impl Opening {
+    pub(crate) fn begin(
+        now: Timestamp,
+        cluster: &ClusterHandle,
+        primary: PrimaryAddress,
+        registry: &Registry,
+        token: Token,
+    ) -> io::Result<Self> {
+        let mut socket = TcpStream::connect(primary.peers)?;
+        let purpose = if token == Token(OPENING) { Purpose::Trunk } else { Purpose::Pass };
+        if purpose == Purpose::Pass && !spares_files_and_links(&socket) {
+            return Err(io::Error::other(
+                "a client of a follower takes two files: raise the limit of open files",
+            ));
+        }
+        registry.register(&mut socket, token, BOTH_WAYS)?;
+        let mut wire = Wire::new(Stream::connect(socket, cluster.identity.get())?);
+        wire.output().extend(encode_handshake(&Handshake { purpose, ..cluster.own }));
+        Ok(Self { wire, primary, deadline: now.after(HANDSHAKE_TIMEOUT) })
+    }
+
+    /// Goes on with the handshake, and returns whether it is complete.
+    pub(crate) fn is_welcomed(&mut self, cluster: &ClusterHandle) -> Result<bool, LinkError> {
+        let wire = &mut self.wire;
+        if let Some(error) = wire.socket().take_error()? {
+            return Err(error.into());
+        }
+        match wire.flush() {
+            // An event follows when the socket is connected.
+            Err(error) if error.kind() == ErrorKind::NotConnected => return Ok(false),
+            result => _ = result?,
+        }
+        let ended = wire.receive();
+        let Some((bytes, _)) = wire.take_handshake() else { return Ok(ended.map(|_| false)?) };
+        let theirs = decode_handshake(&bytes)?;
+        match theirs.purpose {
+            Purpose::Welcome => cluster.accept(&theirs, &wire.principal()).map_err(LinkError::Refused)?,
+            Purpose::Refused(reason) => return Err(LinkError::Refused(reason)),
+            _ => return Err(LinkError::Misplaced),
+        }
+        if (theirs.node, theirs.process_id) != (self.primary.node, self.primary.process_id) {
+            return Err(LinkError::Refused(LinkRefusal::OtherProcess));
+        }
+        ended?;
+        wire.socket().set_nodelay(true)?;
+        Ok(true)
+    }
+}
+
+/// Sees to it that a follower's worker has a trunk. It needs one without clients too, to learn of kills.
+pub(super) fn keep_trunk(connections: &mut Connections, engine: &Engine, registry: &Registry) {
+    let (WorkerRole::Passes(primary), Some(cluster)) =
+        (connections.service.passing.role, &engine.shared.cluster)
+    else {
+        return;
+    };
+    let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
+    if connections.service.passing.outbound().is_some() || is_stopping || !has_trunks(engine, primary) {
+        return;
+    }
+    if engine.now < connections.service.passing.retry_at {
+        connections.service.passing.attend_by(connections.service.passing.retry_at);
+    } else if let Err(error) = open_trunk(connections, engine, cluster, registry, primary) {
+        pause_after(connections, engine.now, &error);
+    }
+}
+
+fn open_trunk(
+    connections: &mut Connections,
+    engine: &Engine,
+    cluster: &ClusterHandle,
+    registry: &Registry,
+    primary: PrimaryAddress,
+) -> Result<(), LinkError> {
+    let mut opening = match connections.service.passing.opening.take() {
+        Some(opening) => opening,
+        None => Box::new(Opening::begin(engine.now, cluster, primary, registry, Token(OPENING))?),
+    };
+    if !opening.is_welcomed(cluster)? {
+        if engine.now >= opening.deadline {
+            return Err(LinkError::Kernel(ErrorKind::TimedOut.into()));
+        }
+        connections.service.passing.attend_by(opening.deadline);
+        connections.service.passing.opening = Some(opening);
+        return Ok(());
+    }
+    let (mut stream, now) = (opening.wire.into_stream().ok_or(LinkError::Hasty)?, engine.now);
+    registry.deregister(stream.socket())?;
+    registry.register(stream.socket(), next_trunk_token(connections), BOTH_WAYS)?;
+    let outbound = Outbound {
+        primary,
+        knocked: now,
+        admitted: None,
+        lease: GrantedLease::default(),
+        gathers: None,
+        monitor_relay: None,
+        idle_timeout_s: None,
+    };
+    let key = add_trunk(connections, stream, Side::Follower(outbound));
+    connections.service.passing.trunks[key].end.send(&TrunkFrame::Knock(now));
+    send_kept_kills(connections, engine, key);
+    send_idle_timeout(connections, engine);
+    Ok(())
+}
+
+/// Passes on a client that has waited `since` then, or knocks for it. Returns whether it is passed on.
+pub(super) fn pass_on_trunk(
+    connections: &mut Connections,
+    engine: &Engine,
+    slot: usize,
+    since: Timestamp,
+    is_overdue: bool,
+) -> bool {
+    let is_admitted = is_admitted(connections, engine, since, is_overdue);
+    if let Some((end, outbound)) = connections.service.passing.outbound().filter(|_| is_admitted) {
+        let (circuit, primary) = (end.open(slot), outbound.primary);
+        pass_on(connections, engine, slot, Transport::Circuit(circuit), primary);
+    }
+    is_admitted
+}
+
+/// Whether the primary takes a client that has waited `since` then. If not, it is asked.
+pub(super) fn is_admitted(
+    connections: &mut Connections,
+    engine: &Engine,
+    since: Timestamp,
+    is_overdue: bool,
+) -> bool {
+    let Some((end, outbound)) = connections.service.passing.outbound() else { return false };
+    // If the heartbeats go on, the primary's worker is only busy, and the client waits for it as a direct one does.
+    let is_heard = || engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.status().is_ready);
+    let is_admitted = outbound.admitted.is_some_and(|knock| since <= knock || is_overdue && is_heard());
+    seeded_bug!(PassedWithoutAdmission => let is_admitted = true);
+    if !is_admitted && outbound.knocked < since {
+        outbound.knocked = engine.now.max(since);
+        end.send(&TrunkFrame::Knock(outbound.knocked));
+    }
+    is_admitted
+}
+
+/// Sees to it that a connection to `primary` is being opened for a client, or will be after a pause.
+pub(super) fn open_passage(
+    connections: &mut Connections,
+    engine: &Engine,
+    registry: &Registry,
+    slot: usize,
+    primary: PrimaryAddress,
+) {
+    let Some(cluster) = &engine.shared.cluster else { return };
+    match connections.slab[slot].attachment.passage.as_deref() {
+        Some(Passage::Opening(opening)) if engine.now < opening.deadline => {
+            connections.service.passing.attend_by(opening.deadline);
+        }
+        Some(_) => {
+            fail_opening(connections, engine.now, slot, &LinkError::Kernel(ErrorKind::TimedOut.into()))
+        }
+        None if engine.now < connections.service.passing.retry_at => {
+            connections.service.passing.attend_by(connections.service.passing.retry_at)
+        }
+        None => match Opening::begin(engine.now, cluster, primary, registry, Token(PASSAGES + slot)) {
+            Ok(opening) => {
+                connections.service.passing.attend_by(opening.deadline);
+                connections.slab[slot].attachment.passage =
+                    Some(Box::new(Passage::Opening(Box::new(opening))));
+            }
+            Err(error) => fail_opening(connections, engine.now, slot, &error.into()),
+        },
+    }
+}
+
+/// Goes on with the handshake for a client, and passes the client on when that is complete.
+pub(super) fn greet_primary(connections: &mut Connections, engine: &Engine, slot: usize) {
+    let (connection, shared) = (&mut connections.slab[slot], &engine.shared);
+    let (Some(Passage::Opening(opening)), Some(cluster)) =
+        (connection.attachment.passage.as_deref_mut(), &shared.cluster)
+    else {
+        return;
+    };
+    if connection.session.closing || shared.run.stopping.load(Ordering::Relaxed) {
+        return connections.service.passing.attend_by(engine.now);
+    }
+    match opening.is_welcomed(cluster) {
+        Ok(true) => {}
+        Ok(false) => return,
+        Err(error) => return fail_opening(connections, engine.now, slot, &error),
+    }
+    let Some(Passage::Opening(opening)) = connection.attachment.passage.take().map(|passage| *passage) else {
+        return;
+    };
+    let Opening { wire, primary, .. } = *opening;
+    let Some(mut stream) = wire.into_stream() else {
+        return fail_opening(connections, engine.now, slot, &LinkError::Hasty);
+    };
+    tolerate_full_buffers(&mut stream);
+    pass_on(connections, engine, slot, Transport::Socket(stream), primary);
+}
+
+pub(crate) fn pass_on(
+    connections: &mut Connections,
+    engine: &Engine,
+    slot: usize,
+    transport: Transport,
+    primary: PrimaryAddress,
+) {
+    connections.leave_task(engine.now, slot);
+    let connection = &mut connections.slab[slot];
+    let session = encode_passed(connection, engine);
+    connection.attachment.passage = Some(Box::new(Passage::Open(Upstream::new(transport, primary, session))));
+    connection.session.readiness = Readiness::PassedOn;
+}
+
+fn fail_opening(connections: &mut Connections, now: Timestamp, slot: usize, error: &LinkError) {
+    connections.slab[slot].attachment.passage = None;
+    pause_after(connections, now, error);
+}
+
+fn pause_after(connections: &mut Connections, now: Timestamp, error: &LinkError) {
+    connections.service.passing.pause_opening(now);
+    let is_usual_in_failover = match error {
+        LinkError::Kernel(kernel) => error.is_goodbye() || kernel.kind() == ErrorKind::ConnectionRefused,
+        other => matches!(other, LinkError::Refused(LinkRefusal::OtherProcess)),
+    };
+    if !is_usual_in_failover && let WorkerRole::Passes(primary) = connections.service.passing.role {
+        connections.limited_log.log(now, "the primary", Some(primary.peers), error);
+    }
+}

@@ -1,0 +1,84 @@
+//! Passes a client of a ring on to the node that it has named with CAPTURE VIA, as a follower does to its primary.
+//!
+//! Invariant: the client gets `OK` only after the process that the topology log names has answered the handshake.
+//! Otherwise it gets an error, and stays on this node.
+
+use mio::Token;
+
+use crate::clients::task_context::reply_plainly;
+use crate::proxy::opening::pass_on;
+use crate::proxy::sockets::{PASSAGES, tolerate_full_buffers};
+use crate::state::features::{Connections, Features, TaskContext};
+use crate::state::passage::{Opening, Passage};
+use annulus_command::Dialect;
+use annulus_command::saving_error::SavingError;
+use annulus_core::message::trace::WaitReason;
+use annulus_core::protocol::resp::{RespVersion, reply};
+use annulus_execute::engine::Engine;
+use annulus_link::trunk::Transport;
+use annulus_reactor::task::{Poll, Task, WhenSilent};
+use annulus_shared::mirror::PrimaryAddress;
+
+/// The task of such a client, until it is passed on. It has the other node until it has begun to connect.
+pub(crate) struct Relay(Option<PrimaryAddress>);
+
+impl Relay {
+    pub(crate) const fn new(member: PrimaryAddress) -> Self {
+        Self(Some(member))
+    }
+}
+
+impl Task<Features> for Relay {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        context.watch_connection();
+        let Some(client) = context.client() else { return Poll::Done };
+        let now = context.engine.now;
+        let passage = &mut context.connections.slab[client.slot].attachment.passage;
+        if let (Some(member), Some(cluster)) = (self.0.take(), &context.engine.shared.cluster) {
+            let opening =
+                Opening::begin(now, cluster, member, context.registry, Token(PASSAGES + client.slot));
+            *passage = opening.ok().map(|opening| Box::new(Passage::Opening(Box::new(opening))));
+        }
+        if let Some(Passage::Opening(opening)) = passage.as_deref()
+            && now < opening.deadline
+        {
+            let deadline = opening.deadline;
+            return context.sleep_until(deadline, WaitReason::Cluster);
+        }
+        *passage = None;
+        reply_plainly(context, Dialect::Resp(RespVersion::Two), &Err(SavingError::MemberUnreached.into()))
+    }
+
+    fn uses_store(&self) -> bool {
+        false
+    }
+
+    fn when_silent(&self) -> WhenSilent {
+        WhenSilent::Skipped
+    }
+}
+
+/// Goes on with the handshake, and passes the client on when that is complete. A failure leaves no passage.
+pub(crate) fn greet_member(connections: &mut Connections, engine: &mut Engine, slot: usize) {
+    let connection = &mut connections.slab[slot];
+    let (Some(Passage::Opening(opening)), Some(cluster)) =
+        (connection.attachment.passage.as_deref_mut(), &engine.shared.cluster)
+    else {
+        return;
+    };
+    match opening.is_welcomed(cluster) {
+        Ok(false) => return,
+        Ok(true) if !connection.session.closing && connection.session.is_authenticated() => {}
+        _ => connection.attachment.passage = None,
+    }
+    let Some(Passage::Opening(opening)) = connection.attachment.passage.take().map(|passage| *passage) else {
+        return;
+    };
+    let Opening { wire, primary: member, .. } = *opening;
+    let Some(mut stream) = wire.into_stream() else { return };
+    tolerate_full_buffers(&mut stream);
+    pass_on(connections, engine, slot, Transport::Socket(stream), member);
+    let mut output = connections.take_output(slot);
+    reply::ok(output.bytes());
+    connections.send_unless_held(engine, slot, output);
+}

@@ -1,0 +1,155 @@
+//! Carries out the role that the thread `mirror` has given to the workers.
+//!
+//! Invariant: a worker reports `Waits` or `Passes` as adopted only when it can change the store no more, and holds no
+//! reply. A role is adopted at the start of a turn, before any held reply is released.
+
+use crate::blocking::delivery::wake_all_blocked;
+use crate::clients::moving::take_arrivals;
+use crate::clients::users::release_held_back;
+use crate::proxy::forwarding::{attend_ending, end_passages};
+use crate::proxy::handing_back::hand_back;
+use crate::proxy::kills::catch_up_on_kills;
+use crate::proxy::late_commands::end_late_commands;
+use crate::proxy::opening::keep_trunk;
+use crate::proxy::resuming::{attend_held, report_gathered};
+use crate::push::tracking::moving::resume_tracking;
+use crate::state::features::{Connection, Connections, Host};
+use crate::state::held_replies::HeldReplies;
+use crate::state::passage::NEVER;
+use annulus_core::config::passing::ADOPTION_INTERVAL;
+use annulus_execute::engine::Engine;
+use annulus_shared::mirror::{MirrorHandle, WorkerRole};
+use annulus_shared::session::binding::Binding;
+use annulus_shared::session::transaction::Stage;
+
+/// Whether the role has changed, a wait is over, or another worker has published a kill.
+#[inline]
+pub(crate) fn is_role_due(connections: &Connections, engine: &Engine, mirror: &MirrorHandle) -> bool {
+    mirror.role_changes() != connections.service.passing.change
+        || engine.now >= connections.service.passing.next_at
+        || engine.shared.kills.last() != connections.service.passing.last_kill
+}
+
+#[cold]
+pub(crate) fn follow_role(
+    connections: &mut Connections,
+    host: &mut Host<'_>,
+    (role, change): (WorkerRole, u64),
+) {
+    let engine = &mut *host.engine;
+    connections.service.passing.next_at = NEVER;
+    if change != connections.service.passing.change {
+        adopt_role(connections, engine, role, change);
+    }
+    if connections.service.passing.is_adopting {
+        if role != WorkerRole::Serves
+            && connections.service.passing.has_served
+            && is_busy(connections, engine)
+        {
+            // The client of a script is gone by now, and SCRIPT KILL would go to the next primary.
+            if matches!(role, WorkerRole::Waits | WorkerRole::Passes(_)) {
+                engine.shared.programs.kill_scripts();
+            }
+            connections.service.passing.attend_by(engine.now.after(ADOPTION_INTERVAL));
+        } else {
+            finish_adoption(connections, engine);
+        }
+    }
+    catch_up_on_kills(connections, engine);
+    keep_trunk(connections, engine, host.registry);
+    for task in connections.service.passing.waiting.take() {
+        connections.poll_task(host, task);
+    }
+    let engine = &mut *host.engine;
+    attend_ending(connections, engine.now);
+    attend_held(connections, engine);
+    report_gathered(connections, engine);
+}
+
+/// Whether a worker that has ceased to serve has yet to carry out its role.
+fn is_busy(connections: &mut Connections, engine: &mut Engine) -> bool {
+    if connections.service.passing.hands_over() {
+        end_late_commands(connections, engine);
+    }
+    if !connections.service.passing.serves() {
+        // A helper may be removing expired fields, or running the command of a client that has hung up.
+        let ends_term = matches!(connections.service.passing.role, WorkerRole::Waits | WorkerRole::Passes(_));
+        connections.cancel_tasks(engine, |it| !it.is_request() || ends_term && it.client().is_none());
+    }
+    let runs_commands = connections.tasks.iter().any(|(_, running)| running.uses_store());
+    // The rest of an EXEC may publish.
+    let is_replying =
+        |(_, it): (usize, &Connection)| it.session.stage() == Stage::Replying && !it.session.closing;
+    let is_quiet = !runs_commands && !connections.slab.iter().any(is_replying);
+    match connections.service.passing.role {
+        WorkerRole::Serves | WorkerRole::Gathers(_) => false,
+        WorkerRole::Drains => !is_quiet,
+        WorkerRole::HandsBack(term) => hand_back(connections, engine, term, is_quiet) || !is_quiet,
+        WorkerRole::Waits | WorkerRole::Passes(_) => runs_commands || !connections.service.blocked.is_empty(),
+    }
+}
+
+fn adopt_role(connections: &mut Connections, engine: &mut Engine, role: WorkerRole, change: u64) {
+    // A connection that is on its way from another worker must not miss the hand-over.
+    take_arrivals(connections, engine);
+    let passing = &mut connections.service.passing;
+    (passing.role, passing.change, passing.is_adopting) = (role, change, true);
+    passing.role_since = engine.now;
+    passing.bulky_bytes = 0;
+    if matches!(role, WorkerRole::Waits | WorkerRole::Passes(_)) {
+        passing.closed_in = change;
+    } else {
+        passing.has_served = true;
+    }
+    passing.retry_at = engine.now;
+    release_held_back(connections);
+    end_passages(
+        connections,
+        engine.now,
+        if let WorkerRole::Passes(primary) = role { Some(primary) } else { None },
+    );
+    for slot in 0..connections.slab.capacity() {
+        let Some(connection) = connections.slab.get_mut(slot) else { continue };
+        // A connection that is half closed has all its replies, which a reset could still destroy.
+        if connection.half_closed_since.is_some() {
+            continue;
+        }
+        let session = &mut connection.session;
+        match (role, session.binding()) {
+            (WorkerRole::Waits | WorkerRole::Passes(_), _)
+                if session.is_bound_to_primary() || connection.unsaved > 0 =>
+            {
+                connections.close(engine, slot);
+            }
+            (WorkerRole::Serves | WorkerRole::Passes(_), Binding::Refused(_)) => {
+                session.set_binding(Binding::Unbound);
+            }
+            (WorkerRole::Serves, Binding::Draining) => session.set_binding(Binding::Bound),
+            (WorkerRole::Drains | WorkerRole::HandsBack(_), Binding::Bound) => {
+                session.set_binding(Binding::Draining);
+            }
+            _ => {}
+        }
+    }
+    if matches!(role, WorkerRole::Serves | WorkerRole::Drains) {
+        wake_all_blocked(connections);
+        resume_tracking(connections, engine);
+    }
+}
+
+fn finish_adoption(connections: &mut Connections, engine: &Engine) {
+    connections.service.passing.is_adopting = false;
+    if matches!(connections.service.passing.role, WorkerRole::Waits | WorkerRole::Passes(_)) {
+        connections.service.passing.has_served = false;
+        // The groups that closed connections have waited for may never be committed, and must delay no other reply.
+        let _ = engine.shared.store.journal().take_awaited();
+        if connections.slab.iter().all(|(_, connection)| connection.unsaved == 0) {
+            connections.service.held = HeldReplies::default();
+        }
+    }
+    engine
+        .shared
+        .mirror
+        .iter()
+        .for_each(|mirror| mirror.note_adopted(connections.index, connections.service.passing.change));
+}

@@ -1,0 +1,69 @@
+//! Encodes the session of a connection for another node, and continues one that another node has encoded.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clients::connection::begin_session;
+use crate::clients::connection::credentials;
+use crate::state::features::Connection;
+use crate::state::passage::Passage;
+use annulus_command::users::DEFAULT_USER;
+use annulus_core::protocol::passed_session::PassedConnection;
+use annulus_core::protocol::passed_session::decode_session;
+use annulus_core::protocol::passed_session::encode_session;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_shared::session::passed::Credentials;
+use annulus_shared::session::readiness::Readiness;
+
+/// Encodes its session for another node. It must be authenticated, and between two commands.
+pub(super) fn encode_passed(connection: &Connection, engine: &Engine) -> Vec<u8> {
+    let details = &connection.session.details;
+    let [_, local] = engine.shared.clients.ends_of(connection.peer, details.local.as_deref());
+    let is_idle = !connection.session.readiness.waits() && connection.input.is_empty();
+    let passed = PassedConnection {
+        local: &local,
+        descriptor: details.descriptor,
+        age: details.age(engine.now),
+        idle: Duration::from_nanos(if is_idle { engine.now.nanos_since(connection.active_at) } else { 0 }),
+    };
+    let revision = engine.shared.users.current().table.revision;
+    encode_session(&connection.session.to_passed(connection.peer, &credentials(connection), revision, passed))
+}
+
+/// Continues the session at the beginning of `bytes`. Returns its length, or why the connection must be closed.
+pub(super) fn continue_passed(
+    connection: &mut Connection,
+    engine: &Engine,
+    bytes: &[u8],
+) -> Result<usize, String> {
+    let users = engine.shared.users.current();
+    let decoded = decode_session(bytes).map_err(|error| format!("its follower sent no session: {error}"))?;
+    let (passed, length) = decoded.ok_or("its follower sent a part of a session")?;
+    connection.peer = passed.peer;
+    let account = users.get(passed.user.as_bytes());
+    let account = account.filter(|it| passed.user == DEFAULT_USER || it.created_at == passed.user_created_at);
+    let account = Arc::clone(account.ok_or("its user was deleted")?);
+    let certificate_names = passed.certificate_names.iter().map(|name| (*name).to_owned()).collect();
+    if let Some(Passage::Arrived { credentials, .. }) = connection.attachment.passage.as_deref_mut() {
+        *credentials = Credentials { is_encrypted: passed.is_encrypted, certificate_names };
+    }
+    begin_session(connection, &engine.shared);
+    connection.session.continue_passed(&passed, account);
+    connection.session.readiness = Readiness::Ready;
+    (connection.active_at, connection.received_at) = (engine.now, engine.now);
+    if let Some(PassedConnection { local, descriptor, age, idle }) = passed.connection {
+        let details = &mut connection.session.details;
+        details.local = Some(local.into());
+        details.descriptor = descriptor;
+        details.set_age(age, engine.now);
+        connection.active_at = Timestamp(engine.now.0.saturating_sub(idle.as_nanos() as u64));
+    }
+    Ok(length)
+}
+
+/// Whether this node has every change of users that the sender of an encoded session had.
+pub(super) fn knows_user(engine: &Engine, passed: &[u8]) -> bool {
+    let revision = engine.shared.users.current().table.revision;
+    !matches!(decode_session(passed), Ok(Some((passed, _))) if passed.users_revision > revision)
+}

@@ -1,0 +1,138 @@
+//! The connections whose next request has stopped at the gate: binds them, or has them wait for a primary
+//! or for their passage to it.
+//!
+//! Invariant: a request waits for a bounded time, and is then refused without having run. The requests behind it are
+//! refused at once, so that a pipeline waits only once. A node that stops closes the connection instead. The request
+//! of a bound session waits for the end of the hand-over, and is never refused.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::opening::has_trunks;
+use crate::proxy::handing_back::{can_move, detach};
+use crate::proxy::opening::{open_passage, pass_on_trunk};
+use crate::state::features::{Connections, Features, TaskContext};
+use crate::state::passage::{NEVER, Passage};
+use annulus_core::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
+use annulus_core::message::trace::WaitReason;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_reactor::task::{Poll, Task};
+use annulus_shared::Shared;
+use annulus_shared::mirror::WorkerRole;
+use annulus_shared::session::binding::Binding;
+
+/// How long a request waits for a primary.
+pub(super) fn wait_max(shared: &Shared) -> Duration {
+    let timeout_ms =
+        shared.cluster.as_ref().map_or(0, |it| it.snapshot().topology.settings.operation_timeout_ms);
+    Duration::from_millis(timeout_ms.into()).max(WAIT_MIN)
+}
+
+/// The task of a connection whose next request waits for a primary. It is polled whenever the worker attends to its
+/// role.
+struct AwaitsPrimary {
+    since: Timestamp,
+    deadline: Timestamp,
+}
+
+impl Task<Features> for AwaitsPrimary {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        let Some(client) = context.client() else { return Poll::Done };
+        let TaskContext { engine, connections, registry, id, .. } = context;
+        if !waits_on(connections, engine, client.slot, self) {
+            return Poll::Done;
+        }
+        connections.service.passing.waiting.add(*id);
+        if !connections.slab[client.slot].session.is_bound_to_primary() {
+            connections.service.passing.attend_by(self.deadline);
+            if let WorkerRole::Passes(primary) = connections.service.passing.role
+                && !has_trunks(engine, primary)
+            {
+                open_passage(connections, engine, registry, client.slot, primary);
+            }
+        }
+        Poll::Wait(WaitReason::Primary)
+    }
+
+    fn uses_store(&self) -> bool {
+        false
+    }
+}
+
+/// Decides on a connection whose request has just stopped at the gate. Returns whether the request can run now.
+#[cold]
+pub(crate) fn admit_at_gate(connections: &mut Connections, engine: &Engine, slot: usize) -> bool {
+    let session = &mut connections.slab[slot].session;
+    if session.binding() == Binding::Draining {
+        await_primary(connections, engine, slot, AwaitsPrimary { since: engine.now, deadline: NEVER });
+        if engine.shared.run.stopping.load(Ordering::Relaxed) {
+            connections.service.passing.attend_by(engine.now);
+        }
+        return false;
+    }
+    if connections.service.passing.serves() {
+        session.set_binding(Binding::Bound);
+        return true;
+    }
+    let deadline = engine.now.after(wait_max(&engine.shared));
+    await_primary(connections, engine, slot, AwaitsPrimary { since: engine.time.now(), deadline });
+    let passes = matches!(connections.service.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
+    let is_due = passes || engine.shared.run.stopping.load(Ordering::Relaxed);
+    connections.service.passing.attend_by(if is_due { engine.now } else { deadline });
+    false
+}
+
+fn await_primary(connections: &mut Connections, engine: &Engine, slot: usize, task: AwaitsPrimary) {
+    let id = connections.delay_request(engine, slot, task, WaitReason::Primary, None);
+    connections.service.passing.waiting.add(id);
+}
+
+/// Whether the next write of a session would run on this node. If so, the session is bound, as the gate would do.
+pub(crate) fn runs_writes_here(connections: &mut Connections, slot: usize) -> bool {
+    let session = &mut connections.slab[slot].session;
+    if session.binding() == Binding::Unbound && connections.service.passing.serves() {
+        session.set_binding(Binding::Bound);
+    }
+    matches!(session.binding(), Binding::Needless | Binding::Bound)
+}
+
+/// Ends the wait of a connection if it can end, and otherwise returns `true`.
+fn waits_on(connections: &mut Connections, engine: &mut Engine, slot: usize, wait: &AwaitsPrimary) -> bool {
+    let is_stopping = engine.shared.run.stopping.load(Ordering::Relaxed);
+    let connection = &connections.slab[slot];
+    let is_bound = connection.session.is_bound_to_primary();
+    let is_misplaced = !is_bound
+        && matches!(connection.attachment.passage.as_deref(), Some(Passage::Arrived { .. }))
+        && matches!(connections.service.passing.role, WorkerRole::Passes(_) | WorkerRole::HandsBack(_));
+    // A client is never passed on twice in a row. It goes back to its follower, or reconnects.
+    if is_misplaced && can_move(connections, engine, slot, None) {
+        detach(connections, engine, slot, None);
+        return false;
+    }
+    let session = &mut connections.slab[slot].session;
+    session.closing |= is_misplaced;
+    // Libraries take an error for the command's result, but look for another node when a connection ends.
+    session.closing |= is_stopping && !connections.service.passing.serves();
+    if connections.service.passing.serves() || session.closing {
+        end_wait(connections, slot, Binding::Unbound);
+    } else if is_bound {
+        return true;
+    } else if pass_on_trunk(connections, engine, slot, wait.since, engine.now >= wait.deadline) {
+        connections.activate(slot);
+    } else if engine.now >= wait.deadline {
+        end_wait(connections, slot, Binding::Refused(engine.now.after(REFUSAL_PERIOD)));
+    } else {
+        return true;
+    }
+    false
+}
+
+/// Prepares the request of a connection for coming to the gate again.
+fn end_wait(connections: &mut Connections, slot: usize, binding: Binding) {
+    let connection = &mut connections.slab[slot];
+    if !connection.session.is_bound_to_primary() {
+        connection.session.set_binding(binding);
+    }
+    connection.attachment.passage.take_if(|passage| matches!(**passage, Passage::Opening(_)));
+}

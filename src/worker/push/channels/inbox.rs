@@ -1,0 +1,181 @@
+//! The end of a worker's turn for channels: its inbox, changes of subscriptions, and the replies that have waited.
+
+use crate::clients::connection::{is_within_reply, note_refusal};
+use crate::push::channels::delivery::deliver_message;
+use crate::push::channels::task::ChannelTask;
+use crate::push::tracking::changes::begin_tracking;
+use crate::state::channels::subscribers::Confirmations;
+use crate::state::channels::{Awaited, WorkerChannels};
+use crate::state::features::{Connections, Host, Spawn};
+use annulus_command::users::error::UserError;
+use annulus_command::{CommandError, Dialect, refuse};
+use annulus_core::config::channels::STEPS_PER_SUBSCRIPTION;
+use annulus_core::config::work;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::protocol::resp::reply;
+use annulus_execute::engine::Engine;
+use annulus_execute::publishing::ChannelQuery;
+use annulus_reactor::connection::{ConnectionId, Presence};
+use annulus_reactor::net::output::Output;
+use annulus_shared::users::registry::refused;
+use annulus_value::budget::Budget;
+
+/// Delivers the messages of this node and of others, and changes subscriptions; returns `true` if some may be left.
+pub(crate) fn attend_channels(connections: &mut Connections, host: &mut Host<'_>) -> bool {
+    let Host { engine, layout, .. } = host;
+    if engine.shared.store.announcements().are_waiting() {
+        engine.publish_announced();
+    }
+    connections.service.channels.subscribers.tell(engine);
+    layout.receive_relayed(engine, |stream| connections.service.channels.subscribers.introduce(stream));
+    let is_unfinished = empty_inbox(connections, host);
+    connections.service.channels.subscribers.tell(host.engine);
+    is_unfinished
+}
+
+/// Answers the queries that need not wait longer.
+pub(crate) fn answer_delayed(connections: &mut Connections, host: &mut Host<'_>) {
+    for id in connections.service.channels.delayed.take() {
+        connections.poll_task(host, id);
+    }
+}
+
+/// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
+fn empty_inbox(connections: &mut Connections, host: &mut Host<'_>) -> bool {
+    let (mut budget, mut has_made_room) = (Budget::new(work::STEPS), false);
+    while !budget.is_spent() {
+        let taken = connections.service.channels.taken;
+        if let Some((_, id)) = connections.service.channels.asked.pop_front_if(|(behind, _)| *behind <= taken)
+        {
+            connections.service.channels.next = Some(id);
+            std::mem::swap(&mut host.engine.budget, &mut budget);
+            connections.poll_task(host, id);
+            std::mem::swap(&mut host.engine.budget, &mut budget);
+            continue;
+        }
+        let engine = &mut *host.engine;
+        let mut inbox = engine.shared.channels.inbox(connections.index);
+        let mut holds_back =
+            || inbox.holds_back(connections.service.channels.taken, engine.shared.store.journal().saved());
+        // The group may be saved just before the worker asks to be woken.
+        connections.service.channels.awaits_saving = holds_back() && {
+            engine.shared.saving.ask(connections.index);
+            holds_back()
+        };
+        if connections.service.channels.awaits_saving {
+            break;
+        }
+        let was_congested = inbox.backlog.is_congested();
+        let Some(publication) = inbox.backlog.pop() else { break };
+        has_made_room |= was_congested && !inbox.backlog.is_congested();
+        drop(inbox);
+        connections.service.channels.taken += 1;
+        deliver_message(connections, engine, &publication, &mut budget);
+    }
+    if has_made_room {
+        host.engine.wake_for_messages(0..host.engine.shared.mailboxes.len() as u16);
+    }
+    budget.is_spent()
+}
+
+/// Changes subscriptions between two requests, and writes the reply, if no message comes before it and no other
+/// node must know. Otherwise returns the task.
+#[cold]
+pub(crate) fn subscribe_at_once(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    slot: usize,
+    mut spawn: Box<Spawn>,
+    output: &mut Output,
+) -> Option<Box<Spawn>> {
+    let (connection, WorkerChannels { asked, taken, .. }) =
+        (&connections.slab[slot], &connections.service.channels);
+    let (client, holds_messages) = (connection.id(slot), connection.session.channels.holds_messages);
+    let is_next = |task: &&mut ChannelTask| {
+        task.changes_subscriptions()
+            && engine.has_all_keys
+            && !(holds_messages || is_within_reply(connection) || engine.budget.is_spent())
+            && asked.is_empty()
+            && engine.shared.channels.inbox(connections.index).added == *taken
+    };
+    let Some(query) = spawn.task_mut().filter(is_next).and_then(|task| task.query.take()) else {
+        return Some(spawn);
+    };
+    confirm_query(connections, engine, client, query, output.bytes());
+    None
+}
+
+/// Carries out a query, and appends its reply or its error to `out`; returns what that waits for.
+pub(super) fn confirm_query(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client @ ConnectionId { slot, .. }: ConnectionId,
+    query: ChannelQuery,
+    out: &mut Vec<u8>,
+) -> Awaited {
+    let (version, start) = (connections.slab[slot].session.resp, out.len());
+    let mut replies = Confirmations { version, bytes: out };
+    let before: u32 = connections.service.channels.subscribers.counts(slot).iter().sum();
+    let awaited = apply_query(connections, engine, client, query, &mut replies).unwrap_or_else(|error| {
+        engine.recorder.error_reply(ErrorKind::Command, None, error.code_of_refusal());
+        refuse(Dialect::Resp(version), "", &error, replies.bytes);
+        Awaited::Nothing
+    });
+    let changed = before.abs_diff(connections.service.channels.subscribers.counts(slot).iter().sum());
+    engine.budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len() - start);
+    awaited
+}
+
+/// Does what a query asks for, and writes its reply; returns what the reply waits for.
+fn apply_query(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    client @ ConnectionId { slot, .. }: ConnectionId,
+    query: ChannelQuery,
+    replies: &mut Confirmations<'_>,
+) -> Result<Awaited, CommandError> {
+    let is_gone = connections.presence(client) == Presence::Gone;
+    let (connection, subscribers) =
+        (&mut connections.slab[slot], &mut connections.service.channels.subscribers);
+    match query {
+        ChannelQuery::Published(route) => {
+            reply::integer(replies.bytes, route.receivers as i64);
+            return Ok(Awaited::Room(route));
+        }
+        ChannelQuery::Room(route) => return Ok(Awaited::Room(route)),
+        ChannelQuery::Forbidden(forbidden) => {
+            note_refusal(connection, engine, connection.session.user_name(), refused(&forbidden));
+            return Err(CommandError::User(UserError::Forbidden(forbidden)));
+        }
+        ChannelQuery::Subscribe(..) | ChannelQuery::Track(..) | ChannelQuery::Monitor(_) if is_gone => {
+            return Ok(Awaited::Nothing);
+        }
+        ChannelQuery::Monitor(sample) => {
+            connections.service.monitors.begin(engine, (slot, &mut connection.session), sample)?;
+            reply::ok(replies.bytes);
+            return Ok(Awaited::Nothing);
+        }
+        ChannelQuery::Track(tracking, search) => {
+            begin_tracking(connections, engine, slot, tracking, search.as_deref())?;
+            reply::ok(replies.bytes);
+            return Ok(Awaited::all_nodes(engine));
+        }
+        ChannelQuery::Subscribe(kind, names) => {
+            subscribers.subscribe(engine, slot, kind, &names, replies)?;
+            // The rules of the user may have changed since the command was checked.
+            let user = connection.session.restricted_user();
+            let is_allowed = user.is_none_or(|user| names.iter().all(|name| user.may_keep(kind, name)));
+            connection.session.closing |= !is_allowed;
+        }
+        ChannelQuery::Unsubscribe(kind, names) => {
+            subscribers.unsubscribe(engine, slot, kind, names, Some(replies));
+        }
+        ChannelQuery::Reset => {
+            subscribers.remove(engine, slot);
+            reply::simple(replies.bytes, "RESET");
+        }
+    }
+    connection.session.set_subscriptions(subscribers.counts(slot));
+    subscribers.tell(engine);
+    Ok(Awaited::all_nodes(engine))
+}

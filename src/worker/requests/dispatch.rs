@@ -1,0 +1,283 @@
+//! Runs single requests on this node.
+//!
+//! Invariant: a command gets one reply, or becomes a task that ends with the reply. It is counted as itself, also after
+//! AT, and is logged if it took long.
+
+use crate::admin::unknown::note_transaction;
+use crate::blocking::task::BlockedCommand;
+use crate::local::command_task::CommandTask;
+use crate::local::context::{Context, LocalContext};
+use crate::local::updates::{self, Change};
+use crate::local::{flushes, programs};
+use crate::requests::transactions::refusal;
+use crate::state::features::Spawn;
+use crate::{admin, native};
+use annulus_command::blocking::Shape;
+use annulus_command::counted::operation_name;
+use annulus_command::level::Leveled;
+use annulus_command::parse::{Parser, parse};
+use annulus_command::spec::{CommandId, GET, ProgramCommand, SET, Spec, Subject, entry, named};
+use annulus_command::words::Words;
+use annulus_command::{Command, CommandError, Dialect, Scan};
+use annulus_core::config::buffers::KEPT_ARGUMENTS_MAX;
+use annulus_core::message::notification::{EventClasses, KeyEvent};
+use annulus_core::protocol::FrameLimits;
+use annulus_core::protocol::resp::request::Arguments;
+use annulus_core::space::Space;
+use annulus_core::types::{KeyHash, Level, Timestamp};
+use annulus_execute::engine::Engine;
+use annulus_execute::reads;
+use annulus_execute::replies::{fail, log_if_slow};
+use annulus_execute::stop::Stop;
+use annulus_reactor::net::output::Output;
+use annulus_shared::session::Session;
+use annulus_shared::statistics::slow_log::{cut, excerpt};
+
+const AT: CommandId = named("at");
+const WATCH: CommandId = named("watch");
+
+/// Runs a command, which writes exactly one reply.
+#[inline(always)]
+pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
+    let (id, spec) = (context.id, entry(context.id));
+    context.engine.recorder.count(id.0);
+    let mark = context.out.mark();
+    let result = if !spec.fits(arguments.len()) {
+        Err(CommandError::Arity)
+    } else if context.engine.times_all || spec.may_take_long() {
+        run_timed(context, arguments)
+    } else {
+        run(context, arguments)
+    };
+    if let Err(error) = result {
+        context.out.rewind(mark);
+        // After AT this is another command.
+        let Context { engine, session, out, id, .. } = context;
+        let error = if *id == WATCH { refusal(session, *id, error) } else { error };
+        fail(engine, out, Dialect::Resp(session.resp), id.0, &error);
+    }
+}
+
+/// Runs a GET of a stored key, or with a `value` a SET without options. Returns `false` if it has done nothing, because
+/// it would block.
+#[inline(always)]
+pub(super) fn execute_short(
+    engine: &mut Engine,
+    session: &Session,
+    out: &mut Output,
+    hash: KeyHash,
+    (space, key): (Space, &[u8]),
+    value: Option<&[u8]>,
+) -> bool {
+    let id = if value.is_some() { SET } else { GET };
+    engine.recorder.count(id.0);
+    let result = match value {
+        None => reads::get(engine, hash, (space, key), session.resp, out),
+        Some(value) => updates::set(engine, hash, (space, key), value, out),
+    };
+    result.map_or_else(|stop| fail_short(engine, session, out, id, &stop), |()| true)
+}
+
+#[cold]
+fn fail_short(engine: &mut Engine, session: &Session, out: &mut Output, id: CommandId, stop: &Stop) -> bool {
+    match stop {
+        Stop::Failed(error) => fail(engine, out, Dialect::Resp(session.resp), id.0, error),
+        Stop::Retry(_) => engine.recorder.uncount(id.0),
+    }
+    matches!(stop, Stop::Failed(_))
+}
+
+fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let spec = entry(context.id);
+    context.engine.catch_up();
+    match spec.subject {
+        Subject::Node(command) => admin::run(context, arguments, command),
+        Subject::Program(command) => programs::run(context, arguments, command),
+        Subject::Collection(_) => match Shape::of(spec, arguments) {
+            Some(shape) => crate::blocking::execute::begin(context, arguments, shape),
+            None => programs::run_alone(context, arguments),
+        },
+        Subject::AtLevel => run_at_level(context, arguments),
+        Subject::Keys(parser) => {
+            let (space, mut stored) = (context.session.database(), arguments);
+            let (mut words, prefixed);
+            words =
+                (space != Space::DEFAULT).then(|| context.engine.workbench.words.take().unwrap_or_default());
+            if let Some(words) = &mut words {
+                prefixed = words.in_space(space, spec, arguments);
+                stored = &prefixed;
+            }
+            let result = run_on_keys(context, (spec, parser), arguments, stored);
+            if let Some(words) = words.filter(|words| words.bytes() <= KEPT_ARGUMENTS_MAX) {
+                context.engine.workbench.words = Some(words);
+            }
+            result
+        }
+    }
+}
+
+/// Runs a command about strings or keys. `stored` has stored keys where the `arguments` have their names.
+#[inline(always)]
+fn run_on_keys(
+    context: &mut Context<'_>,
+    (spec, parser): (&'static Spec, Parser),
+    arguments: &Arguments<'_>,
+    stored: &Arguments<'_>,
+) -> Result<(), CommandError> {
+    let command = parse(parser, stored, &context.engine.bounds(context.session.database()))?;
+    let announcements = context.engine.shared.store.announcements();
+    if matches!(command, Command::MultiKey { .. })
+        || announcements.are_on() && has_program_events(announcements.classes(), &command)
+    {
+        return programs::run_alone(context, arguments);
+    }
+    if let Command::Scan(scan) = &command
+        && let Scan::Flush(spaces) = **scan
+    {
+        return flushes::run(context, arguments, spaces);
+    }
+    let mark = context.out.mark();
+    match run_parsed(&mut context.local(), command) {
+        Ok(Change::Made) => Ok(()),
+        Ok(Change::Outdated | Change::Large) => run(context, arguments),
+        Err(Stop::Failed(error)) => Err(error),
+        Err(stop) => {
+            context.out.rewind(mark);
+            retry(context, (spec, parser), arguments, stop)
+        }
+    }
+}
+
+/// Whether only a program finds the keyspace notifications of a command. A reply with a version cannot come from one.
+#[cold]
+fn has_program_events(classes: EventClasses, command: &Command<'_>) -> bool {
+    match command {
+        _ if command.tells_version() => false,
+        Command::PerKey { each, .. } if each.changes() && !classes.is_empty() => true,
+        Command::Read { .. } | Command::PerKey { .. } => classes.include(KeyEvent::Keymiss),
+        _ => false,
+    }
+}
+
+/// Runs a command about strings or keys that was parsed just now.
+#[inline(always)]
+fn run_parsed(local: &mut LocalContext<'_>, command: Command<'_>) -> Result<Change, Stop> {
+    let Command::Update { key, update } = command else { return local.run(command).map(|()| Change::Made) };
+    updates::run(local, key, &update, Some(local.engine.clock.wall()))
+}
+
+/// Makes a task of such a command. It is parsed again for each try.
+#[cold]
+fn retry(
+    context: &mut Context<'_>,
+    (spec, parser): (&'static Spec, Parser),
+    arguments: &Arguments<'_>,
+    stop: Stop,
+) -> Result<(), CommandError> {
+    let (space, owned) = (context.session.database(), context.engine.own(arguments));
+    context.retry(arguments, stop, owned.held_bytes(), move |local| {
+        let mut words = Words::default();
+        let stored = words.in_space(space, spec, &owned.arguments());
+        while run_parsed(local, parse(parser, &stored, &local.engine.bounds(space))?)? == Change::Outdated {}
+        Ok(())
+    })
+}
+
+/// Runs the command after AT.
+fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let leveled = Leveled::of(arguments).inspect_err(|_| note_transaction(context.session, arguments))?;
+    let Leveled { id, spec, durable, level, ref arguments } = leveled;
+    context.engine.recorder.recount(AT.0, id.0);
+    context.id = id;
+    if !spec.fits(arguments.len()) {
+        return Err(CommandError::Arity);
+    }
+    context.engine.require_level(level)?;
+    if durable {
+        context.engine.check_durable()?;
+        context.session.awaits_sync = true;
+    }
+    context.hash = context.engine.first_hash(context.session.database(), spec, arguments);
+    if level == Level::Linearizable && spec.is_atomic_if_linearizable(arguments) {
+        return programs::run_alone(context, arguments);
+    }
+    // If every command is timed, this one already is.
+    let is_timed = spec.may_take_long() && !context.engine.times_all;
+    let result = if is_timed { run_timed(context, arguments) } else { run(context, arguments) };
+    if matches!(spec.subject, Subject::Program(ProgramCommand::Multi)) {
+        context.session.transaction.iter_mut().for_each(|transaction| transaction.raise_level(level));
+    }
+    if let Some(BlockedCommand { wait, .. }) = context.task.as_mut().and_then(|task| task.task_mut()) {
+        (wait.level, wait.durable) = (Some(level), durable);
+        // In a cluster, the replicas sync.
+        context.session.awaits_sync &= context.engine.has_all_keys;
+    }
+    result
+}
+
+/// Runs a command that may take long, and logs it if it did.
+fn run_timed(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let started = context.engine.time.now();
+    let result = run(context, arguments);
+    let Context { engine, session, id, task, .. } = context;
+    note_time(engine, session, task, id.0, started, || excerpt(arguments));
+    result
+}
+
+/// Runs the frame of the native protocol at the beginning of `input`. One that does not concern a single key may take
+/// long, and is logged if it did.
+#[inline(always)]
+pub(super) fn execute_frame(
+    engine: &mut Engine,
+    session: &mut Session,
+    out: &mut Output,
+    input: &[u8],
+    limits: &FrameLimits,
+    hash: Option<KeyHash>,
+) -> Option<Box<Spawn>> {
+    if hash.is_some() && !engine.times_all {
+        return native::execute(engine, session, out, input, limits, hash);
+    }
+    let started = engine.time.now();
+    let mut task = native::execute(engine, session, out, input, limits, hash);
+    if let Some((operation, key)) = native::described(input, limits) {
+        let name = || Vec::from(operation_name(usize::from(operation)));
+        let words = || [Some(name()), key.map(cut)].into_iter().flatten().collect();
+        note_time(engine, session, &mut task, operation, started, words);
+    }
+    task
+}
+
+/// Logs a command that started at `started` if it took long: now, or when it is finished.
+fn note_time(
+    engine: &mut Engine,
+    session: &Session,
+    task: &mut Option<Box<Spawn>>,
+    operation: u16,
+    started: Timestamp,
+    excerpt: impl Fn() -> Vec<Vec<u8>>,
+) {
+    let spent_ns = time_request(engine, session, operation, started, &excerpt);
+    if let Some(command) = task.as_mut().and_then(|task| task.task_mut::<CommandTask>()) {
+        command.attempt.spent_ns += spent_ns;
+        if command.excerpt.is_empty() {
+            command.excerpt = excerpt();
+        }
+    } else if task.as_mut().and_then(|task| task.task_mut::<BlockedCommand>()).is_none() {
+        log_if_slow(engine, session, operation, spent_ns / 1000, excerpt);
+    }
+}
+
+/// Returns for how many nanoseconds a request has run on this worker, and blames it if that was long.
+#[inline]
+pub(super) fn time_request(
+    engine: &mut Engine,
+    session: &Session,
+    operation: u16,
+    started: Timestamp,
+    excerpt: impl FnOnce() -> Vec<Vec<u8>>,
+) -> u64 {
+    let now = engine.time.now();
+    engine.lap_if_long(started..now, |it| it.shared.culprit(operation, &excerpt(), Some((session, it.peer))));
+    now.nanos_since(started)
+}

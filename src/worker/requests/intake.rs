@@ -1,0 +1,344 @@
+//! Reads requests from connections, runs them, and writes the replies.
+//!
+//! Invariant: requests that cannot run, because their connection waits, closes or has too much output, stay in its
+//! input unchanged. All buffers are reused.
+
+use std::mem;
+use std::ops::Range;
+
+use bytes::{Buf, Bytes};
+
+use crate::clients::connection::{begin_session, follow_unsaved};
+use crate::clients::saving::{bound_held, spare_unbound};
+use crate::clients::users::adopt_users;
+use crate::local::command_task::CommandTask;
+use crate::proxy::attend_passage;
+use crate::requests::batch::{Batch, Behind, Failure, Kind, Ran, Source, Span};
+use crate::requests::execute::fail;
+use crate::requests::holding::{hold_back_writes, hold_requests};
+use crate::state::features::{Connection, Connections, Spawn};
+use crate::state::layout::Layout;
+use annulus_core::config::Limits;
+use annulus_core::config::turn::{self, SPARES_MAX};
+use annulus_core::message::trace::{Culprit, Work};
+use annulus_core::protocol::resp::request::ParseProgress;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_reactor::connection::{Received, output_bytes_max};
+use annulus_reactor::net::input::Input;
+use annulus_reactor::net::limited_log::LimitedLog;
+use annulus_shared::session::Protocol;
+
+/// A connection's buffer while its requests run.
+enum Own {
+    Buffer(Input),
+    /// A buffer that requests may share.
+    Held(Bytes),
+}
+
+impl Own {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Buffer(input) => input.bytes(),
+            Self::Held(bytes) => bytes,
+        }
+    }
+}
+
+/// The input of a turn.
+pub(crate) struct Intake {
+    input: Box<[u8]>,
+    used: usize,
+    /// The last turn in which a long argument was read.
+    read_long_at: Timestamp,
+    pub(crate) batch: Batch,
+    spare_inputs: Vec<Vec<u8>>,
+}
+
+impl Intake {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Self {
+            input: vec![0; turn::INPUT_BYTES].into_boxed_slice(),
+            used: 0,
+            read_long_at: Timestamp::default(),
+            batch: Batch::new(limits),
+            spare_inputs: Vec::new(),
+        }
+    }
+
+    /// Whether the requests must run before more are read.
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        self.input.len() - self.used < turn::READ_BYTES || self.batch.requests.len() >= turn::REQUESTS_MAX
+    }
+
+    /// Reads the requests of a connection.
+    #[inline(always)]
+    pub(crate) fn read(&mut self, engine: &mut Engine, connections: &mut Connections, slot: usize) {
+        let space = &mut self.input[self.used..][..turn::READ_BYTES];
+        let Some(connection) = connections.slab.get_mut(slot) else { return };
+        // If the connection was closed meanwhile, another one may have its slot and an entry of its own.
+        if !mem::take(&mut connection.queued) {
+            return;
+        }
+        if connection.half_closed_since.is_some() {
+            return connections.drain(engine, slot, space);
+        }
+        if connection.unsaved > 0 {
+            bound_held(connections, engine, slot);
+        }
+        if connections.slab[slot].waiting_bytes() > 0 {
+            connections.write(engine, slot);
+        }
+        let Some(connection) = connections.slab.get_mut(slot) else { return };
+        if connection.session.readiness.waits() || connection.waiting_bytes() > 0 {
+            if connection.session.readiness.waits() {
+                return settle_waiting(connections, engine, slot, space);
+            }
+            if connection.session.closing || connection.is_full(&engine.limits) {
+                return connections.read_ahead(engine, slot, space);
+            }
+        }
+        if connection.session.closing {
+            return connections.settle(engine, slot);
+        }
+        let seed = engine.shared.store.seed();
+        if !connection.has_requests() && connection.readable {
+            if connection.session.protocol == Protocol::Unknown && connection.stream.is_handshaking() {
+                return connections.defer_handshake(slot);
+            }
+            let awaits_long = !connection.input.is_empty() && connection.input.awaits_long();
+            let received = if awaits_long {
+                let is_first = mem::replace(&mut self.read_long_at, engine.now) != engine.now;
+                connection
+                    .receive_long(if is_first { turn::LONG_READ_BYTES } else { turn::READ_BYTES }, space)
+            } else {
+                connection.receive(space)
+            };
+            let count = match received {
+                Received::Bytes(count) => count,
+                Received::Failed(error) => return connections.close_failed(engine, slot, &error),
+            };
+            if count > 0 {
+                if connection.session.protocol == Protocol::Unknown && connection.stream.is_certified() {
+                    begin_session(connection, &engine.shared);
+                }
+                (connection.active_at, connection.received_at) = (engine.now, engine.now);
+                engine.recorder.totals.bytes_read += count as u64;
+                if connection.input.is_empty() {
+                    let (input, progress) = (&space[..count], ParseProgress::default());
+                    let span = self.batch.add(slot, &mut connection.session, input, progress, seed);
+                    span.source = Source::Arena(self.used);
+                    self.used += count;
+                    return;
+                }
+                if !awaits_long {
+                    connection.input.extend(&space[..count]);
+                }
+            }
+        }
+        if connection.has_requests() {
+            let Connection { input, session, .. } = connection;
+            self.batch.add(slot, session, input.bytes(), input.progress, seed);
+            self.batch.note_own(input.held_bytes());
+        } else {
+            connections.settle(engine, slot);
+        }
+    }
+
+    /// Runs all requests that were read, and writes the replies.
+    pub(crate) fn execute(
+        &mut self,
+        engine: &mut Engine,
+        layout: &mut Layout,
+        connections: &mut Connections,
+    ) {
+        if self.batch.spans.is_empty() {
+            return;
+        }
+        // Whatever was read after a change of users was answered is subject to it.
+        adopt_users(connections, engine);
+        layout.begin_batch(engine);
+        let Engine { key_samples, shared, clock, .. } = engine;
+        key_samples.count(self.batch.requests.len(), |index| {
+            let hash = self.batch.requests[index].hash?;
+            if shared.store.evictor().evicts() {
+                shared.frequent_keys.count(hash, clock.wall());
+            }
+            Some(hash)
+        });
+        for index in 0..self.batch.spans.len() {
+            self.execute_span(engine, layout, connections, index);
+        }
+        engine.worked_until = engine.time.now();
+        engine.lap_at(engine.worked_until, |engine| self.culprit(engine, connections));
+        self.batch.clear();
+        self.used = 0;
+        let elapsed_ns = engine.worked_until.nanos_since(engine.now);
+        engine.recorder.finish_turn(elapsed_ns);
+    }
+
+    fn ran<'b>(&'b self, span: &Span, input: &'b [u8]) -> Ran<'b> {
+        let (requests, slot) = (span.first..span.end, span.connection);
+        Ran { batch: &self.batch, input, requests, slot, alone_until: 0.into() }
+    }
+
+    /// The requests that were read from the only connection of a batch.
+    pub(crate) fn unexecuted<'b>(&'b self, connection: &'b Connection) -> Ran<'b> {
+        let span = &self.batch.spans[0];
+        match span.source {
+            Source::Arena(start) => self.ran(span, &self.input[start..]),
+            Source::Own | Source::Held => self.ran(span, connection.input.bytes()),
+        }
+    }
+
+    /// What has made a batch slow. Requests in a connection's own buffer have had their own lap.
+    #[cold]
+    fn culprit(&self, Engine { shared, laps, .. }: &Engine, connections: &Connections) -> Culprit {
+        let has_most = |span: &&Span| matches!(span.source, Source::Arena(_)) && 2 * span.length > self.used;
+        match self.batch.spans.iter().find(has_most).map(|it| (it, connections.slab.get(it.connection))) {
+            // Short requests are rarely to blame.
+            _ if !laps.is_certain => Work::Other.into(),
+            Some((span @ &Span { source: Source::Arena(start), .. }, Some(connection))) => {
+                self.ran(span, &self.input[start..]).culprit(shared, connection, span.consumed)
+            }
+            _ => Work::Requests.into(),
+        }
+    }
+
+    /// Runs the requests of one span.
+    fn execute_span(
+        &mut self,
+        engine: &mut Engine,
+        layout: &mut Layout,
+        connections: &mut Connections,
+        index: usize,
+    ) {
+        let batch = &self.batch;
+        let span = &batch.spans[index];
+        let Span { connection: slot, source, length, consumed, .. } = *span;
+        let mut output = connections.take_output(slot);
+        let connection = &mut connections.slab[slot];
+        let own = match source {
+            Source::Arena(_) => None,
+            Source::Own => Some(Own::Buffer(connection.take_input())),
+            Source::Held => Some(Own::Held(connection.take_input().into_bytes())),
+        };
+        let input = match (source, &own) {
+            (Source::Arena(start), _) => &self.input[start..][..length],
+            (_, own) => own.as_ref().map_or(&[][..], Own::bytes),
+        };
+        engine.peer = connection.peer;
+        follow_unsaved(connection, engine);
+        let mut ran = Ran { batch, input, requests: span.first..span.end, slot, alone_until: 0.into() };
+        let waits = if engine.budget.is_spent() { ran.leave_long(engine, consumed) } else { None };
+        let waits = match engine.shared.store.journal().is_crowded() {
+            true => hold_back_writes(connections, engine, &mut ran, waits.unwrap_or(consumed)).or(waits),
+            false => waits,
+        };
+        let connection = &mut connections.slab[slot];
+        let high = output_bytes_max(&engine.limits, length);
+        let authenticated = connection.session.is_authenticated();
+        if let Some(Own::Held(bytes)) = &own {
+            layout.share_input(engine, Some(bytes));
+        }
+        let (stopped_at, task) = ran.run(engine, layout, connections, &mut output, high);
+        let (stopped_at, connection) = (stopped_at.or(waits), &mut connections.slab[slot]);
+        if let Some(Own::Held(_)) = own {
+            layout.share_input(engine, None);
+        }
+        if own.is_some() {
+            let end = waits.unwrap_or(consumed);
+            engine.lap_at(engine.time.glance(), |engine| ran.culprit(&engine.shared, connection, end));
+        }
+        if let Some(Kind::Command(id)) = batch.requests[span.first..span.end].last().map(|last| last.kind) {
+            connection.session.details.command = Some(id);
+        }
+        let behind = if stopped_at.is_some() { &Behind::Unseen } else { &span.behind };
+        if let Behind::Failure(failure) = behind {
+            if let Failure::Foreign(name) = failure {
+                log_foreign(engine, &mut connections.limited_log, name);
+            }
+            // A client that was authenticated in this turn may continue with a request that was too long before. An
+            // error behind a task is found again, and reported, when the task has ended.
+            if task.is_none() && authenticated == connection.session.is_authenticated() {
+                fail(engine, connection, &mut output, failure);
+            }
+        }
+        if let Some(task) = task {
+            spawn(engine, connections, slot, *task);
+        }
+        spare_unbound(connections, engine, slot);
+        hold_requests(connections, engine, &ran, stopped_at);
+        let connection = &mut connections.slab[slot];
+        let rest = stopped_at.unwrap_or(consumed);
+        if rest < length && !connection.session.closing {
+            let start = if let Source::Arena(start) = source { start } else { 0 };
+            let (needed, progress) = behind.parsed();
+            connection.input =
+                rest_of(&self.input, &mut self.spare_inputs, own, start + rest..start + length, needed);
+            (connection.input.needed, connection.input.progress) = (needed, progress);
+        } else if let Some(Own::Buffer(input)) = own
+            && self.spare_inputs.len() < SPARES_MAX
+        {
+            self.spare_inputs.extend(input.into_buffer());
+        }
+        connections.send_unless_held(engine, slot, output);
+        connections.settle(engine, slot);
+    }
+}
+
+/// Settles a connection that runs no request now. The event may matter to its task.
+#[inline(never)]
+fn settle_waiting(connections: &mut Connections, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+    if connections.slab[slot].attachment.passage.is_some() {
+        attend_passage(connections, engine, slot, space);
+    }
+    connections.on_connection_event(slot);
+    connections.settle(engine, slot);
+}
+
+/// Counts and logs the running client, which speaks the protocol with this name.
+#[cold]
+fn log_foreign(engine: &mut Engine, log: &mut LimitedLog, name: &str) {
+    engine.recorder.totals.foreign_connections += 1;
+    let why = format!("it speaks {name}, and this port is for RESP and the native protocol");
+    log.log_client(engine.now, "closed", engine.peer, &why);
+}
+
+/// Hands the task that a request has become to the scheduler.
+#[cold]
+fn spawn(engine: &mut Engine, connections: &mut Connections, slot: usize, mut task: Spawn) {
+    // A command that goes on is counted when it ends, with its whole time.
+    if let Some(command) = task.task_mut::<CommandTask>() {
+        engine.recorder.uncount(command.operation);
+    }
+    connections.spawn_task(engine, slot, task);
+}
+
+/// Keeps the bytes that were not executed: `rest` of the connection's own buffer, or of the worker's `input`.
+fn rest_of(
+    input: &[u8],
+    spares: &mut Vec<Vec<u8>>,
+    own: Option<Own>,
+    rest: Range<usize>,
+    needed: usize,
+) -> Input {
+    match own {
+        None => {
+            let mut kept = Input::over(spares.pop().unwrap_or_default());
+            kept.needed = needed;
+            kept.extend(&input[rest]);
+            kept
+        }
+        Some(Own::Buffer(mut input)) => {
+            input.use_up(rest.start);
+            input
+        }
+        // If nothing of it ran, there are no other references.
+        Some(Own::Held(mut bytes)) => {
+            bytes.advance(rest.start);
+            Input::over(Vec::from(bytes))
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Runs the commands on collections that a client has pipelined as one program. They share the setup of a program and
+//! the record in the commit log, and those of one key its lock and the copies of its pages.
+//!
+//! Invariant: no client can tell that from running them one by one. So a series has no key on which a client is
+//! blocked, and one that meets a limit or a key lock has changed nothing, and leaves its requests to run alone. If
+//! only a shard is taken, it first tries again in a few later turns.
+
+use crate::local::programs::run_series;
+use crate::push::channels::task::ChannelTask;
+use crate::requests::batch::{Kind, Ran, Request};
+use crate::requests::dispatch::time_request;
+use crate::state::features::{Features, Spawn, TaskContext};
+use annulus_command::spec::{CommandId, entry};
+use annulus_core::config::program::TRIES_ON_WORKER_MAX;
+use annulus_core::config::turn::{SERIES_BYTES_MAX, SERIES_COMMANDS_MAX, SERIES_MEET_ONE_IN};
+use annulus_core::config::work::STEPS_PER_TAKEN_SHARD;
+use annulus_core::message::trace::WaitReason;
+use annulus_core::metrics::ErrorKind;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_execute::commit::access_of;
+use annulus_execute::engine::Engine;
+use annulus_execute::replies::log_if_slow;
+use annulus_execute::stop::{Obstacle, Stop};
+use annulus_reactor::net::output::Output;
+use annulus_reactor::task::{Poll, Task};
+use annulus_shared::Shared;
+use annulus_shared::session::Session;
+use annulus_shared::statistics::slow_log::excerpt;
+use annulus_store::Access;
+
+/// What has become of the requests that could form a series.
+pub(super) enum Series {
+    /// So many have run, and have become this task.
+    Ran(usize, Option<Box<Spawn>>),
+    /// They stay in the input until this task has ended.
+    Waits(Box<Spawn>),
+}
+
+/// The task of a series that has found a shard taken. It lets one turn pass.
+#[derive(Default)]
+struct ShardWait {
+    has_yielded: bool,
+}
+
+impl Task<Features> for ShardWait {
+    fn poll(&mut self, context: &mut TaskContext<'_>) -> Poll {
+        if std::mem::replace(&mut self.has_yielded, true) {
+            return Poll::Done;
+        }
+        context.culprit = context.engine.shared.helpers.committing();
+        context.yield_turn(WaitReason::Shard)
+    }
+}
+
+impl Series {
+    #[cold]
+    fn waits() -> Self {
+        Self::Waits(Spawn::new(ShardWait::default()))
+    }
+}
+
+/// The command of a request that may be a part of a series.
+fn command_of(request: &Request) -> Option<CommandId> {
+    let Kind::Command(id) = request.kind else { return None };
+    let words = request.end_argument - request.first_argument;
+    Some(id).filter(|id| request.may_join_series && entry(*id).fits(words))
+}
+
+/// Whether a series may lock so many keys. Other workers must rarely meet them with their own.
+fn may_lock(shared: &Shared, keys: usize) -> bool {
+    keys == 1 || keys * keys * (shared.mailboxes.len() - 1) * SERIES_MEET_ONE_IN <= shared.store.shard_count()
+}
+
+impl Ran<'_> {
+    /// The series that begins with the admitted request at this index, if there is one. None of its commands changes
+    /// the session, so all can be admitted before the first one runs.
+    fn series_at(&self, engine: &Engine, session: &Session, index: usize) -> Option<&[Request]> {
+        if index < self.alone_until.get() || engine.times_all {
+            return None;
+        }
+        let (requests, shared) = (&self.batch.requests[index..self.requests.end], &*engine.shared);
+        let (mut bytes, mut keys, mut last) = (0, 0, None);
+        let is_part = |request: &&Request| {
+            let (Some(hash), Some(_)) = (request.hash, command_of(request)) else { return false };
+            let arguments = &self.batch.arguments[request.first_argument..request.end_argument];
+            bytes += arguments.iter().map(|argument| argument.copied_bytes()).sum::<usize>();
+            keys += usize::from(last.replace(hash) != Some(hash));
+            let is_awaited = shared.waiters.may_wait_for(hash);
+            seeded_bug!(SeriesPassesBlockedClients => let is_awaited = false);
+            seeded_bug!(SeriesLooksAtOneKey => let is_awaited = is_awaited && keys == 1);
+            let is_admitted =
+                || request.start == requests[0].start || self.is_admitted_at_once(session, request);
+            bytes <= SERIES_BYTES_MAX && !is_awaited && may_lock(shared, keys) && is_admitted()
+        };
+        let count = requests.iter().take(SERIES_COMMANDS_MAX).take_while(is_part).count();
+        (count > 1).then(|| &requests[..count])
+    }
+
+    /// Runs the series of a plain session that begins at this index. Returns `None` if its requests must run alone.
+    #[inline(never)]
+    pub(super) fn run_series(
+        &self,
+        engine: &mut Engine,
+        session: &mut Session,
+        output: &mut Output,
+        index: usize,
+    ) -> Option<Series> {
+        let series = self.series_at(engine, session, index)?;
+        self.alone_until.set(index + series.len());
+        let may_wait = u32::from(session.series_tries) < TRIES_ON_WORKER_MAX;
+        // However many clients wait for a taken shard, their tries end with the budget of the turn.
+        if may_wait && session.series_tries > 0 && engine.budget.is_spent() {
+            session.series_tries += 1;
+            return Some(Series::waits());
+        }
+        let (started, first) = (engine.time.now(), &series[0]);
+        let operation = |request: &Request| command_of(request).expect("it is a part of a series").0;
+        let commands = series.iter().map(|request| self.arguments(request));
+        let hashes = series.iter().filter_map(|request| request.hash);
+        let only_reads =
+            series.iter().filter_map(command_of).all(|id| access_of(entry(id)) == Access::Shared);
+        let access = if only_reads { Access::Shared } else { Access::Exclusive };
+        let result =
+            run_series(engine, session, (hashes, commands), access, output, |engine, number, error| {
+                engine.recorder.error_reply(ErrorKind::State, Some(operation(&series[number])), error);
+            });
+        // Alone, each request would meet the taken shard too, and make a commit of its own.
+        let waits = matches!(result, Err(Stop::Retry(Obstacle::SHARD))) && may_wait;
+        seeded_bug!(TakenShardEndsSeries => let waits = false);
+        session.series_tries = if waits { session.series_tries + 1 } else { 0 };
+        if result.is_err() {
+            engine.budget.charge(if waits { STEPS_PER_TAKEN_SHARD } else { 0 });
+            return waits.then(Series::waits);
+        }
+        series.iter().for_each(|request| engine.recorder.count(operation(request)));
+        // A series is small work, so a slow one has waited, as its first request would have.
+        let words = || excerpt(&self.arguments(first));
+        let spent_us = time_request(engine, session, operation(first), started, words) / 1000;
+        log_if_slow(engine, session, operation(first), spent_us, words);
+        Some(Series::Ran(
+            series.len(),
+            engine.room_after_program().map(|query| Spawn::new(ChannelTask::new(query))),
+        ))
+    }
+}

@@ -1,0 +1,66 @@
+//! Serves the connections of a worker that traces them.
+
+use std::mem;
+
+use crate::clients::trace::{has_unfinished, trace_step};
+use crate::requests::intake::Intake;
+use crate::state::features::{Connection, Connections};
+use crate::state::layout::Layout;
+use crate::state::tracer::Tracer;
+use annulus_core::config::trace::REQUESTS_PER_TRACED_KEY;
+use annulus_core::config::turn;
+use annulus_core::message::trace::{ConnectionStep, TraceRecord, UsedKey, Work};
+use annulus_execute::engine::Engine;
+use annulus_machine::sockets::Events;
+use annulus_shared::statistics::slow_log::cut;
+
+impl Tracer {
+    /// Records the keys of some of the requests that were read from one connection.
+    fn sample_keys(&mut self, intake: &Intake, connection: &Connection) {
+        let ran = intake.unexecuted(connection);
+        while let Some(request) = intake.batch.requests.get(self.unsampled) {
+            self.unsampled += REQUESTS_PER_TRACED_KEY;
+            let key = ran
+                .first_key(request)
+                .map(|name| UsedKey { database: request.space.number(), name: cut(name) });
+            key.into_iter().for_each(|key| self.recording.add(&TraceRecord::Used(key)));
+        }
+        self.unsampled -= intake.batch.requests.len();
+    }
+}
+
+/// Serves the connections with work one by one, so that each has its own times. None is left in the list.
+#[cold]
+pub(crate) fn serve_traced(
+    connections: &mut Connections,
+    engine: &mut Engine,
+    layout: &mut Layout,
+    intake: &mut Intake,
+    events: &Events,
+) {
+    let Some(mut tracer) = connections.service.tracer.take() else { return };
+    tracer.lookout.end_poll(engine.now, events.into_iter().count() >= turn::EVENTS);
+    let mut active = mem::take(&mut connections.active);
+    for slot in active.drain(..) {
+        let readable = connections.slab.get_mut(slot).filter(|connection| connection.readable);
+        if let Some(tap) = readable.and_then(|connection| connection.stream.tap()) {
+            tap.note_readable(tracer.lookout.unseen_since());
+        }
+        intake.read(engine, connections, slot);
+        if intake.batch.spans.is_empty() {
+            continue;
+        }
+        tracer.sample_keys(intake, &connections.slab[slot]);
+        let (client, begun) = (connections.slab[slot].id(slot), engine.lap(Work::Other));
+        intake.execute(engine, layout, connections);
+        let time = begun..engine.worked_until;
+        if let Some((earlier, since)) = tracer.unfinished.remove(&slot) {
+            trace_step(connections, earlier, ConnectionStep::Ran(since..time.start));
+        }
+        if connections.slab.get(slot).is_some_and(has_unfinished) {
+            tracer.unfinished.insert(slot, (client, time.end));
+        }
+        trace_step(connections, client, ConnectionStep::Ran(time));
+    }
+    (connections.active, connections.service.tracer) = (active, Some(tracer));
+}

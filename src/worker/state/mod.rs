@@ -1,0 +1,17 @@
+//! What a worker keeps about its connections, for each feature and for its layout.
+//!
+//! Invariant: nothing here acts on a connection. The other folders do, and they all import these types.
+
+mod blocking;
+pub(crate) mod census_rounds;
+pub(crate) mod channels;
+pub(crate) mod confirming;
+pub(crate) mod features;
+pub(crate) mod held_replies;
+pub mod layout;
+mod monitors;
+pub(crate) mod passage;
+mod remote;
+pub(crate) mod tracer;
+mod tracking;
+mod users;

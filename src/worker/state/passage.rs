@@ -1,0 +1,262 @@
+//! The state of passing clients on to another node. The folder `proxy` acts on it.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use slab::Slab;
+
+use annulus_cluster::link::{GrantedLease, HeldLease};
+use annulus_core::config::passing::{CONNECTION_WAIT_MAX, IDLE_RETRY_INTERVAL, RETRY_INTERVAL};
+use annulus_core::protocol::handshake::Handshake;
+use annulus_core::types::Timestamp;
+use annulus_link::Wire;
+use annulus_link::trunk::{Transport, TrunkEnd};
+use annulus_reactor::connection::ConnectionId;
+use annulus_reactor::scheduler::WaitList;
+use annulus_shared::Shared;
+use annulus_shared::mirror::kills::Kill;
+use annulus_shared::mirror::listing::Listing;
+use annulus_shared::mirror::trunk_places::TrunkPlace;
+use annulus_shared::mirror::{PrimaryAddress, WorkerRole};
+use annulus_shared::session::moved::MovedSession;
+use annulus_shared::session::passed::Credentials;
+
+pub(crate) const NEVER: Timestamp = Timestamp(u64::MAX);
+
+/// A connection's part in passing a client on.
+pub(crate) enum Passage {
+    /// On a follower, while the client waits for a connection of its own to a primary that has no trunks. A ring
+    /// relays a client in the same three states.
+    Opening(Box<Opening>),
+    /// On a follower, once the client is passed on.
+    Open(Upstream),
+    /// On the primary, with what the follower has seen of the client, and the last kill that it had applied.
+    Arrived { credentials: Credentials, last_kill: u64 },
+    /// On the primary, until a session that has moved has arrived.
+    Resuming,
+    /// On a primary that hands over, until the follower has marked the end of the client's bytes.
+    Recalled(Box<MovedSession>, Timestamp),
+    /// On the node of the client, with the session that a primary has handed back at this time.
+    Held(Box<MovedSession>, Timestamp),
+}
+
+/// What a worker knows of the primary, and its clients that depend on it.
+pub(crate) struct Passing {
+    /// The role that the worker acts on, and the number of the change that brought it.
+    pub(crate) role: WorkerRole,
+    pub(crate) change: u64,
+    /// When the worker has begun to act on it.
+    pub(crate) role_since: Timestamp,
+    /// The bytes of the bulky sessions that it has handed back since.
+    pub(crate) bulky_bytes: usize,
+    /// The number of the last change that has closed the bound connections.
+    pub(crate) closed_in: u64,
+    /// Whether the worker has yet to report that it has carried out this change.
+    pub(crate) is_adopting: bool,
+    /// Whether commands of bound sessions may be under way.
+    pub(crate) has_served: bool,
+    /// The tasks of the connections whose next request waits for a primary.
+    pub(crate) waiting: WaitList,
+    /// The clients whose passage this node or their primary is ending.
+    pub(crate) ending: Vec<ConnectionId>,
+    /// The clients whose sessions wait for the next primary.
+    pub(crate) held: Vec<ConnectionId>,
+    pub(crate) trunks: Slab<Trunk>,
+    /// The connection that becomes this worker's trunk to the primary.
+    pub(crate) opening: Option<Box<Opening>>,
+    /// The number of the last kill that the worker has applied and sent on.
+    pub(crate) last_kill: u64,
+    /// No connection to the primary is opened before this time, because one has failed.
+    pub(crate) retry_at: Timestamp,
+    /// When the worker attends to all this without an event.
+    pub(crate) next_at: Timestamp,
+}
+
+impl Default for Passing {
+    fn default() -> Self {
+        Self {
+            role: WorkerRole::default(),
+            change: 0,
+            role_since: Timestamp::default(),
+            bulky_bytes: 0,
+            closed_in: 0,
+            is_adopting: false,
+            has_served: false,
+            waiting: WaitList::default(),
+            ending: Vec::new(),
+            held: Vec::new(),
+            trunks: Slab::new(),
+            opening: None,
+            last_kill: 0,
+            retry_at: Timestamp::default(),
+            next_at: NEVER,
+        }
+    }
+}
+
+impl Passing {
+    /// The last change of roles and the last kill that the worker has applied.
+    pub(crate) const fn applied(&self) -> (u64, u64) {
+        (self.change, self.last_kill)
+    }
+
+    /// Whether this worker may change the store on its own account.
+    pub(crate) fn serves(&self) -> bool {
+        self.role == WorkerRole::Serves
+    }
+
+    /// Whether blocked clients must take nothing, because sessions are moving.
+    pub(crate) const fn holds_tries(&self) -> bool {
+        matches!(self.role, WorkerRole::HandsBack(_) | WorkerRole::Gathers(_))
+    }
+
+    /// Whether this node is a primary that hands over.
+    pub(crate) const fn hands_over(&self) -> bool {
+        matches!(self.role, WorkerRole::Drains | WorkerRole::HandsBack(_))
+    }
+
+    /// Whether the present step of a hand-over has waited long enough for single connections.
+    pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
+        now >= self.role_since.after(CONNECTION_WAIT_MAX)
+    }
+
+    pub(crate) fn attend_by(&mut self, at: Timestamp) {
+        self.next_at = self.next_at.min(at);
+    }
+
+    /// The trunk on which a follower passes further clients on.
+    pub(crate) fn outbound(&mut self) -> Option<(&TrunkEnd, &mut Outbound)> {
+        self.trunks.iter_mut().find_map(|(_, trunk)| match &mut trunk.side {
+            Side::Follower(outbound) if !outbound.lease.is_withdrawn() => Some((&trunk.end, outbound)),
+            _ => None,
+        })
+    }
+
+    /// Delays the next connection to the primary, because one has failed.
+    pub(crate) fn pause_opening(&mut self, now: Timestamp) {
+        self.retry_at = now.after(RETRY_INTERVAL);
+        self.attend_by(if self.waiting.is_empty() { now.after(IDLE_RETRY_INTERVAL) } else { self.retry_at });
+    }
+}
+
+/// The link that carries all passed clients between one worker of a follower and one of the primary.
+pub(crate) struct Trunk {
+    pub(crate) end: TrunkEnd,
+    pub(crate) peer: Option<SocketAddr>,
+    pub(crate) side: Side,
+    /// The kills that the other end has not answered; `None` until the first knock, before which a primary is silent.
+    pub(crate) kills: Option<VecDeque<SentKill>>,
+}
+
+/// Which end of a trunk this node is.
+pub(crate) enum Side {
+    Follower(Outbound),
+    Primary(Inbound),
+}
+
+pub(crate) struct Outbound {
+    pub(crate) primary: PrimaryAddress,
+    /// The last knock that was sent, and the last one that was answered.
+    pub(crate) knocked: Timestamp,
+    pub(crate) admitted: Option<Timestamp>,
+    /// It is withdrawn when this node begins to end the trunk.
+    pub(crate) lease: GrantedLease,
+    /// The term for whose sessions the primary waits, until it is answered.
+    pub(crate) gathers: Option<u64>,
+    /// It is there while the primary has a monitor.
+    pub(crate) monitor_relay: Option<MonitorRelay>,
+    /// The timeout of idle clients that the primary was last sent.
+    pub(crate) idle_timeout_s: Option<u64>,
+}
+
+pub(crate) struct Inbound {
+    pub(crate) follower: Handshake,
+    /// Whether the topology log still had that process when the last probe was due.
+    pub(crate) is_present: bool,
+    /// The last knock, until it is answered.
+    pub(crate) knock: Option<Timestamp>,
+    pub(crate) lease: HeldLease,
+    /// The last term for whose sessions the follower was asked, and its answer until all of them have arrived.
+    pub(crate) gathers: u64,
+    pub(crate) gathered: Option<(u64, (u16, u16))>,
+    /// The questions for CLIENT LIST that the follower has not answered.
+    pub(crate) listings: VecDeque<Arc<Listing>>,
+    /// Whether the follower was told that this node has a monitor.
+    pub(crate) is_monitored: bool,
+    /// The follower's timeout of idle clients, where 0 means never; `None` if its release does not send it.
+    pub(crate) idle_timeout_s: Option<u64>,
+    /// Until when replies for its clients may be on their way.
+    pub(crate) used_until: Timestamp,
+    pub(crate) _place: TrunkPlace,
+}
+
+pub(crate) struct SentKill {
+    pub(crate) number: u64,
+    pub(crate) kill: Arc<Kill>,
+    /// Whether the reply to the command waits for the answer.
+    pub(crate) is_awaited: bool,
+}
+
+/// A connection to the primary whose handshake is not answered yet.
+pub(crate) struct Opening {
+    pub(crate) wire: Wire,
+    pub(crate) primary: PrimaryAddress,
+    /// When it is given up.
+    pub(crate) deadline: Timestamp,
+}
+
+/// The state of the direction towards the primary.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Sending {
+    Open,
+    /// No further byte of the client is sent, and the primary has yet to learn that.
+    Closing,
+    Closed,
+}
+
+/// How far a primary has given a session back.
+pub(crate) enum Recall {
+    None,
+    /// Its last replies are arriving.
+    Asked,
+    /// These bytes of the session have arrived.
+    Returning(Vec<u8>),
+}
+
+/// A follower's way to the primary for one client.
+pub(crate) struct Upstream {
+    pub(crate) stream: Transport,
+    pub(crate) primary: PrimaryAddress,
+    /// The unsent part of the encoded session, which precedes the client's bytes.
+    pub(crate) session: Vec<u8>,
+    pub(crate) sending: Sending,
+    /// Whether the socket may have bytes to read.
+    pub(crate) readable: bool,
+    /// Whether the primary has closed, so that a short read does not mean that the socket is empty.
+    pub(crate) read_closed: bool,
+    /// If this node ends the passage, since when the primary has been silent.
+    pub(crate) silent_since: Option<Timestamp>,
+    pub(crate) recall: Recall,
+    /// The bytes that have arrived since the recall.
+    pub(crate) recalled_bytes: usize,
+}
+
+/// While a trunk has this, all workers of the follower make lines.
+pub(crate) struct MonitorRelay(Arc<Shared>);
+
+impl MonitorRelay {
+    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
+        shared.monitors.relays.fetch_add(1, Ordering::Relaxed);
+        shared.users.review_sessions();
+        Self(Arc::clone(shared))
+    }
+}
+
+impl Drop for MonitorRelay {
+    fn drop(&mut self) {
+        self.0.monitors.relays.fetch_sub(1, Ordering::Relaxed);
+        self.0.users.review_sessions();
+    }
+}

@@ -1,0 +1,63 @@
+//! Keeps the other nodes reporting their changes to this worker, and notices when some may not have been reported.
+//!
+//! Invariant: after any time in which a node may have stored a change without reporting it, all caches are dropped.
+//! That is when its link ends, when it confirms the prefixes on a new link, and when keys get other owners.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use annulus_cluster::link::StreamMark;
+use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::types::{Epoch, NodeNumber};
+use annulus_execute::engine::Engine;
+
+/// What the other nodes know of this worker's prefixes.
+#[derive(Default)]
+pub(crate) struct Coverage {
+    epoch: Epoch,
+    /// The number of the stream on which each node was told the prefixes.
+    told: BTreeMap<NodeNumber, u64>,
+    /// The nodes that clients read from although they have not confirmed the prefixes up to these marks.
+    unconfirmed: BTreeMap<NodeNumber, StreamMark>,
+}
+
+impl Coverage {
+    /// Passes the latest changes of the prefixes to the streams that have the earlier ones.
+    pub(crate) fn tell(&self, engine: &mut Engine) {
+        for (prefix, follows) in mem::take(&mut engine.tracker.untold) {
+            let streams = engine.publishing.streams.iter_mut();
+            let told = streams.filter(|(node, stream)| self.told.get(node) == Some(&stream.number()));
+            told.for_each(|(_, stream)| stream.follow(&prefix, follows));
+        }
+    }
+
+    /// Records that a client was answered before the nodes have confirmed these marks.
+    pub(crate) fn doubt(&mut self, engine: &Engine, marks: &[(NodeNumber, StreamMark)]) {
+        for (node, mark) in marks {
+            let stream = engine.publishing.streams.get(node).filter(|stream| stream.awaits(*mark));
+            self.unconfirmed.extend(stream.map(|stream| (*node, stream.mark())));
+        }
+    }
+
+    /// Tells new streams all prefixes, and invalidates everything if a change may have gone unreported.
+    pub(crate) fn check(&mut self, engine: &mut Engine, epoch: Epoch) {
+        let Engine { tracker, publishing, .. } = engine;
+        let (streams, before) = (&mut publishing.streams, self.told.len());
+        self.told.retain(|node, number| streams.get(node).is_some_and(|stream| stream.number() == *number));
+        let has_lost = self.told.len() < before;
+        seeded_bug!(LostLinkKeepsCaches => let has_lost = false);
+        let before = self.unconfirmed.len();
+        self.unconfirmed.retain(|node, mark| streams.get(node).is_some_and(|stream| stream.awaits(*mark)));
+        let has_confirmed = self.unconfirmed.len() < before;
+        if mem::replace(&mut self.epoch, epoch) != epoch || has_lost || has_confirmed {
+            tracker.invalidate_everything();
+        }
+        for (node, stream) in streams {
+            if self.told.insert(*node, stream.number()).is_none() && tracker.has_clients() {
+                seeded_bug!(PrefixesNotToldAgain => continue);
+                tracker.followed.all().for_each(|prefix| stream.follow(prefix, true));
+                self.unconfirmed.insert(*node, stream.mark());
+            }
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The order in which a worker attends to the features.
+//!
+//! Before the requests of a turn, it adopts changed users and polls its tasks. After them come further
+//! tasks, and then [`attend_features`]. The trace times the whole turn.
+//!
+//! CLIENT TRACKING and MONITOR wait in the queue of SUBSCRIBE, and invalidations leave with the published messages:
+//! one connection may get all of these, and they must keep one order among its replies.
+
+use crate::blocking::delivery::exchange_notices;
+use crate::clients::users::adopt_users;
+use crate::push::channels::delivery::send_messages;
+use crate::push::channels::inbox::{answer_delayed, attend_channels};
+use crate::push::monitor::send_monitor_lines;
+use crate::push::tracking::changes::{follow_changes, prepare_tracking};
+use crate::push::tracking::delivery::send_invalidations;
+use crate::state::features::{Connections, Host};
+use annulus_shared::messages::ToWorker;
+
+/// Ends a turn in which a feature has work. Clients can see the order of these steps.
+#[cold]
+pub(super) fn attend_features(connections: &mut Connections, host: &mut Host<'_>) {
+    // Blocking comes first, so that its wake-ups leave with the streams of this turn.
+    exchange_notices(connections, host.engine, host.layout);
+    // No message is delivered under rules that have been replaced.
+    adopt_users(connections, host.engine);
+    prepare_tracking(connections, host.engine);
+    let is_unfinished = attend_channels(connections, host);
+    // Changes are followed before a client learns that it tracks.
+    follow_changes(connections, host.engine, host.layout);
+    let has_paused = host.layout.send_relayed(host.engine);
+    answer_delayed(connections, host);
+    let Host { engine, layout, .. } = host;
+    send_invalidations(connections, engine);
+    send_messages(connections, engine);
+    let has_lines = send_monitor_lines(connections, engine);
+
+    let has_more =
+        is_unfinished || connections.service.channels.subscribers.has_untold() || layout.has_relayed();
+    if has_more {
+        // If the mailbox is full, the worker does not sleep either.
+        let _ = engine.shared.mailboxes[connections.index].send(ToWorker::Channels);
+    }
+    let is_waiting = has_paused || has_lines || connections.service.channels.is_waiting();
+    engine.publishing.set_due(has_more || is_waiting || engine.shared.store.is_followed());
+}

@@ -1,0 +1,105 @@
+//! Has the expired fields in a worker's share of the shards removed, so that their memory returns without a read.
+//! In a ring a second such sweep has expired keys removed, while their expiry is announced.
+//!
+//! Invariant: no command returns an expired field, so only the existence of a hash without fields depends on this. A
+//! sweep takes a bounded time, and continues soon only while it finds enough for the cells that it examines, or
+//! until it has come round if subscribers wait for what it finds. Neither the search nor a removal spins on a shard.
+
+use crate::local::expired_fields::{LocalRemovals, Removal};
+use crate::state::layout::Layout;
+use annulus_cluster::background::{Job, OtherWork};
+use annulus_core::config::turn;
+use annulus_core::message::notification::KeyEvent;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_ring::upkeep::expired_fields::ProposedRemovals;
+use annulus_store::expired_fields::{DueHash, Expiring};
+use annulus_store::{Patience, Sweeper};
+
+/// The sweep continues soon if it has examined fewer cells than this for each expired field.
+const CELLS_PER_FIELD_MAX: usize = 512;
+
+pub(crate) struct FieldSweep {
+    expiring: Expiring,
+    sweeper: Sweeper,
+    /// When it next looks. Rounds of housekeeping that other work brings forward do not.
+    next_at: Timestamp,
+    local: LocalRemovals,
+    proposed: ProposedRemovals,
+}
+
+impl FieldSweep {
+    pub(crate) fn new(expiring: Expiring, index: usize, workers: usize) -> Self {
+        Self {
+            expiring,
+            sweeper: Sweeper::new(index, workers),
+            next_at: Timestamp::default(),
+            local: LocalRemovals::default(),
+            proposed: ProposedRemovals::default(),
+        }
+    }
+
+    /// Takes the removals that go on as tasks.
+    pub(crate) fn take_tasks(&mut self) -> Vec<Removal> {
+        std::mem::take(&mut self.local.new_tasks)
+    }
+
+    /// A sweeper for a helper, if shards were skipped too often.
+    pub(crate) fn take_overdue(&mut self) -> Option<Sweeper> {
+        self.sweeper.take_overdue()
+    }
+
+    /// Removes the expired fields of the hashes that this helper has found.
+    pub(crate) fn remove_found(&mut self, engine: &mut Engine, mut found: Vec<DueHash>) {
+        skipping(engine, |engine| self.local.remove_found(engine, &mut found));
+    }
+
+    /// Sweeps for a while, as a part of this job; returns `true` if it should continue soon.
+    pub(crate) fn run(&mut self, engine: &mut Engine, layout: &mut Layout, job: Job) -> bool {
+        let (store, classes) = (&engine.shared.store, engine.shared.store.announcements().classes());
+        let (is_needed, is_announced) = match self.expiring {
+            Expiring::Fields => (store.had_expiring_fields(), classes.include(KeyEvent::Hexpired)),
+            Expiring::Keys => (!engine.has_all_keys && classes.include(KeyEvent::Expired), true),
+        };
+        if !is_needed || engine.now < self.next_at {
+            return false;
+        }
+        let (begun, mut fields, mut cells, mut is_unfinished) = (engine.time.now(), 0, 0, false);
+        self.sweeper.set_patience(engine.patience);
+        let awaits_removals = self.proposed.settle(&engine.shared.store, engine.now);
+        loop {
+            let due = match layout.ring_mut() {
+                Some(ring) => {
+                    self.proposed.step(self.expiring, ring, &engine.shared.store, &mut self.sweeper)
+                }
+                None => Some(skipping(engine, |engine| self.local.step(engine, &mut self.sweeper))),
+            };
+            let Some(due) = due else { break };
+            fields += due.found.iter().map(|due| due.fields).sum::<usize>();
+            cells += due.cells;
+            is_unfinished = !self.sweeper.has_come_round();
+            if !is_unfinished || engine.time.now() >= begun.after(turn::SWEEP_TIME_MAX) {
+                break;
+            }
+        }
+        let continues =
+            awaits_removals || fields * CELLS_PER_FIELD_MAX > cells || is_announced && is_unfinished;
+        let now = engine.time.now();
+        let background_ns = now.nanos_since(begun);
+        engine.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+        if continues {
+            engine.shared.background.spent(job, now, background_ns);
+        } else {
+            self.next_at = engine.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
+        }
+        continues
+    }
+}
+
+/// Runs removals that give up at once if their shard is taken. They then become tasks, as requests do.
+fn skipping<R>(engine: &mut Engine, remove: impl FnOnce(&mut Engine) -> R) -> R {
+    let patience = std::mem::replace(&mut engine.patience, Patience::Skips);
+    let result = remove(engine);
+    engine.patience = patience;
+    result
+}

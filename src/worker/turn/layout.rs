@@ -1,0 +1,203 @@
+//! What each layout does at the steps of a turn, in their order.
+
+use std::io;
+use std::time::Duration;
+
+use crate::clients::saving::release_saved;
+use crate::proxy::arriving::{serve_passed, serve_trunk};
+use crate::proxy::committing::ask_to_commit;
+use crate::proxy::forwarding::{attend_ending, end_passages};
+use crate::proxy::handle_passage_event;
+use crate::proxy::idle_timeout::send_idle_timeout;
+use crate::proxy::listing::ask_for_lines;
+use crate::proxy::roles::{follow_role, is_role_due};
+use crate::proxy::trunks::{end_turn_of_trunks, has_finished_trunks, receive_trunks};
+use crate::state::features::{Connections, Host};
+use crate::state::layout::{Frees, Layout};
+use crate::turn::ring_replies;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_link::LINKS;
+use annulus_machine::sockets::{Event, Registry};
+use annulus_mirror::{Reader, follower_of};
+use annulus_shared::cluster::published_view::PublishedView;
+use annulus_shared::messages::ToLayout;
+
+impl Layout {
+    /// Begins to listen for other nodes, before the first turn.
+    pub(crate) fn start(&mut self, engine: &Engine, registry: &Registry) -> io::Result<()> {
+        self.ring_mut().map_or(Ok(()), |ring| ring.start(engine, registry))
+    }
+
+    /// Sends the bytes of the clients that are passed on. Returns whether more can be read without an event.
+    #[inline]
+    pub(crate) fn flush_passed(&self, engine: &mut Engine, connections: &mut Connections) -> bool {
+        matches!(self, Self::Mirror(_)) && end_turn_of_trunks(connections, engine)
+    }
+
+    /// How long a worker may sleep whose own work is due at this time.
+    #[inline]
+    pub(crate) fn idle_for(&self, connections: &Connections, now: Timestamp, due_at: Timestamp) -> Duration {
+        let due_at = connections.service.confirming.late_at.map_or(due_at, |late_at| late_at.min(due_at));
+        let idle = Duration::from_nanos(due_at.min(connections.service.passing.next_at).nanos_since(now));
+        self.ring().map_or(idle, |ring| idle.min(ring.idle_for(now)))
+    }
+
+    /// Passes the cluster's time to the worker's clock.
+    #[inline]
+    pub(crate) fn steer_clock(&mut self, engine: &mut Engine) {
+        if let Self::Ring(ring) = self {
+            engine.clock.observe(ring.observe(engine.now));
+        }
+    }
+
+    /// Decides which clients this node serves, passes on or closes. Its tasks may delay the end of a role.
+    #[inline]
+    pub(crate) fn follow_role(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+    ) {
+        if let Self::Mirror(mirror) = self
+            && is_role_due(connections, engine, mirror.handle())
+        {
+            let role = mirror.handle().role();
+            follow_role(connections, &mut Host { engine, layout: self, registry }, role);
+        }
+    }
+
+    /// Records an I/O event, if it belongs to a connection between nodes.
+    #[inline(never)]
+    pub(crate) fn handle_event(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+        event: &Event,
+    ) {
+        match self {
+            Self::Mirror(mirror) if let Some(node) = follower_of(event.token()) => {
+                mirror.take_answer(Reader { worker: connections.index, registry }, node);
+                release_saved(connections, engine);
+            }
+            Self::Ring(ring) if event.token().0 >= LINKS => ring.handle_event(event),
+            _ => handle_passage_event(connections, event.token().0, event),
+        }
+    }
+
+    /// Reads the bytes of the clients that are passed on, and gives those clients a part in this turn.
+    #[inline]
+    pub(crate) fn receive_passed(&self, engine: &mut Engine, connections: &mut Connections) {
+        if let Self::Mirror(_) = self {
+            receive_trunks(connections, engine);
+        }
+    }
+
+    /// Exchanges requests and answers with other nodes, and writes the replies that they have decided.
+    #[inline]
+    pub(crate) fn exchange(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+    ) {
+        if let Self::Ring(ring) = self {
+            ring_replies::run_turn(ring, engine, connections, registry);
+        }
+    }
+
+    pub(crate) fn handle_message(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+        message: ToLayout,
+    ) {
+        match (message, self) {
+            (ToLayout::ServePassed(stream), _) => serve_passed(connections, engine, registry, *stream),
+            (ToLayout::ServeTrunk(trunk, place), _) => serve_trunk(connections, registry, *trunk, place),
+            (ToLayout::List(listing), _) => ask_for_lines(connections, engine, listing),
+            (ToLayout::Forwarded(forwarded), Self::Ring(ring)) => {
+                ring.handle_forwarded(engine.now, &forwarded, &engine.shared.store);
+            }
+            (ToLayout::Forwarded(_), _) => {}
+        }
+    }
+
+    /// Adopts another view of the cluster.
+    #[cold]
+    pub(crate) fn adopt(&mut self, engine: &mut Engine, cluster_view: &PublishedView) {
+        engine.shared.settings.set_value_bytes_max(cluster_view.value_bytes_max);
+        engine.limits = engine.shared.limits.with_values_of(cluster_view.value_bytes_max);
+        if let Self::Ring(ring) = self {
+            ring.set_doubt(engine.shared.saving.doubt());
+            ring.adopt(engine.now, cluster_view, &engine.shared.store);
+            ring.bound_links(&engine.limits);
+        }
+    }
+
+    /// Takes the results of the jobs that helpers have run for a ring.
+    pub(crate) fn take_from_helpers(&mut self) {
+        if let Self::Ring(ring) = self {
+            ring.take_from_helpers();
+        }
+    }
+
+    /// Has the changes committed that replies wait for, and asks to be woken then.
+    #[inline]
+    pub(crate) fn ask_to_commit(
+        &self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        registry: &Registry,
+    ) {
+        if let Self::Mirror(mirror) = self {
+            ask_to_commit(connections, engine, mirror, registry);
+        } else if connections.service.held.first_group().is_some()
+            || matches!(self, Self::Ring(ring) if ring.awaits_saving())
+        {
+            engine.shared.saving.ask(connections.index);
+        }
+    }
+
+    /// What the worker may free of expired cells.
+    pub(crate) fn frees(&self, engine: &Engine, connections: &Connections) -> Frees {
+        match self {
+            Self::Mirror(_) if !connections.service.passing.serves() => Frees::Nothing,
+            Self::Standalone | Self::Mirror(_) => Frees::Cells,
+            Self::Ring(ring) => ring
+                .frees_expired_at(engine.now, engine.clock.wall())
+                .map_or(Frees::Nothing, |until| Frees::Values { until }),
+        }
+    }
+
+    /// Does the periodic work for passed clients: it ends the relays of a node that stops, and sends a changed timeout.
+    pub(crate) fn meet_deadlines(&self, engine: &mut Engine, connections: &mut Connections) {
+        match self {
+            Self::Standalone => {}
+            Self::Ring(_) => attend_ending(connections, engine.now),
+            Self::Mirror(_) => send_idle_timeout(connections, engine),
+        }
+    }
+
+    /// Ends all passages and waits, because the node stops.
+    pub(crate) fn begin_stop(connections: &mut Connections, now: Timestamp) {
+        end_passages(connections, now, None);
+        connections.service.passing.attend_by(now);
+    }
+
+    /// Takes leave of the other nodes, when no client is left. Returns whether the worker may end.
+    pub(crate) fn has_departed(
+        &mut self,
+        connections: &mut Connections,
+        now: Timestamp,
+        is_late: bool,
+    ) -> bool {
+        match self {
+            Self::Standalone => true,
+            Self::Ring(ring) => ring.has_departed(now),
+            Self::Mirror(_) => has_finished_trunks(connections, now) || is_late,
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Records for how long the requests of a ring have waited for the log, and for their replicas.
+//!
+//! Invariant: a short wait is only counted. A replica is named only if its answer was late.
+
+use annulus_command::spec::{COMMANDS, Subject};
+use annulus_core::config::trace::LONG_WAIT_NS_MIN;
+use annulus_core::message::trace::WaitReason;
+use annulus_core::metrics::Timing;
+use annulus_core::types::Timestamp;
+use annulus_execute::engine::Engine;
+use annulus_execute::waits::{Origin, Wait};
+use annulus_ring::{Finished, ReplyTo};
+
+/// Records the waits of a ring's requests, which all have this timing.
+#[inline]
+pub(crate) fn record_ring_waits(engine: &mut Engine, alike: &[Finished], timing: &Timing) {
+    if timing.disk_ns + timing.replicas_ns >= LONG_WAIT_NS_MIN {
+        return attribute_ring_waits(engine, alike, timing);
+    }
+    engine.recorder.wait_times.add(WaitReason::Log, timing.disk_ns, alike.len() as u64);
+    engine.recorder.wait_times.add(WaitReason::Replicas, timing.replicas_ns, alike.len() as u64);
+}
+
+#[cold]
+fn attribute_ring_waits(engine: &mut Engine, alike: &[Finished], timing: &Timing) {
+    let parties = |it: &Finished| (it.reply_to.client, it.reply_to.awaited, it.reply_to.begun);
+    for pipelined in alike.chunk_by(|one, next| parties(one) == parties(next)) {
+        let reply_to = &pipelined[0].reply_to;
+        let wait = |reason, time| Wait {
+            count: pipelined.len() as u64,
+            ..Wait::new(reply_to.client.session, reason, time)
+        };
+        // Only the lengths of the two parts are known. As in the trace, the disk comes first.
+        let saved_at = Timestamp(reply_to.begun.0 + timing.disk_ns);
+        engine.add_wait(wait(WaitReason::Log, reply_to.begun..saved_at));
+        let wait = wait(WaitReason::Replicas, saved_at..Timestamp(saved_at.0 + timing.replicas_ns));
+        engine.add_wait(match may_work_long(reply_to) {
+            true => Wait { origin: Origin::OwnWork, ..wait },
+            false => Wait { member: reply_to.awaited, ..wait },
+        });
+    }
+}
+
+/// Whether a request is a scan, a script or a transaction. Its time is then mostly its own work, for which the replica
+/// that has answered last is not to blame.
+fn may_work_long(reply_to: &ReplyTo) -> bool {
+    let subject = COMMANDS.get(usize::from(reply_to.operation)).map(|spec| spec.subject);
+    reply_to.level.is_none() || matches!(subject, Some(Subject::Program(_)))
+}
