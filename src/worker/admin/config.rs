@@ -18,6 +18,7 @@ use annulus_command::error::{
 };
 use annulus_command::string;
 use annulus_command::subcommand::{Arities, Subcommands};
+use annulus_core::config::mirror::BEAT_INTERVAL;
 use annulus_core::config::process::other_descriptors;
 use annulus_core::config::settings::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
 use annulus_core::config::{
@@ -233,7 +234,9 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
         && !force
         && !has_name(is_of_cluster)
         && let member = passing_member(shared, context.session.id)
-        && (member.is_some() || has_name(|name| shared_setting(name).is_some()))
+        && (member.is_some()
+            || has_name(|name| shared_setting(name).is_some())
+            || follows(shared) && has_name(|name| name == "maxmemory"))
     {
         let errand = errand_of(shared, cluster, member, &given)?;
         context.run_errand(errand);
@@ -251,6 +254,11 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
     changes.into_iter().for_each(|change| change.apply(shared));
     reply::ok(context.out.bytes());
     Ok(())
+}
+
+/// Whether this node is a mirror's follower that knows its primary.
+fn follows(shared: &Shared) -> bool {
+    shared.mirror.as_ref().is_some_and(|mirror| matches!(mirror.role().0, WorkerRole::Passes(_)))
 }
 
 /// The steps of a CONFIG SET in a mirror. The shared settings go into the log. The others are for the member that has
@@ -291,6 +299,12 @@ fn errand_of(
         steps.extend(living_members(shared).map(|all| ErrandStep::Ask(all, MemberQuestion::Has(settings))));
     }
     steps.extend((!own.is_empty()).then(|| ask(MemberQuestion::Change(own))));
+    // The primary enforces the limit, and learns of it from the follower's answers to its heartbeats.
+    if (passing.is_some() || follows(shared))
+        && given.iter().any(|(name, _)| name.eq_ignore_ascii_case(b"maxmemory"))
+    {
+        steps.push_back(ErrandStep::Wait(3 * BEAT_INTERVAL));
+    }
     let snapshot = cluster.snapshot();
     let member = passing.and_then(|node| snapshot.topology.nodes.get(&node));
     let in_words = |step| {

@@ -3,6 +3,7 @@
 //! Invariant: this only holds data. The command chooses the steps, and `errands` takes them.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use annulus_core::message::member::MemberQuestion;
 use annulus_core::message::topology::{ProtocolVersions, SharedSettings};
@@ -31,6 +32,8 @@ pub(crate) enum ErrandStep {
     Ask(Vec<NodeNumber>, MemberQuestion),
     /// Put settings into the topology log.
     Share(SharedSettings),
+    /// Let this time pass.
+    Wait(Duration),
 }
 
 impl Errand {

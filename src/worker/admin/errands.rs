@@ -52,6 +52,7 @@ enum Step {
     Asks(Asking),
     /// It waits for the topology log.
     Shares,
+    WaitsUntil(Timestamp),
 }
 
 /// A question that waits for its answers.
@@ -69,6 +70,7 @@ impl Task<Features> for ErrandTask {
             Step::New => self.take_step(context),
             Step::Asks(asking) if context.engine.now >= asking.until => self.conclude(context, asking),
             Step::Asks(asking) => self.await_answers(context, asking),
+            Step::WaitsUntil(at) => self.wait_until(context, at),
             Step::Shares => match context.take_message::<Outcome>() {
                 Some((_, Ok(()))) => self.take_step(context),
                 Some((_, Err(error))) => self.end(context, Err(error)),
@@ -97,6 +99,7 @@ impl ErrandTask {
             Some(ErrandStep::Ask(members, question)) => {
                 self.ask(context, members, question, context.engine.now.after(COLLECTION_TIMEOUT))
             }
+            Some(ErrandStep::Wait(time)) => self.wait_until(context, context.engine.now.after(time)),
             Some(ErrandStep::Share(settings)) => {
                 self.audited(true).iter().for_each(AuditedChange::requested);
                 let request = ToControl::Ask(
@@ -110,6 +113,14 @@ impl ErrandTask {
                 Poll::Wait(WaitReason::Cluster)
             }
         }
+    }
+
+    fn wait_until(&mut self, context: &mut TaskContext<'_>, at: Timestamp) -> Poll {
+        if context.engine.now >= at {
+            return self.take_step(context);
+        }
+        self.step = Step::WaitsUntil(at);
+        context.sleep_until(at, WaitReason::Cluster)
     }
 
     fn ask(

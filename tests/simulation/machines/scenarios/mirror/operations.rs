@@ -227,6 +227,17 @@ fn a_primary_keeps_to_the_lowest_memory_limit_of_the_members() {
 }
 
 #[test]
+fn the_write_behind_a_lower_limit_of_a_follower_meets_that_limit() {
+    let lower = |cluster: &Rc<Cluster>| {
+        let [primary, follower, _] = roles(cluster)?;
+        cluster.served(follower, &["CONFIG", "SET", "maxmemory", "1"])?;
+        let reply = cluster.call(primary, &["SET", "key", "value"]);
+        ensure(matches!(reply, Some(Reply::Error(text)) if text.starts_with("OOM")), "the write was taken")
+    };
+    Scenario(mirror(Durability::None), lower).holds();
+}
+
+#[test]
 fn a_cache_shrinks_without_a_write_when_the_limit_of_a_follower_is_lowered() {
     let lower = |cluster: &Rc<Cluster>| {
         let [primary, follower, _] = roles(cluster)?;
