@@ -281,8 +281,10 @@ fn run_passes(engine: &mut Engine, mut pass: Pass<'_>, outcome: &mut Outcome) ->
             if matches!(passed, Some(Again::Outdated)) { pass.unlocked_tries - 1 } else { 0 };
         match passed {
             None => {
-                engine.recorder.totals.hits += u64::from(outcome.lookups.hits);
-                engine.recorder.totals.misses += u64::from(outcome.lookups.misses);
+                engine
+                    .keys()
+                    .accessor
+                    .count_lookups(outcome.lookups.hits.into(), outcome.lookups.misses.into());
                 return Ok(());
             }
             Some(Again::Outdated) => {}

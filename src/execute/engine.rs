@@ -185,9 +185,9 @@ impl Engine {
         if is_large && !self.is_helper { Err(Stop::LARGE) } else { Ok(()) }
     }
 
-    /// The running request's way to its keys.
+    /// The running request's way to a step that counts nothing and wakes nobody.
     #[inline(always)]
-    pub fn keys(&self) -> Accessor<'_> {
+    pub fn keys_without_rules(&self) -> Accessor<'_> {
         self.shared.store.accessor(self.patience, self.precedence)
     }
 
@@ -297,7 +297,7 @@ impl Engine {
     #[cold]
     pub fn frequency(&self, hash: KeyHash, key: &[u8]) -> Result<(u8, bool), WouldBlock> {
         let now = self.clock.wall();
-        let uses = self.keys().uses((hash, key), now)?;
+        let uses = self.keys_without_rules().uses((hash, key), now)?;
         Ok((self.shared.frequent_keys.frequency(hash, uses.unwrap_or(0), now), uses.is_some()))
     }
 

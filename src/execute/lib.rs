@@ -19,6 +19,7 @@ pub mod publishing;
 pub mod reads;
 pub mod refusals;
 pub mod replies;
+pub mod rules;
 pub mod snapshot;
 pub mod stop;
 pub mod tracker;

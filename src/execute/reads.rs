@@ -4,6 +4,7 @@
 //! shared with the store, not copied. [`Read`] computes the reply.
 
 use crate::engine::Engine;
+use crate::rules::Keys;
 use crate::stop::Stop;
 use annulus_command::error::WRONG_TYPE;
 use annulus_command::spec::{GET, named};
@@ -115,8 +116,7 @@ fn answer_long(out: &mut Output, dialect: Dialect, view: LiveCell<'_>, part: &[u
     copied
 }
 
-/// Replies to a read of one key, and counts a hit or a miss. Specialised for each type of protocol, so that GET needs
-/// no runtime checks.
+/// Replies to a read of one key. Specialised for each type of protocol, so that GET needs no runtime checks.
 #[inline(always)]
 pub fn read_one(
     engine: &mut Engine,
@@ -130,9 +130,10 @@ pub fn read_one(
     if matches!(read, Read::Versioned) {
         return read_versioned(engine, hash, key, dialect.into(), out);
     }
-    let (now, store) = (engine.clock.wall(), &engine.shared.store);
+    let Keys { accessor, store, clock, .. } = engine.keys();
+    let now = clock.wall();
     let need = if read.needs_only_head() { Need::Head } else { Need::Value };
-    let (found, bytes) = engine.keys().read(
+    let bytes = accessor.read(
         (hash, key),
         (now, need),
         #[inline(always)]
@@ -142,14 +143,13 @@ pub fn read_one(
             let dialect = dialect.into();
             let reply = read.evaluate(view.map(LiveCell::current), now);
             if let Reply::Error(text) = reply {
-                return (view.is_some(), fail(out, dialect, text));
+                return fail(out, dialect, text);
             }
             let copied = answer(out, dialect, &reply, view);
             let examined = if read.looks_at_all() { view.map_or(0, |view| view.value().len()) } else { 0 };
-            (view.is_some(), copied + examined)
+            copied + examined
         },
     )?;
-    engine.recorder.found(found);
     if bytes > 0 {
         account(engine, operation, bytes);
     }
@@ -169,7 +169,7 @@ pub fn leave_if_large(engine: &Engine, hash: KeyHash, key: &[u8], read: Read) ->
         return Ok(());
     }
     let wanted = (engine.clock.wall(), Need::Value);
-    engine.leave_if(engine.keys().read((hash, key), wanted, |it| it.is_some_and(is_large))?)
+    engine.leave_if(engine.keys_without_rules().read((hash, key), wanted, |it| it.is_some_and(is_large))?)
 }
 
 /// GETV. Its reply is written in parts, so that a long value is shared as for GET.
@@ -181,18 +181,17 @@ fn read_versioned(
     dialect: Dialect,
     out: &mut Output,
 ) -> Result<(), WouldBlock> {
-    let (found, copied_bytes) =
-        engine.keys().read((hash, key), (engine.clock.wall(), Need::Value), |view| {
-            let Some(cell) = view else { return (false, answer(out, dialect, &Reply::Nil, None)) };
-            if cell.value_type().is_collection() {
-                return (true, fail(out, dialect, WRONG_TYPE));
-            }
-            reply::array_head(out.bytes(), 2);
-            let copied_bytes = answer(out, dialect, &Reply::Value(cell.value()), view);
-            reply::bulk(out.bytes(), versions::text(cell.version()).as_bytes());
-            (true, copied_bytes)
-        })?;
-    engine.recorder.found(found);
+    let Keys { accessor, clock, .. } = engine.keys();
+    let copied_bytes = accessor.read((hash, key), (clock.wall(), Need::Value), |view| {
+        let Some(cell) = view else { return answer(out, dialect, &Reply::Nil, None) };
+        if cell.value_type().is_collection() {
+            return fail(out, dialect, WRONG_TYPE);
+        }
+        reply::array_head(out.bytes(), 2);
+        let copied_bytes = answer(out, dialect, &Reply::Value(cell.value()), view);
+        reply::bulk(out.bytes(), versions::text(cell.version()).as_bytes());
+        copied_bytes
+    })?;
     if copied_bytes > 0 {
         account(engine, const { named("getv").0 }, copied_bytes);
     }
@@ -209,13 +208,13 @@ pub fn get(
     out: &mut Output,
 ) -> Result<(), Stop> {
     engine.check_key(space, key)?;
-    let (found, bytes) = engine.keys().read(
+    let Keys { accessor, clock, .. } = engine.keys();
+    let bytes = accessor.read(
         (hash, key),
-        (engine.clock.wall(), Need::Value),
+        (clock.wall(), Need::Value),
         #[inline(always)]
-        move |view| (view.is_some(), answer_value(out, version.into(), view, true)),
+        move |view| answer_value(out, version.into(), view, true),
     )?;
-    engine.recorder.found(found);
     if bytes > 0 {
         account(engine, GET.0, bytes);
     }

@@ -18,6 +18,7 @@ use annulus_core::config::blocking::BUCKETS;
 use annulus_core::config::metrics::AWAITED_COMPARED_MAX;
 use annulus_core::message::peer::Kind;
 use annulus_core::seeded_bug::seeded_bug;
+use annulus_core::space::{Space, Spaces};
 use annulus_core::types::{KeyHash, Timestamp, ValueType, Version, WallTime};
 use annulus_machine::clock::Clock;
 use annulus_program::Program;
@@ -147,6 +148,26 @@ impl Waiters {
         }
         if let Some(blocking) = program.blocking.filter(|_| is_blocked) {
             self.add_at_keys(program, blocking.waiter, store, now);
+        }
+    }
+
+    /// Handles a command that removes a collection, or replaces it by a value of another type. Its shard is locked.
+    #[cold]
+    pub fn note_end(&self, store: &Store, key: Key<'_>, next: Option<ValueType>, notices: &mut Notices) {
+        if self.may_wait_for(key.0) {
+            store.key_locks().begin_commit();
+            self.note_change(key, next, None, notices);
+        }
+    }
+
+    /// Handles a flush of these spaces, while all shards are locked.
+    pub fn note_flush(&self, store: &Store, spaces: Spaces, notices: &mut Notices) {
+        store.key_locks().begin_commit();
+        for bucket in self.buckets.iter().filter(|bucket| bucket.len.load(Ordering::Relaxed) > 0) {
+            let mut queues = bucket.queues.lock().unwrap_or_else(PoisonError::into_inner);
+            for (key, queue) in queues.iter_mut().filter(|(key, _)| spaces.contains(Space::of(key).0)) {
+                queue.note_change(None, false, &mut Waking { key, notices });
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an expired cell is announced by whoever removes it, which is the sweep or the next write of its key.
 
-use crate::accessor::{Accessor, WouldBlock};
+use crate::accessor::{Accessor, Rules, WouldBlock, follow};
 use crate::announcements::Announcements;
 use crate::table::{Access, Locked};
 use crate::{LiveCell, LockedShards, OutOfMemory, Store, Updated, is_live};
@@ -28,23 +28,24 @@ impl Store {
     }
 }
 
-impl Accessor<'_> {
+impl<R: Rules> Accessor<'_, R> {
     /// Does what [`update`](Self::update) does. If it `ANNOUNCES`, it then adds the `events` that `decide` has found.
     #[inline(always)]
-    pub fn update_with_events<'v, const ANNOUNCES: bool, R, const N: usize>(
-        self,
+    pub fn update_with_events<'v, const ANNOUNCES: bool, T, const N: usize>(
+        mut self,
         (hash, key): (KeyHash, &[u8]),
         clock: &mut HybridClock,
         events: &std::cell::Cell<[Option<KeyEvent>; N]>,
-        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
-    ) -> Result<Result<Updated<R>, OutOfMemory>, WouldBlock> {
+        decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, T),
+    ) -> Result<Result<Updated<T>, OutOfMemory>, WouldBlock> {
         if !ANNOUNCES {
             return self.update((hash, key), clock, decide);
         }
         let store = self.store;
         let mut locked = store.table.lock_all(std::iter::once(hash), Access::Exclusive, self.patience)?;
-        self.check((hash, key), Access::Exclusive)?;
+        self.without_rules().check((hash, key), Access::Exclusive)?;
         store.remove_expired(&mut locked, hash, key, clock.catch_up(store.time()));
+        let decide = |cell: Option<LiveCell<'_>>| follow(&mut self.rules, (hash, key), cell, decide(cell));
         match store.update_entry(locked.entry(hash, key), key, clock, decide) {
             Ok(updated) => {
                 store.announcements().add_showing(key, events.get(), || locked.show_before_messages());

@@ -2,7 +2,7 @@
 //!
 //! Invariant: all strings are stored at one moment and in one group of the commit log, or none is.
 
-use crate::accessor::{Accessor, WouldBlock};
+use crate::accessor::{Accessor, Rules, WouldBlock};
 use crate::cell::Cell;
 use crate::memory::Exchange;
 use crate::{Entitlement, OutOfMemory, Shareable, is_long};
@@ -11,13 +11,13 @@ use annulus_core::hybrid_clock::HybridClock;
 use annulus_core::types::{KeyHash, ValueType};
 use annulus_value::demand::Portion;
 
-impl Accessor<'_> {
+impl<R: Rules> Accessor<'_, R> {
     /// Stores these keys and values without an expiry time. The last value of a key that is listed twice wins.
     ///
     /// # Errors
     /// Together they need more memory than is free, or the disk is full. The outer error is [`WouldBlock`].
     pub fn put_all<'p>(
-        self,
+        mut self,
         pairs: impl Iterator<Item = (KeyHash, &'p [u8], &'p [u8])> + Clone,
         shareable: Shareable<'_>,
         clock: &mut HybridClock,
@@ -25,7 +25,7 @@ impl Accessor<'_> {
         let store = self.store;
         let mut entitlement = Entitlement { share: Portion::Nothing, has_made_room: false };
         let (mut shards, mut prepaid) = loop {
-            let shards = self.lock(pairs.clone().map(|(hash, key, _)| (hash, key)))?;
+            let shards = self.without_rules().lock(pairs.clone().map(|(hash, key, _)| (hash, key)))?;
             // What a key gives up does not count, because it may be listed several times.
             let growth = |(hash, key, value): (KeyHash, &[u8], &[u8])| {
                 let before = shards.locked.cell(hash, key).map_or(0, |cell| cell.charged_bytes());
@@ -44,6 +44,9 @@ impl Accessor<'_> {
         };
         for (hash, key, value) in pairs {
             let mut entry = shards.locked.entry(hash, key);
+            if entry.cell().is_some_and(|cell| cell.value_type().is_collection()) {
+                self.rules.on_collection_end((hash, key), Some(ValueType::String));
+            }
             let version = clock.issue_above(entry.last_stamp());
             store.table.note_issued(version.stamp);
             if entry.overwrite((version, None), ValueType::String, (0, value)) {

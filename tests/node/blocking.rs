@@ -193,6 +193,32 @@ fn an_entry_wakes_all_readers_and_one_consumer_of_a_group() {
 }
 
 #[test]
+fn whatever_ends_a_stream_ends_the_waits_of_its_groups_at_once() {
+    let node = node(|_| {});
+    let site = Site(&|_| Client::connect(node.address()));
+    for (ends, told, error) in [
+        ("DEL s", ":1", "NOGROUP"),
+        ("UNLINK other s", ":1", "NOGROUP"),
+        ("PEXPIRE s 0", ":1", "NOGROUP"),
+        ("FLUSHDB", "+OK", "NOGROUP"),
+        ("FLUSHALL", "+OK", "NOGROUP"),
+        ("SET s v;DEL s", "+OK :1", "WRONGTYPE"),
+        ("SET s v EX 100;DEL s", "+OK :1", "WRONGTYPE"),
+        ("MSET s v t v;DEL s t", "+OK :2", "WRONGTYPE"),
+    ] {
+        let mut writer = site.0(0);
+        says(&mut writer, "XGROUP CREATE s g $ MKSTREAM", "+OK");
+        let mut waiter = site.blocked(1, "XREADGROUP GROUP g c BLOCK 0 STREAMS s >");
+        // A later wake-up would find the new stream.
+        let renews = "XGROUP CREATE s g $ MKSTREAM;XADD s 1-1 f v";
+        says(&mut writer, &format!("{ends};{renews}"), &format!("{told} +OK $3 1-1"));
+        let reply = waiter.reply();
+        assert!(matches!(&reply, Reply::Error(text) if text.starts_with(error)), "{ends}: {reply:?}");
+        says(&mut writer, "DEL s", ":1");
+    }
+}
+
+#[test]
 fn a_blocked_client_is_neither_idle_nor_slow_and_gets_its_messages() {
     let node = node(|_| {});
     let site = Site(&|_| Client::connect(node.address()));

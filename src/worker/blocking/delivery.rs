@@ -81,7 +81,7 @@ pub(crate) fn exchange_notices(connections: &mut Connections, engine: &mut Engin
             }
         }
     }
-    if engine.keys().may_block() {
+    if engine.keys_without_rules().may_block() {
         engine.shared.store.key_locks().wake_due();
     }
 }

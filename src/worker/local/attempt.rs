@@ -375,7 +375,8 @@ impl Attempt {
         }
         let sleeps = ticket.sleep_on(&engine.shared.store, cause, waker);
         // Only later commands about all keys are left.
-        self.goes_ahead |= cause == WouldBlock::Keyspace && !sleeps && engine.keys().check_wake_up().is_err();
+        self.goes_ahead |=
+            cause == WouldBlock::Keyspace && !sleeps && engine.keys_without_rules().check_wake_up().is_err();
         sleeps
     }
 

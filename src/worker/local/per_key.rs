@@ -22,12 +22,12 @@ use annulus_core::seeded_bug::seeded_bug;
 use annulus_core::types::{KeyHash, WallTime};
 use annulus_execute::engine::Engine;
 use annulus_execute::reads;
+use annulus_execute::rules::Keys;
 use annulus_execute::stop::{Obstacle, Stop};
 use annulus_machine::threads;
 use annulus_reactor::net::output::{Mark, Output};
 use annulus_store::accessor::{Precedence, Reader};
-use annulus_store::{LiveCell, Need, Shareable, Store};
-use annulus_value::mutation::Mutation;
+use annulus_store::{LiveCell, Need, Store};
 
 /// How long a helper sleeps before it looks again at a key that a woken client has locked.
 const WOKEN_KEY_PAUSE: Duration = Duration::from_micros(200);
@@ -40,13 +40,11 @@ struct Found<'a> {
     /// The protocol of the values, if they are wanted.
     dialect: Option<Dialect>,
     bytes_max: usize,
-    hits: u64,
 }
 
 impl Reader for Found<'_> {
     #[inline(always)]
     fn read(&mut self, cell: Option<LiveCell<'_>>) -> bool {
-        self.hits += u64::from(cell.is_some());
         let Some(dialect) = self.dialect else { return true };
         reads::answer_value(self.out, dialect, cell, false);
         self.out.waiting_bytes() <= self.bytes_max
@@ -54,7 +52,6 @@ impl Reader for Found<'_> {
 
     fn restart(&mut self) {
         self.out.rewind(self.mark);
-        self.hits = 0;
     }
 
     fn now(&self) -> WallTime {
@@ -102,10 +99,9 @@ impl Act {
             PerKey::Remove => self.remove(engine, keys),
             PerKey::Put => {
                 bytes += values.clone().take(numbers.len()).map(<[u8]>::len).sum::<usize>();
-                let (pairs, shareable) = (keys.zip(values), Shareable(engine.long_input.as_ref()));
-                let pairs = pairs.map(|((hash, key), value)| (hash, key, value));
-                let keys = store.accessor(engine.patience, engine.precedence);
-                let stored = keys.put_all(pairs, shareable, &mut engine.clock);
+                let pairs = keys.zip(values).map(|((hash, key), value)| (hash, key, value));
+                let Keys { accessor, clock, shareable, .. } = engine.keys();
+                let stored = accessor.put_all(pairs, shareable, clock);
                 stored.map_err(Stop::from).and_then(|stored| Ok(stored?))
             }
         };
@@ -127,37 +123,27 @@ impl Act {
         keys: impl Iterator<Item = &'k [u8]> + Clone,
         out: &mut Output,
     ) -> Result<(), Stop> {
-        let store = &engine.shared.store;
         let bytes_max = engine.shared.settings.output_bytes_max();
         let dialect = (self.each == PerKey::Get).then_some(self.dialect);
         let need = if dialect.is_some() { Need::Value } else { Need::Head };
         let tries = if hashes.len() <= work::KEYS_ON_WORKER_MAX { UNLOCKED_TRIES } else { 0 };
-        let mut found = Found { store, mark: out.mark(), out, dialect, bytes_max, hits: 0 };
-        let accessor = store.accessor(engine.patience, engine.precedence);
-        accessor.read_all(hashes, keys, need, tries, &mut engine.workbench.sightings, &mut found)?;
+        let Keys { accessor, store, sightings, .. } = engine.keys();
+        let mut found = Found { store, mark: out.mark(), out, dialect, bytes_max };
+        let hits = accessor.read_all(hashes, keys, need, tries, sightings, &mut found)?;
         if dialect.is_some() && found.out.waiting_bytes() > bytes_max {
             return Err(CommandError::AnswerTooLarge(bytes_max).into());
         }
-        engine.recorder.totals.hits += found.hits;
-        engine.recorder.totals.misses += hashes.len() as u64 - found.hits;
-        self.count += found.hits as i64;
+        self.count += hits as i64;
         Ok(())
     }
 
     fn remove<'k>(
         &mut self,
-        Engine { shared, clock, patience, precedence, .. }: &mut Engine,
+        engine: &mut Engine,
         keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
     ) -> Result<(), Stop> {
-        let mut shards = shared.store.accessor(*patience, *precedence).lock(keys.clone())?;
-        clock.catch_up(shared.store.time());
-        for (hash, key) in keys {
-            let updated = shards.update(hash, key, clock, |cell| match cell {
-                Some(_) => (Mutation::Remove, 1),
-                None => (Mutation::Keep, 0),
-            });
-            self.count += updated?.answer;
-        }
+        let Keys { accessor, clock, .. } = engine.keys();
+        self.count += accessor.remove_all(keys, clock)?? as i64;
         Ok(())
     }
 

@@ -19,6 +19,7 @@ use annulus_core::space::Space;
 use annulus_core::types::{KeyHash, Stamp, WallTime};
 use annulus_execute::engine::Engine;
 use annulus_execute::reads;
+use annulus_execute::rules::Keys;
 use annulus_execute::stop::Stop;
 use annulus_reactor::net::output::Output;
 use annulus_store::{LiveCell, Shareable, Updated};
@@ -28,8 +29,8 @@ use annulus_value::mutation::{Mutation, NewValue};
 #[inline]
 fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), Stop> {
     let mutation = Mutation::string(NewValue::Bytes(value), None);
-    let keys = engine.shared.store.accessor(engine.patience, engine.precedence);
-    keys.update((hash, key), &mut engine.clock, |_| (mutation, ()))??;
+    let Keys { accessor, clock, .. } = engine.keys();
+    accessor.update((hash, key), clock, |_| (mutation, ()))??;
     Ok(())
 }
 
@@ -132,47 +133,45 @@ fn change<const ANNOUNCES: bool>(
     let LocalContext { engine, out, dialect, hash, .. } = local;
     let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
     let (dialect, mut computed) = (*dialect, Computed::default());
-    let (shareable, mut held, mut found_bytes) = (Shareable(engine.long_input.as_ref()), None, None);
-    let (store, mut change, events) = (&engine.shared.store, Change::Made, Cell::new([None; 4]));
     let may_leave = update.may_work_much() && !engine.is_helper;
-    let updated = store.accessor(engine.patience, engine.precedence).update_with_events::<ANNOUNCES, _, 4>(
-        (*hash, key),
-        &mut engine.clock,
-        &events,
-        |view| {
-            let now = now.max(store.time());
-            if parsed_at.is_some_and(|at| at < now) && update.sets_expiry() {
-                change = Change::Outdated;
-                return (Mutation::Keep, Ok(None));
-            }
-            if may_leave && is_large(update, view, value_bytes_max) {
-                change = Change::Large;
-                return (Mutation::Keep, Ok(None));
-            }
-            let current = view.map(LiveCell::current);
-            found_bytes = current.map(|current| current.value.len());
-            match update.evaluate(current, now, value_bytes_max, &mut computed) {
-                Ok((mutation, reply)) => {
-                    if ANNOUNCES {
-                        events.set(update.events(current.map(|cell| (cell, cell.value.into())), &mutation));
-                    }
-                    let detached = reply.detached();
-                    if let Err(value) = detached {
-                        reads::answer(out, dialect, &Reply::Value(value), view);
-                    }
-                    (shared(mutation, shareable, &mut held), Ok(detached.ok()))
+    let Keys { accessor, store, clock, shareable, .. } = engine.keys();
+    let mut held = None;
+    let mut found_bytes = None;
+    let mut change = Change::Made;
+    let events = Cell::new([None; 4]);
+    let updated = accessor.update_with_events::<ANNOUNCES, _, 4>((*hash, key), clock, &events, |view| {
+        let now = now.max(store.time());
+        if parsed_at.is_some_and(|at| at < now) && update.sets_expiry() {
+            change = Change::Outdated;
+            return (Mutation::Keep, Ok(None));
+        }
+        if may_leave && is_large(update, view, value_bytes_max) {
+            change = Change::Large;
+            return (Mutation::Keep, Ok(None));
+        }
+        let current = view.map(LiveCell::current);
+        found_bytes = current.map(|current| current.value.len());
+        match update.evaluate(current, now, value_bytes_max, &mut computed) {
+            Ok((mutation, reply)) => {
+                if ANNOUNCES {
+                    events.set(update.events(current.map(|cell| (cell, cell.value.into())), &mutation));
                 }
-                Err(rejection) => (Mutation::Keep, Err(rejection)),
+                let detached = reply.detached();
+                if let Err(value) = detached {
+                    reads::answer(out, dialect, &Reply::Value(value), view);
+                }
+                (shared(mutation, shareable, &mut held), Ok(detached.ok()))
             }
-        },
-    );
+            Err(rejection) => (Mutation::Keep, Err(rejection)),
+        }
+    });
     let Updated { answer, version, copied_bytes } = updated??;
     if change != Change::Made {
         return engine.leave_if(change == Change::Large).map(|()| change);
     }
     engine.charge_value(if held.is_some() { 0 } else { copied_bytes });
     if update.profile().reads {
-        engine.recorder.found(found_bytes.is_some());
+        engine.keys().accessor.count_lookups(found_bytes.is_some().into(), found_bytes.is_none().into());
     }
     if update.looks_at_all() {
         engine.charge_bytes(found_bytes.unwrap_or(0));

@@ -56,7 +56,7 @@ impl Continuation for FromStore {
             let (count, mut bytes) = (listing.missing().unwrap_or(work::KEYS_ON_WORKER_MAX), 0);
             let now = engine.catch_up();
             let (keys, scanner) =
-                (engine.keys(), engine.shared.store.scanner().with_patience(engine.patience));
+                (engine.keys_without_rules(), engine.shared.store.scanner().with_patience(engine.patience));
             keys.check_keyspace()?;
             let scan = if listing.needs_only_held() { Scanner::scan_held } else { Scanner::scan_in };
             let page = scan(&scanner, self.space.into(), cursor, count, now, |view: LiveCell<'_>| {
@@ -191,18 +191,17 @@ impl Continuation for Drawing {
 }
 
 fn count(local: &mut LocalContext<'_>, space: Space) -> Result<(), Stop> {
-    let count = local.engine.keys().count(space)?;
+    let count = local.engine.keys_without_rules().count(space)?;
     reply::integer(local.out.bytes(), count as i64);
     Ok(())
 }
 
 fn flush(local: &mut LocalContext<'_>, spaces: Spaces) -> Result<(), Stop> {
-    let shared = &local.engine.shared;
-    local.engine.leave_if(shared.store.len() > work::KEYS_ON_WORKER_MAX)?;
-    let now = shared.advance_time(local.engine.time);
-    let mut garbage = local.engine.keys().flush(spaces, now)?;
+    local.engine.leave_if(local.engine.shared.store.len() > work::KEYS_ON_WORKER_MAX)?;
+    let now = local.engine.shared.advance_time(local.engine.time);
+    let mut garbage = local.engine.keys().accessor.flush(spaces, now)?;
     garbage.free_excess();
-    shared.free_flushed(garbage);
+    local.engine.shared.free_flushed(garbage);
     local.engine.ends_turn = true;
     reply::ok(local.out.bytes());
     Ok(())

@@ -1,0 +1,67 @@
+//! The node's rules for a key, which the store's accessor applies: hits and misses, and waking blocked clients.
+//!
+//! Invariant: a command that reaches a key through [`Engine::keys`] needs no code of its own for them.
+
+use crate::engine::Engine;
+use crate::publishing::Publishing;
+use annulus_core::hybrid_clock::HybridClock;
+use annulus_core::metrics::Totals;
+use annulus_core::space::Spaces;
+use annulus_core::types::{KeyHash, ValueType};
+use annulus_shared::Shared;
+use annulus_shared::waiters::notices::Notices;
+use annulus_store::accessor::{Accessor, Rules};
+use annulus_store::reading::Sightings;
+use annulus_store::{Shareable, Store};
+
+/// The rules.
+pub struct NodeRules<'e> {
+    shared: &'e Shared,
+    totals: &'e mut Totals,
+    notices: &'e mut Notices,
+    publishing: &'e mut Publishing,
+}
+
+impl Rules for NodeRules<'_> {
+    #[inline(always)]
+    fn on_lookups(&mut self, hits: u64, misses: u64) {
+        self.totals.hits += hits;
+        self.totals.misses += misses;
+    }
+
+    #[inline(always)]
+    fn on_collection_end(&mut self, key: (KeyHash, &[u8]), next: Option<ValueType>) {
+        self.shared.waiters.note_end(&self.shared.store, key, next, self.notices);
+        self.publishing.set_due(self.publishing.is_due() || !self.notices.is_empty());
+    }
+
+    fn on_flush(&mut self, spaces: Spaces) {
+        self.shared.waiters.note_flush(&self.shared.store, spaces, self.notices);
+        self.publishing.set_due(true);
+    }
+}
+
+/// The running request's way to its keys, and the parts of its engine that it needs at the same time.
+pub struct Keys<'e> {
+    pub accessor: Accessor<'e, NodeRules<'e>>,
+    pub store: &'e Store,
+    pub clock: &'e mut HybridClock,
+    /// The bytes that the arguments of the request may be a part of.
+    pub shareable: Shareable<'e>,
+    pub sightings: &'e mut Sightings,
+}
+
+impl Engine {
+    #[inline(always)]
+    pub fn keys(&mut self) -> Keys<'_> {
+        let Self { shared, recorder, notices, publishing, clock, .. } = self;
+        let rules = NodeRules { shared, totals: &mut recorder.totals, notices, publishing };
+        Keys {
+            accessor: shared.store.accessor(self.patience, self.precedence).with_rules(rules),
+            store: &shared.store,
+            clock,
+            shareable: Shareable(self.long_input.as_ref()),
+            sightings: &mut self.workbench.sightings,
+        }
+    }
+}
